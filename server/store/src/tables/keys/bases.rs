@@ -1,9 +1,9 @@
-//! The puts from before the compact revision whose keys have changed since. Reads at the compact
-//! revision still need them.
+//! Bases: the puts from before the compact revision whose keys have changed since. Reads at the
+//! compact revision still need these puts.
 //!
-//! They come one at a time, from ordinary writes, or very many at once, from a compaction or a
-//! large delete. Inserting those into a persistent map was half of the time of such a delete, so
-//! they are kept in a sorted array instead.
+//! Bases arrive one at a time, from ordinary writes, or very many at once, from a compaction or a
+//! large delete. Inserting so many into a persistent map would take half the time of such a delete,
+//! so they are kept in a sorted array instead.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::Revision;
 /// A record, with its revision beside it so that a search does not have to follow pointers.
 pub(super) type Base = (Revision, Record);
 
-/// Records by their revisions. A clone only costs a few counters.
+/// The set of bases, ordered by revision. A clone only increments a few reference counts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bases {
     sorted: Arc<Vec<Base>>,
@@ -23,7 +23,7 @@ pub(crate) struct Bases {
 }
 
 impl Bases {
-    /// From records that ascend by revision.
+    /// Creates the set from records that ascend by revision.
     pub(super) fn of_sorted(bases: Vec<Base>) -> Bases {
         Bases { sorted: Arc::new(bases), single: OrdMap::new() }
     }
@@ -35,7 +35,7 @@ impl Bases {
         }
     }
 
-    /// All of them, ascending by revision.
+    /// Returns all bases, ascending by revision.
     pub(super) fn values(&self) -> impl Iterator<Item = &Record> {
         let mut sorted = self.sorted.iter().peekable();
         let mut single = self.single.iter().peekable();
@@ -51,8 +51,8 @@ impl Bases {
         self.single.insert(revision, record);
     }
 
-    /// Adds records in any order. The array is only copied if they are a good part of it, so that
-    /// each costs a constant time.
+    /// Adds bases given in any order. The array is rebuilt only if they are at least a quarter of
+    /// its length, so that the cost of copying it is amortized.
     pub(super) fn insert_all(&mut self, mut bases: Vec<Base>) {
         let is_merged = bases.len() >= self.sorted.len() / 4;
         if is_merged {

@@ -1,4 +1,5 @@
-//! The checks that need no state, made before a request is proposed or read, in etcd's order.
+//! Stateless validation of requests before they are proposed or read, in the order of etcd's
+//! checks.
 //!
 //! `apply` repeats them without limits, because limits may differ between members. A command in the
 //! log may come from a member with a bug. Its effect must still be the same everywhere, and must be
@@ -10,32 +11,38 @@ use crate::{
     TxnRequest,
 };
 
-/// The limits that an operator may set.
+/// The configurable limits on requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// The maximum number of comparisons, or of operations in one branch, of a transaction. Those
-    /// of a nested transaction are added to those of the outer ones.
+    /// The maximum number of comparisons, or of operations in one branch, of a transaction. A
+    /// nested transaction's count is added to the counts of the transactions that enclose it.
     pub max_txn_ops: usize,
 }
 
 impl Limits {
-    /// No limits: only the checks that do not depend on settings.
+    /// Limits that allow every size, so that only the checks that do not depend on settings apply.
     pub const NONE: Limits = Limits { max_txn_ops: usize::MAX };
 }
 
 impl Default for Limits {
-    /// etcd's `--max-txn-ops`.
+    /// Returns etcd's default for `--max-txn-ops`, 128.
     fn default() -> Self {
         Self { max_txn_ops: 128 }
     }
 }
 
-/// The maximum nesting depth of transactions, the outermost being 1. Bounds the recursion here and
-/// when an entry is decoded; a deeper one is rejected like one with too many operations. It is more
-/// than etcd executes with its default `--max-txn-ops`.
+/// The maximum nesting depth of transactions, where the outermost transaction has depth 1.
+///
+/// The limit bounds the recursion in validation and decoding. A deeper transaction is rejected like
+/// one with too many operations. The limit is above the depth that etcd executes with its default
+/// `--max-txn-ops`.
 pub const MAX_TXN_DEPTH: usize = 150;
 
-/// Checks a read before it is done.
+/// Validates a range request.
+///
+/// # Errors
+///
+/// Fails if the key is empty, or the sort order or target is unknown.
 pub fn check_range(request: &RangeRequest) -> Result<(), Rejection> {
     check_key(&request.key)?;
     match request.sort_order {
@@ -52,7 +59,11 @@ pub fn check_range(request: &RangeRequest) -> Result<(), Rejection> {
     }
 }
 
-/// Checks a put.
+/// Validates a put request.
+///
+/// # Errors
+///
+/// Fails if the key is empty, or if a value or a lease is given together with its `ignore_` flag.
 pub fn check_put(request: &PutRequest) -> Result<(), Rejection> {
     check_key(&request.key)?;
     if request.ignore_value && !request.value.is_empty() {
@@ -64,13 +75,22 @@ pub fn check_put(request: &PutRequest) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Checks a delete.
+/// Validates a delete request.
+///
+/// # Errors
+///
+/// Fails if the key is empty.
 pub fn check_delete_range(request: &DeleteRangeRequest) -> Result<(), Rejection> {
     check_key(&request.key)
 }
 
-/// Checks a transaction: its size and every operation of both branches, then that no key is changed
-/// twice.
+/// Validates a transaction: its size and every operation of both branches, then that no key is
+/// changed twice.
+///
+/// # Errors
+///
+/// Returns [`Rejection::TooManyOps`], the rejection of the first invalid operation, or
+/// [`Rejection::DuplicateKey`].
 pub fn check_txn(request: &TxnRequest, limits: &Limits) -> Result<(), Rejection> {
     check_txn_ops(request, limits.max_txn_ops, MAX_TXN_DEPTH)?;
     overlap::check(request)
@@ -96,7 +116,7 @@ fn check_op(op: &RequestOp, max_ops: usize, max_depth: usize) -> Result<(), Reje
         RequestOp::Put(request) => check_put(request),
         RequestOp::DeleteRange(request) => check_delete_range(request),
         RequestOp::Txn(request) => check_txn_ops(request, max_ops, max_depth),
-        // etcd's response, whose text clients know.
+        // etcd returns this error for an unset operation, and clients know its text.
         RequestOp::Unset => Err(Rejection::KeyNotFound),
     }
 }

@@ -1,4 +1,4 @@
-//! Commands on keys as bytes.
+//! The binary encoding of commands on keys.
 //!
 //! ```text
 //! command  = kind:u8 body                        1 put, 2 delete, 3 txn, 5 compact
@@ -13,7 +13,7 @@
 //! compact  = flags:u8 revision                   flags: 1 physical
 //! ```
 //!
-//! Numbers are written as everywhere in [`Command`](crate::Command).
+//! Numbers are encoded as described for [`Command`](crate::Command).
 
 use super::check::MAX_TXN_DEPTH;
 use super::command::KeyCommand;

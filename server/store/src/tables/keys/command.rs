@@ -1,4 +1,4 @@
-//! The commands on keys: what each does when it is applied, and how many keys it touches.
+//! The commands on keys: how each is applied, and an estimate of its work.
 
 use crate::garbage::Garbage;
 use crate::table::{Applying, Responses};
@@ -23,14 +23,14 @@ pub enum KeyCommand {
     Put(PutRequest),
     /// Deletes the keys of a range.
     DeleteRange(DeleteRangeRequest),
-    /// Compares, then runs one of two lists of operations, atomically.
+    /// Evaluates comparisons, then runs one of two lists of operations, atomically.
     Txn(TxnRequest),
     /// Compacts the history below a revision.
     Compact {
         /// The oldest revision that stays readable.
         revision: i64,
-        /// In etcd, whether the client waits until the history is removed from the database. It has
-        /// no effect here: files are always deleted in the background.
+        /// etcd's flag for waiting until the history is removed from the database. It has no effect
+        /// here: files are always deleted in the background.
         physical: bool,
     },
 }
@@ -38,18 +38,18 @@ pub enum KeyCommand {
 /// The response to a [`KeyCommand`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyResponse {
-    /// To a put.
+    /// The response to a put.
     Put(PutResponse),
-    /// To a delete.
+    /// The response to a delete.
     DeleteRange(DeleteRangeResponse),
-    /// To a transaction.
+    /// The response to a transaction.
     Txn(TxnResponse),
-    /// To a compaction.
+    /// The response to a compaction, which carries no data.
     Compact,
 }
 
 impl KeyCommand {
-    /// The checks that need no state.
+    /// Validates the command, without looking at the state.
     pub(crate) fn check(&self, limits: Limits) -> Result<(), Rejection> {
         match self {
             Self::Put(request) => check_put(request),
@@ -60,9 +60,12 @@ impl KeyCommand {
         }
     }
 
-    /// Whether applying the command may take more work than `count` small keys do, or read from a
-    /// disk. Takes time in proportion to `count` at most. (Changes within the transaction itself
-    /// are not considered.)
+    /// Whether applying the command may read from a disk, or take more work than changing `count`
+    /// small keys. `keeps_response` says that a session keeps the response, whose values must then
+    /// be read.
+    ///
+    /// The check takes time in proportion to `count` at most. It ignores the effect of a
+    /// transaction's writes on its later operations.
     pub(crate) fn is_heavy(&self, keys: &Keys, count: usize, keeps_response: bool) -> bool {
         let mut allowance = Allowance { keys, left: count, keeps_response };
         match self {
@@ -76,7 +79,11 @@ impl KeyCommand {
 }
 
 impl KeyResponse {
-    /// The response with all deferred reads done.
+    /// Executes all deferred reads, and returns the complete response.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a read sorts by value, and a value cannot be read.
     pub fn settled(self) -> Result<Self, ValueError> {
         match self {
             Self::Txn(response) => response.settled().map(Self::Txn),
@@ -96,7 +103,8 @@ impl HasValues for KeyResponse {
     }
 }
 
-/// Whether a transaction that only reads may wait for a disk, before its response is loaded.
+/// Whether executing a read-only transaction may wait for a disk, not counting the loading of the
+/// response's values. Examines about `count` keys at most.
 pub(crate) fn reads_from_disk(keys: &Keys, request: &TxnRequest, count: usize) -> bool {
     fn needs_values(request: &TxnRequest) -> bool {
         request.compare.iter().any(|compare| matches!(compare.operand, Operand::Value(_)))
@@ -157,8 +165,8 @@ impl Keys {
 
 /// The effect of ending leases on the keys.
 impl Keys {
-    /// Deletes the keys that are attached to a lease: in one revision, or none if there are no
-    /// keys.
+    /// Deletes the keys that are attached to a lease, in one new revision. If the lease has no
+    /// keys, the revision does not change.
     pub(crate) fn end_lease(&mut self, lease: i64, applying: &mut Applying) {
         let mut writer = Writer::new(self, Responses::None);
         writer.delete_leased(lease);
@@ -167,26 +175,28 @@ impl Keys {
     }
 }
 
-/// Copying or comparing this many bytes of the state counts as touching one more key.
+/// The number of bytes of the state whose copying or comparison counts as much work as one key.
 pub(crate) const BYTES_PER_KEY: usize = 4096;
 
-/// Counts down the number of keys that may be touched.
+/// A work budget, in keys, for deciding whether a command is heavy. Each `takes` method charges the
+/// cost of an operation, and returns false if the budget is exceeded or a disk is needed.
 struct Allowance<'a> {
     keys: &'a Keys,
     left: usize,
-    /// A session keeps the response, with its values.
+    /// Whether a session keeps the response, so that apply must load the response's values.
     keeps_response: bool,
 }
 
 impl Allowance<'_> {
-    /// Subtracts a number of keys; false if there are not enough left.
+    /// Charges `count` keys. Returns false if that exceeds the budget.
     fn takes(&mut self, count: usize) -> bool {
         let is_enough = count <= self.left;
         self.left = self.left.saturating_sub(count);
         is_enough
     }
 
-    /// Subtracts the keys of a range, and the `bytes` of each that are copied or compared.
+    /// Charges the keys of a range, and the `bytes` of each record that are copied or compared. A
+    /// single key is free. Returns false if the budget is exceeded.
     fn takes_range(
         &mut self,
         key: &[u8],
@@ -200,8 +210,8 @@ impl Allowance<'_> {
         self.takes(records.len()) && self.takes(records.map(bytes).sum::<usize>() / BYTES_PER_KEY)
     }
 
-    /// False if the values of a range `are_read`, and one of them is on disk. The range must have
-    /// been taken.
+    /// Whether an operation on a range needs no disk: its values are not read (`are_read`), or are
+    /// all in memory. Scans the range, so the caller must have charged it.
     fn is_in_memory(&self, are_read: bool, key: &[u8], range_end: &[u8]) -> bool {
         !are_read
             || !self
@@ -223,11 +233,12 @@ impl Allowance<'_> {
         let are_read = self.keeps_response || request.sort_target == SortTarget::Value;
         self.takes_range(&request.key, &request.range_end, |_| 0)
             && self.is_in_memory(are_read, &request.key, &request.range_end)
-            // To look at an old revision may take as long as the read itself.
+            // Finding out which values of an old revision are on disk may take as long as the read
+            // itself, so assume that some are.
             && !(are_read && request.revision > 0)
     }
 
-    /// A tombstone has a copy of its key.
+    /// Charges a delete, including the bytes of its keys, which the tombstones copy.
     fn takes_delete(&mut self, request: &DeleteRangeRequest) -> bool {
         self.takes_range(&request.key, &request.range_end, |record| record.key().len())
             && self.is_in_memory(
@@ -247,8 +258,8 @@ impl Allowance<'_> {
             )
     }
 
-    /// Each operation after the first counts as a key: nested transactions may have a hundred
-    /// thousand of them.
+    /// Charges a transaction with both its branches. Each comparison or operation after the first
+    /// also counts as a key, because nested transactions may have a hundred thousand operations.
     fn takes_txn(&mut self, request: &TxnRequest) -> bool {
         let TxnRequest { compare, success, failure } = request;
         self.takes((compare.len() + success.len() + failure.len()).saturating_sub(1))

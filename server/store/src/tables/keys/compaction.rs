@@ -6,9 +6,9 @@ use super::state::Keys;
 use crate::{Rejection, Revision};
 
 impl Keys {
-    /// Discards what no read at or above `revision` can see.
+    /// Discards the records that no read at or above `revision` can see.
     ///
-    /// It takes time proportional to the changes since the last compaction: one pass over them,
+    /// This takes time proportional to the changes since the last compaction: one pass over them,
     /// which looks up only the tombstones that are dropped. The memory is freed with the last
     /// snapshot that uses it. So a caller can keep a snapshot during the compaction and drop it on
     /// another thread, where the memory is then freed.
@@ -30,7 +30,8 @@ impl Keys {
         Ok(())
     }
 
-    /// Raises the revision without a change, and compacts there.
+    /// Advances the latest revision to `revision` without changing a key, and compacts at that
+    /// revision.
     pub(crate) fn skip_to(&mut self, revision: i64) {
         assert!(revision > self.revision, "revisions only rise");
         self.revision = revision;
@@ -45,9 +46,9 @@ impl Keys {
             tombstones.fold(0, |sum, record| sum.wrapping_add(record.hash()));
     }
 
-    /// The records before `revision` that reads at it still need: the predecessor of each first
-    /// change after it, in order. Subtracts all predecessors from before `revision` from the
-    /// totals.
+    /// Returns the revisions, sorted, of the records before `revision` that were superseded after
+    /// it, which reads at `revision` still need. Also subtracts from the totals every record before
+    /// `revision` that was superseded at or after it.
     fn predecessors_across(&mut self, revision: i64) -> Vec<Revision> {
         let mut needed = Vec::new();
         for record in self.history.iter_from(revision) {
@@ -101,8 +102,8 @@ impl Keys {
         Bases::of_sorted(bases)
     }
 
-    /// Drops the pair of a key that changed again by the compact revision: it is not remembered
-    /// anywhere.
+    /// Drops the current put of a key that changed again at or before the compact revision, without
+    /// keeping it as a base. Used when a checkpoint part is restored.
     pub(crate) fn drop_compacted(&mut self, key: &[u8]) {
         let Some(old) = self.live.remove(key) else { return };
         self.detach(&old);

@@ -26,9 +26,9 @@ pub struct HashKv {
     /// CRC-32C of all records up to `hash_revision`.
     pub hash: u32,
     /// The oldest readable revision at the time of the computation; -1 before the first compaction.
-    /// Two hashes can be compared only if these are equal.
+    /// Two hashes can be compared only if their compact revisions are equal.
     pub compact_revision: i64,
-    /// The revision up to which it was computed.
+    /// The revision up to which the hash was computed.
     pub hash_revision: i64,
 }
 
@@ -49,7 +49,8 @@ pub(crate) fn hash_kv(keys: &Keys, revision: i64) -> Result<HashKv, Rejection> {
     Ok(HashKv { hash, compact_revision, hash_revision })
 }
 
-/// The hash of the state `before` a compaction at `revision`, as the compaction computes it.
+/// Returns the hash that etcd computes during a compaction at `revision`, given the state `before`
+/// that compaction.
 pub(crate) fn at_compaction(before: &Keys, revision: i64) -> HashKv {
     // A compaction keeps the deletes at its own revision; a request for a hash does not include
     // them.
@@ -74,11 +75,11 @@ fn hash_records(keys: &Keys, revision: i64, finds_one: bool) -> u32 {
     let mut buffer = Vec::new();
     for record in records.take_while(|record| record.revision().main <= revision) {
         // etcd leaves out a tombstone at the compact revision, because its older versions remove
-        // that tombstone,
+        // that tombstone.
         if record.revision().main == compact_revision && record.is_tombstone() {
             continue;
         }
-        // and records up to there that have been superseded since.
+        // It also leaves out records up to the compact revision that were superseded since.
         if record.revision().main <= compact_revision && superseded.contains(&record.revision()) {
             continue;
         }
@@ -87,10 +88,12 @@ fn hash_records(keys: &Keys, revision: i64, finds_one: bool) -> u32 {
     crc
 }
 
-/// The records up to the compact revision that a later change up to `revision` has superseded. If
-/// etcd finds nothing to keep at `revision`, it treats that as "never compacted", and leaves out
-/// only what the compaction has removed: records superseded by another change in the compact
-/// revision itself.
+/// Returns the revisions of the records up to the compact revision that a later change up to
+/// `revision` has superseded.
+///
+/// If etcd finds nothing to keep at `revision` (`finds_one` is false), it treats that as "never
+/// compacted", and leaves out only what the compaction has removed: records superseded by another
+/// change in the compact revision itself.
 fn superseded_at(keys: &Keys, revision: i64, finds_one: bool) -> BTreeSet<Revision> {
     let compact_revision = keys.compact_revision();
     if revision < compact_revision {
@@ -105,23 +108,24 @@ fn superseded_at(keys: &Keys, revision: i64, finds_one: bool) -> BTreeSet<Revisi
         .collect()
 }
 
-/// Whether etcd finds any pair to keep at `revision`.
+/// Whether etcd's hash computation finds any pair that a compaction at `revision` would keep.
 fn finds_a_pair(keys: &Keys, revision: i64) -> bool {
     // A negative revision is hashed as a time before all revisions.
     revision >= keys.compact_revision()
         && keys.iter_at(&Interval::From(b""), revision).any(|record| is_found(record, revision))
 }
 
-/// Whether etcd finds this pair, the key's newest at `revision`, when it looks for pairs to keep.
-/// It does not find a pair that was deleted and put again in that same revision: its search stops
-/// at the delete.
+/// Whether etcd's search for pairs to keep finds `record`, the newest record of its key at
+/// `revision`. The search misses a key that was deleted and put again in that same revision,
+/// because it stops at the delete.
 fn is_found(record: &Record, revision: i64) -> bool {
     let follows_a_delete_in =
         |main| record.previous().is_some_and(|previous| previous.revision.main == main);
     record.revision().main < revision || !follows_a_delete_in(revision)
 }
 
-/// Continues a checksum with what etcd stores for a record: the revision as key, the pair as value.
+/// Extends `crc` with the bytes that etcd stores for a record: the revision as the key, and the
+/// pair as the value. `out` is a scratch buffer.
 fn append_record(mut crc: u32, record: &Record, out: &mut Vec<u8>) -> u32 {
     out.clear();
     out.extend_from_slice(&record.revision().main.to_be_bytes());

@@ -1,7 +1,7 @@
 //! All changes since the compaction, in the order of their revisions, in blocks.
 //!
-//! A clone costs two counters; a compaction drops whole blocks; a reader can continue from any
-//! revision. This module does not interpret the records.
+//! A clone only increments two reference counts; a compaction drops whole blocks; a reader can
+//! continue from any revision. This module does not interpret the records.
 
 use std::sync::Arc;
 
@@ -10,8 +10,9 @@ use imbl::OrdMap;
 use super::record::Record;
 use crate::Revision;
 
-/// Records in a block. Small, because a write after a snapshot copies the last block's pointers;
-/// large enough that the map of blocks has only a hundredth of the size of the records.
+/// The number of records in a full block. It is small because a write after a snapshot copies the
+/// last block's pointers, but large enough that the map of blocks takes only a hundredth of the
+/// records' memory.
 const BLOCK_RECORDS: usize = 64;
 
 type Block = Arc<Vec<Record>>;
@@ -59,7 +60,7 @@ impl History {
         Some(&block[at])
     }
 
-    /// The first record whose main revision is at least `main`, and those after it.
+    /// Returns the records whose main revision is at least `main`, in order.
     pub(crate) fn iter_from(&self, main: i64) -> impl Iterator<Item = &Record> {
         let start = Revision { main, sub: 0 };
         // The block that begins before `start` may hold it, or may end before it.
@@ -72,8 +73,8 @@ impl History {
             .skip_while(move |record| record.revision() < start)
     }
 
-    /// The records at or after `start` that are in the same block as the first of them. None if
-    /// there are no more.
+    /// Returns the first record at or after `start`, together with the rest of its block; `None` if
+    /// there is no such record.
     pub(crate) fn run_from(&self, start: Revision) -> Option<Run> {
         let before = self.sealed.get_prev(&start).map(|(_, block)| block);
         let after = self.sealed.get_next(&start).map(|(_, block)| block);
@@ -99,16 +100,17 @@ impl History {
     }
 }
 
-/// Some consecutive records. They stay valid even if the history drops them.
+/// An iterator over consecutive records of one block. It stays valid even if the history drops the
+/// block.
 #[derive(Debug)]
 pub(crate) struct Run {
-    /// Not empty.
+    /// The block, which is never empty.
     block: Block,
     next: usize,
 }
 
 impl Run {
-    /// Where the records after these begin.
+    /// The revision just after the run's last record, from which the next run can be requested.
     pub(crate) fn end(&self) -> Revision {
         let last = self.block.last().expect("it was found in the block").revision();
         Revision { sub: last.sub + 1, ..last }
@@ -133,7 +135,7 @@ mod tests {
     use super::*;
     use crate::tables::keys::record::Change;
 
-    /// Several hundred revisions of one to three changes each, with some gaps.
+    /// Generates up to 400 ascending revisions of one to three changes each, with some gaps.
     fn revisions() -> impl Strategy<Value = Vec<Revision>> {
         proptest::collection::vec((1..3_i64, 1..4_u32), 0..400).prop_map(|steps| {
             let mut main = 1;

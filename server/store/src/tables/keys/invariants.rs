@@ -22,7 +22,7 @@ pub(crate) fn check(keys: &Keys) {
     check_leased(keys);
 }
 
-/// `leased` contains exactly the present keys that are attached to a lease.
+/// Checks that `leased` contains exactly the present keys that are attached to a lease.
 fn check_leased(keys: &Keys) {
     let of =
         |record: &Record| record.lease().map(|lease| (lease, Bytes::copy_from_slice(record.key())));
@@ -63,7 +63,8 @@ fn check_dead(keys: &Keys) {
     }
 }
 
-/// Below the compact revision there are exactly the records that reads at it need.
+/// Checks that `bases` contains exactly the superseded records that reads at the compact revision
+/// need.
 fn check_bases(keys: &Keys) {
     let compact_revision = keys.compact_revision();
     let mut needed = BTreeSet::new();

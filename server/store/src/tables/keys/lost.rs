@@ -1,5 +1,4 @@
-//! Values that no member can read: which keys they belong to, and what is left of the state without
-//! them.
+//! Lost values, which no member can read: finding their keys, and removing them from the state.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,17 +14,18 @@ use crate::{DeleteRangeRequest, Revision};
 /// A put whose value is lost.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LostValue {
-    /// Its key.
+    /// The key of the put.
     pub key: Bytes,
-    /// Its revision.
+    /// The revision of the put.
     pub revision: Revision,
-    /// Whether the key still has this value. Otherwise it is only history.
+    /// Whether this is the key's current value, rather than a value in its history.
     pub is_current: bool,
 }
 
 impl fmt::Display for LostValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        /// A key may be as long as a request.
+        /// The length at which a displayed key is truncated, since a key may be as long as a
+        /// request.
         const MAX_SHOWN_BYTES: usize = 1024;
         let (shown, rest) = self.key.split_at(self.key.len().min(MAX_SHOWN_BYTES));
         let more = if rest.is_empty() { "" } else { "..." };
@@ -49,8 +49,8 @@ impl Keys {
         lost
     }
 
-    /// Deletes the keys that have these values, and compacts just enough to drop them. Leaving out
-    /// only their records would make reads of the past return older values.
+    /// Deletes the keys whose current value is lost, and compacts just far enough to drop all lost
+    /// values. Omitting only their records would make reads at old revisions return older values.
     pub(crate) fn drop_values(&mut self, lost: &[LostValue]) {
         let mut writer = Writer::new(self, Responses::None);
         for LostValue { key, .. } in lost.iter().filter(|it| it.is_current) {

@@ -1,8 +1,8 @@
-//! Which values in files a command may need when it is applied.
+//! Finds the values in files that a command may need when it is applied.
 //!
-//! A committed command cannot fail for lack of a value, since another member may have it: apply
-//! waits for a repair instead. So a member reads these values before it proposes the command. Other
-//! commands may be applied in between, so both branches of a transaction count, and every
+//! A committed command cannot fail for lack of a value, since another member may have the value:
+//! apply waits for a repair instead. So a member reads these values before it proposes the command.
+//! Other commands may be applied in between, so both branches of a transaction count, and every
 //! comparison.
 
 use std::collections::BTreeMap;
@@ -21,26 +21,27 @@ use crate::{
     StoredValue, TxnRequest, Value, ValueRef,
 };
 
-/// How a command uses values of the state.
+/// One way in which a command uses values of the state.
 #[derive(Clone, Copy)]
 pub(crate) enum Use<'a> {
-    /// It compares them with this operand.
+    /// A comparison compares the values of its range with this operand.
     Compare(&'a Compare, &'a Bytes),
-    /// A put keeps the value of this key.
+    /// A put with `ignore_value` copies the current value of this key.
     Copy(&'a [u8]),
-    /// The response has the previous values of this key or range.
+    /// The response contains the previous values of the range with this key and range end.
     Previous(&'a [u8], &'a [u8]),
-    /// The response has the result of this read.
+    /// The response contains the values of this read.
     Range(&'a RangeRequest),
 }
 
 impl Use<'_> {
-    /// Whether it is part of the response, which apply loads only for a session.
+    /// Whether the values are needed only for the response, which apply loads only for a session.
     pub(crate) fn is_of_response(self) -> bool {
         matches!(self, Use::Previous(..) | Use::Range(_))
     }
 
-    /// Whether a value may have to be read from a file for it.
+    /// Whether this use may have to read a value from a file. An equality test with a short operand
+    /// never does, since values in files are longer.
     pub(crate) fn may_read_file(self) -> bool {
         let Use::Compare(compare, operand) = self else { return true };
         !matches!(compare.relation, Relation::Equal | Relation::NotEqual)
@@ -93,12 +94,13 @@ fn uses_of_txn<'a>(request: &'a TxnRequest, visit: &mut dyn FnMut(Use<'a>)) {
     }
 }
 
-/// Collects the values for the uses of one command.
+/// A collector of the values in files that one command may need.
 pub(crate) struct Needs<'a> {
     keys: &'a Keys,
-    /// Apply loads this many bytes of the values in a response.
+    /// The maximum total size of the values that apply loads for a response, in bytes.
     response_bytes: usize,
-    /// How many more keys are looked at. Apply refuses a transaction that compares more.
+    /// The number of keys that may still be examined. It starts at the limit beyond which apply
+    /// rejects a transaction.
     left: usize,
     values: BTreeMap<ValueRef, StoredValue>,
 }
@@ -132,7 +134,8 @@ impl<'a> Needs<'a> {
                 self.add_response(keys.iter_latest(&Interval::parse(key, range_end)).map(find));
             }
             Use::Range(request) if self.left > 0 => {
-                // The state may be behind the revision. What it lacks will come with the log.
+                // This state may be behind the requested revision. The values that it lacks will
+                // arrive with the log.
                 let request = RangeRequest {
                     revision: request.revision.min(keys.revision()),
                     ..request.clone()
@@ -151,7 +154,7 @@ impl<'a> Needs<'a> {
         }
     }
 
-    /// The values, in the order of their revisions.
+    /// Returns the collected values, in revision order.
     pub(crate) fn into_values(self) -> Vec<StoredValue> {
         self.values.into_values().collect()
     }

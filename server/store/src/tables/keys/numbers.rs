@@ -1,45 +1,48 @@
-//! The small numbers of a record, in few bytes.
+//! The compact in-memory encoding of a record's integer fields.
 //!
-//! Each is a varint, and zeros at the end are left out. Together they take about 18 bytes instead
-//! of 72, and four for the first put of a key (ADR 26). These bytes never leave the memory of the
-//! process.
+//! Each field is a varint, and trailing zeros are omitted. Together the fields take about 18 bytes
+//! instead of 72, and four for the first put of a key (ADR 26). These bytes never leave the memory
+//! of the process.
 
 use crate::wire::put_varint;
 
-/// Their order: those that are read most come first, and those that are usually 0 last.
+/// An integer field of a record, in encoding order: the most frequently read fields come first, and
+/// the fields that are usually 0 last.
 #[derive(Clone, Copy)]
 pub(super) enum Number {
     KeyBytes,
     Main,
     Sub,
-    /// The version with its lowest bit flipped: 0 for the first put, 1 for a tombstone.
+    /// The key's version with its lowest bit flipped: 0 for the first put, 1 for a tombstone.
     Version,
-    /// How many revisions earlier the key was created.
+    /// The record's main revision minus the key's create revision.
     SinceCreation,
-    /// How many revisions earlier its previous change was, plus one; 0 if none is known.
+    /// The distance in revisions to the key's previous change, plus one; 0 if no previous change is
+    /// known.
     SincePrevious,
     PreviousBytes,
     ChangesBefore,
-    /// How many revisions before the previous change its milestone is.
+    /// The distance in revisions from the previous change back to its milestone.
     SinceMilestone,
     PreviousSub,
     MilestoneSub,
     Lease,
 }
 
-/// All numbers of a record.
+/// The decoded integer fields of a record.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Numbers([u64; Number::Lease as usize + 1]);
 
 impl Numbers {
-    /// The most bytes that they take: six of them have 64 bits, and the other six at most 35.
+    /// The maximum encoded size: six fields have 64 bits, and the other six at most 35.
     pub(super) const MAX_BYTES: usize = 6 * 10 + 6 * 5;
 
     pub(super) fn decode(mut bytes: &[u8]) -> Numbers {
         Numbers(std::array::from_fn(|_| take(&mut bytes)))
     }
 
-    /// Any number of zeros may follow these bytes.
+    /// Appends the fields to `out`, without trailing zeros. The result may be padded with zero
+    /// bytes.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let count = self.0.iter().rposition(|&number| number != 0).map_or(0, |last| last + 1);
         self.0[..count].iter().for_each(|&number| put_varint(number, out));
@@ -55,7 +58,7 @@ impl Numbers {
 }
 
 impl Number {
-    /// Decodes no further than to this one.
+    /// Decodes this field from a record's encoded fields, without decoding the fields after it.
     #[inline]
     pub(super) fn read(self, mut bytes: &[u8]) -> u64 {
         // Each number takes a byte at least, and most records end early.
@@ -69,7 +72,7 @@ impl Number {
     }
 }
 
-/// The next number; 0 at the end.
+/// Decodes the next varint and advances `bytes`; returns 0 if `bytes` is empty.
 #[inline]
 fn take(bytes: &mut &[u8]) -> u64 {
     let mut value = 0;

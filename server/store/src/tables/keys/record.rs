@@ -14,63 +14,67 @@ use super::values::Values;
 use crate::hash::Hasher;
 use crate::{KeyValue, Revision, Value, ValueRef, ValueView, is_movable};
 
-/// A put, or the tombstone that a delete leaves. A clone is the same record.
+/// One change of one key: a put, or the tombstone that a delete leaves. A clone shares the
+/// allocation.
 #[derive(Clone)]
 pub(crate) struct Record(ThinArc<Head, u8>);
 
-/// Each byte here is there a million times.
+/// The fixed header of a record's allocation. There are millions of records, so every byte counts.
 ///
-/// The bytes after it are: the length of the record's [`Numbers`], these numbers, the key, and the
-/// value. If the first byte has the bit [`IS_STORED`], there are only the value's length and
-/// checksum.
+/// The header is followed by one byte with the length of the record's [`Numbers`], these numbers,
+/// the key, and the value. If the length byte has the bit [`IS_STORED`], the value is replaced by
+/// its length and checksum.
 #[derive(Clone, Copy)]
 struct Head {
-    /// Covers the revision, the key and the change; see [`crate::StateHash`].
+    /// The hash of the revision, the key and the change; see [`crate::StateHash`].
     hash: u64,
 }
 
+/// The bit of a record's first byte that says that the record holds its value by reference.
 const IS_STORED: u8 = 0x80;
 const _: () = assert!(Numbers::MAX_BYTES + PREVIOUS_BYTES < IS_STORED as usize);
 
-/// What the numbers of a [`Previous`] seldom exceed.
+/// The space that is reserved for the encoded fields of a [`Previous`], which seldom need more.
 const PREVIOUS_BYTES: usize = 11;
 
-/// The key's previous change, if this member has it; a compaction may have dropped the record. Not
-/// part of the state that members compare: it only speeds up lookups.
+/// A record's link to the previous change of its key, whose record a compaction may have dropped.
+/// The link only speeds up lookups, and is not part of the state that members compare.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Previous {
     pub(crate) revision: Revision,
-    /// The length of its key and value; 0 for a tombstone. Stored here so that a compaction can
-    /// subtract its size without a lookup.
+    /// The length of the previous record's key and value; 0 for a tombstone. Stored here so that a
+    /// compaction can subtract that record's size without a lookup.
     data_bytes: u32,
-    /// Whether it has its value by reference.
+    /// Whether the previous record holds its value by reference.
     is_stored: bool,
     has_lease: bool,
-    /// How many changes of the key came before it.
+    /// The number of changes of the key before the previous record.
     changes_before: u32,
-    /// The newest of them, or it itself, whose own count is a multiple of [`MILESTONE_CHANGES`]: a
-    /// way to skip many at once.
+    /// The revision of the key's newest change, up to and including the previous record, whose
+    /// `changes_before` is a multiple of [`MILESTONE_CHANGES`]. A lookup follows it to skip many
+    /// changes at once.
     pub(crate) milestone: Revision,
 }
 
-/// A read at an old revision goes back from milestone to milestone and then change by change, so
-/// that it stays fast for keys that change all the time.
+/// The number of changes of a key between two milestones. A read at an old revision goes back from
+/// milestone to milestone and then change by change, so that it stays fast for keys that change all
+/// the time.
 const MILESTONE_CHANGES: u32 = 128;
 
-/// What happened to the key.
+/// The content of a record besides its key and revision: the fields of a put, or a delete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Change<'a> {
     Put { create_revision: i64, version: i64, lease: i64, value: ValueView<'a> },
     Delete,
 }
 
-/// The size of a record besides its key and value: its numbers, its entries in map and history, and
-/// what the allocator adds.
+/// The approximate memory of a record besides its key and value, in bytes: its numbers, its entries
+/// in the tree and the history, and the allocator's overhead.
 pub(crate) const RECORD_OVERHEAD_BYTES: u64 = 160;
 
 impl Change<'_> {
-    /// Whether the record can follow the key's previous record `old` (none: the key did not exist)
-    /// at this revision.
+    /// Whether this change, made at `revision`, is a valid successor of the key's current put `old`
+    /// (`None` if the key does not exist).
     pub(crate) fn follows(&self, revision: Revision, old: Option<&Record>) -> bool {
         match (self, old.map(Record::change)) {
             (Self::Delete, Some(Change::Put { .. })) => true,
@@ -87,12 +91,13 @@ impl Change<'_> {
 }
 
 impl Previous {
-    /// The size that counts since it was superseded. That of a tombstone counts from the start.
+    /// The size that the previous record added to the superseded total when it was superseded; 0
+    /// for a tombstone, which counts toward that total from its creation.
     pub(crate) fn superseded_bytes(&self) -> u64 {
         if self.data_bytes == 0 { 0 } else { u64::from(self.data_bytes) + RECORD_OVERHEAD_BYTES }
     }
 
-    /// The size of its value, if its key has this length.
+    /// The size of the previous record's value, given the length of its key.
     pub(super) fn value_bytes(&self, key_bytes: usize) -> ValueBytes {
         ValueBytes::of(
             (self.data_bytes as usize).saturating_sub(key_bytes),
@@ -101,7 +106,7 @@ impl Previous {
         )
     }
 
-    /// Enters it among the numbers of a record of the revision `main`.
+    /// Writes this link into the `numbers` of a record whose main revision is `main`.
     fn enter(&self, main: i64, numbers: &mut Numbers) {
         let Previous { revision, data_bytes, is_stored, has_lease, changes_before, milestone } =
             *self;
@@ -128,7 +133,8 @@ impl Record {
         Self::with_space(revision, key, change, previous, 0)
     }
 
-    /// A record that [`Self::follow`] will probably not have to copy.
+    /// Creates a record without a link to its predecessor, but with spare bytes so that
+    /// [`Self::follow`] can usually add the link in place.
     pub(super) fn unlinked(revision: Revision, key: &[u8], change: Change<'_>) -> Self {
         let is_first = matches!(change, Change::Put { version: 1, .. });
         Self::with_space(revision, key, change, None, if is_first { 0 } else { PREVIOUS_BYTES })
@@ -157,7 +163,8 @@ impl Record {
         numbers.set(Number::Main, main as u64);
         numbers.set(Number::Sub, sub.into());
         numbers.set(Number::Version, version as u64 ^ 1);
-        // A checkpoint may say anything here, and is checked later.
+        // The subtraction wraps because a corrupt checkpoint may have any create revision. It is
+        // validated later.
         numbers.set(Number::SinceCreation, main.wrapping_sub(create_revision) as u64);
         numbers.set(Number::Lease, lease as u64);
         if let Some(previous) = previous {
@@ -171,7 +178,7 @@ impl Record {
                 (reference.as_flattened(), IS_STORED)
             }
         };
-        // The library takes one slice, so there is a copy for a moment.
+        // `ThinArc` is built from one slice, so the bytes are assembled in a temporary buffer.
         let mut bytes = Vec::with_capacity(1 + Numbers::MAX_BYTES + key.len() + value.len());
         bytes.push(0);
         numbers.encode(&mut bytes);
@@ -186,7 +193,7 @@ impl Record {
         &self.0.header.header
     }
 
-    /// The numbers; and the key with the value.
+    /// Splits the record's bytes into the encoded numbers, and the key with the value.
     fn parts(&self) -> (&[u8], &[u8]) {
         let bytes = &self.0.slice;
         bytes[1..].split_at(usize::from(bytes[0] & !IS_STORED))
@@ -201,7 +208,7 @@ impl Record {
         self.number(Number::Main) as i64
     }
 
-    /// 0 for a tombstone.
+    /// The key's version; 0 for a tombstone.
     fn version(&self) -> i64 {
         self.number(Number::Version) as i64 ^ 1
     }
@@ -232,7 +239,7 @@ impl Record {
         self.0.slice[0] & IS_STORED != 0
     }
 
-    /// The reference to its value, if it has only that.
+    /// The reference to the record's value; `None` if the record holds the value itself.
     #[inline]
     pub(crate) fn reference(&self) -> Option<ValueRef> {
         let mut bytes = self.is_stored().then(|| &self.data()[self.key().len()..])?;
@@ -243,18 +250,19 @@ impl Record {
         })
     }
 
-    /// The value for a response. It does no I/O.
+    /// Returns the record's value for a response, without I/O: a value in a file is returned by
+    /// reference.
     pub(crate) fn find_value(&self, values: &Values) -> Value {
         let own = || Bytes::from_owner(Data(self.clone())).slice(self.key().len()..).into();
         self.reference().map_or_else(own, |reference| values.get(reference))
     }
 
-    /// Whether reading its value may wait for a disk.
+    /// Whether reading the record's value may wait for a disk.
     pub(crate) fn is_on_disk(&self, values: &Values) -> bool {
         self.reference().is_some_and(|reference| !values.is_unsaved(reference))
     }
 
-    /// The length of its key and value, wherever that is.
+    /// The combined length of the key and the value, even if the value is held by reference.
     fn data_bytes(&self) -> usize {
         if self.is_stored() { self.key().len() + self.value().len() } else { self.data().len() }
     }
@@ -291,7 +299,7 @@ impl Record {
         })
     }
 
-    /// What the key's next change must store about this one.
+    /// Returns the link to this record, which the next record of the same key stores.
     pub(crate) fn as_previous(&self) -> Previous {
         let revision = self.revision();
         let previous = self.previous();
@@ -310,7 +318,8 @@ impl Record {
         }
     }
 
-    /// Says which change of its key came before. Nobody else may have the record yet.
+    /// Links this record to `before`, the previous record of its key. The record must not be shared
+    /// yet.
     pub(super) fn follow(&mut self, before: &Self) {
         let previous = before.as_previous();
         let space = self.parts().0;
@@ -333,12 +342,12 @@ impl Record {
         hash(self.revision(), self.key(), self.change())
     }
 
-    /// Whether its bytes are still those that it was created with.
+    /// Whether the record still matches the hash that was computed at its creation.
     pub(crate) fn is_intact(&self) -> bool {
         self.hash() == self.hash_from_scratch()
     }
 
-    /// Whether both are the same one in memory.
+    /// Whether `self` and `other` share one allocation.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         std::ptr::eq(self.head(), other.head())
     }
@@ -352,7 +361,7 @@ impl Record {
         self.main().wrapping_sub(self.number(Number::SinceCreation) as i64)
     }
 
-    /// The lease that the pair is attached to.
+    /// The id of the lease that the key is attached to, if any.
     pub(crate) fn lease(&self) -> Option<i64> {
         Some(self.number(Number::Lease) as i64).filter(|&lease| lease != 0)
     }
@@ -362,17 +371,18 @@ impl Record {
         self.data_bytes() as u64 + RECORD_OVERHEAD_BYTES
     }
 
-    /// Its approximate size in memory.
+    /// The approximate size of the record in memory, without a value that it holds by reference.
     pub(crate) fn resident_bytes(&self) -> u64 {
         self.data().len() as u64 + RECORD_OVERHEAD_BYTES
     }
 
-    /// The size of its key and value in a response.
+    /// The size of the record's key and value in a response, in bytes.
     pub(crate) fn pair_bytes(&self, keys_only: bool) -> usize {
         if keys_only { self.key().len() } else { self.data_bytes() }
     }
 
-    /// The pair that a put created, whose key and value are not copied; `None` for a tombstone.
+    /// Returns the pair that a put created, without copying its key or value; `None` for a
+    /// tombstone.
     pub(crate) fn key_value(&self, values: &Values) -> Option<KeyValue> {
         self.key_value_with(|reference| values.get(reference))
     }
@@ -389,7 +399,7 @@ impl Record {
         Some(KeyValue { key, create_revision, mod_revision, version, value, lease })
     }
 
-    /// The pair in an event; after a delete only its key and the revision.
+    /// Returns the pair for a watch event. For a delete, only the key and `mod_revision` are set.
     pub(crate) fn changed_pair(&self, values: &Values) -> KeyValue {
         self.key_value(values).unwrap_or_else(|| KeyValue {
             key: Bytes::copy_from_slice(self.key()),
@@ -399,20 +409,20 @@ impl Record {
     }
 }
 
-/// Has the processor fetch these records from memory all at once. Otherwise it would wait for one
-/// after another.
+/// Prefetches the records into the CPU cache, so that their cache misses overlap.
 pub(super) fn read_ahead<'a>(records: impl IntoIterator<Item = &'a Record>) {
     let ends =
         |record: &Record| record.0.slice[0] ^ record.0.slice[record.0.slice.len().min(64) - 1];
     std::hint::black_box(records.into_iter().fold(0, |sum, record| sum ^ ends(record)));
 }
 
-/// The size of some values.
+/// The total size of a set of values, in bytes, in two overlapping categories.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct ValueBytes {
-    /// Those that do not count toward the index; the same on all members.
+    /// The size of the values that may be in files, and so do not count toward the index; the same
+    /// on all members.
     pub(super) movable: u64,
-    /// Those that this member has by reference.
+    /// The size of the values that this member holds by reference.
     pub(super) stored: u64,
 }
 
@@ -431,7 +441,7 @@ impl ValueBytes {
     }
 }
 
-/// The key and the value of a record, which stays as long as somebody has them.
+/// An owner for `Bytes` that exposes a record's key and value, and keeps the record alive.
 struct Data(Record);
 
 impl AsRef<[u8]> for Data {
@@ -460,7 +470,8 @@ fn hash(revision: Revision, key: &[u8], change: Change<'_>) -> u64 {
     };
     match change {
         Change::Put { create_revision, version, lease, value } => {
-            // By its checksum, so that it does not matter where the value is.
+            // The value is hashed by its checksum, so that the hash is the same whether the value
+            // is in memory or in a file.
             let ValueRef { len, crc, .. } = value.reference(revision);
             let numbers = [
                 create_revision as u64,

@@ -6,24 +6,24 @@
 
 use bytes::Bytes;
 
-/// Writes one key.
+/// A request to write one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PutRequest {
     /// The key; must not be empty.
     pub key: Bytes,
-    /// The value.
+    /// The new value.
     pub value: Bytes,
     /// The lease to attach the key to; 0 is none.
     pub lease: i64,
     /// Whether the response contains the previous pair.
     pub prev_kv: bool,
-    /// Keep the present value; the key must exist.
+    /// Whether to keep the key's current value; the key must then exist.
     pub ignore_value: bool,
-    /// Keep the present lease; the key must exist.
+    /// Whether to keep the key's current lease; the key must then exist.
     pub ignore_lease: bool,
 }
 
-/// Deletes the keys of a range.
+/// A request to delete the keys of a range.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeleteRangeRequest {
     /// The key, or the first key of the range; must not be empty.
@@ -34,13 +34,13 @@ pub struct DeleteRangeRequest {
     pub prev_kv: bool,
 }
 
-/// Reads the keys of a range.
+/// A request to read the keys of a range.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RangeRequest {
     /// The key, or the first key of the range; must not be empty.
     pub key: Bytes,
-    /// Empty: exactly `key`. One zero byte: all keys from `key` on. Otherwise the first key after
-    /// the range.
+    /// The end of the range, exclusive. If it is empty, the range is `key` alone. If it is one zero
+    /// byte, the range has all keys from `key` on.
     pub range_end: Bytes,
     /// The maximum number of pairs in the response; 0 or less is no limit.
     pub limit: i64,
@@ -48,66 +48,67 @@ pub struct RangeRequest {
     pub revision: i64,
     /// The direction of sorting.
     pub sort_order: SortOrder,
-    /// What to sort by.
+    /// The field to sort by.
     pub sort_target: SortTarget,
-    /// Whether local, possibly stale state is sufficient. Evaluated above the store; kept here
-    /// because a transaction with only such reads needs no round of messages.
+    /// Whether the member's local, possibly stale state is sufficient. The store's caller evaluates
+    /// this flag; it is kept here because a transaction with only such reads needs no read index.
     pub serializable: bool,
-    /// Leave the values empty.
+    /// Whether to leave the values empty.
     pub keys_only: bool,
-    /// Return only the count.
+    /// Whether to return only the count.
     pub count_only: bool,
-    /// Leave out pairs last modified before this revision; 0 is off. The next three fields work the
-    /// same way.
+    /// The lowest modification revision of the returned pairs; 0 disables this filter.
     pub min_mod_revision: i64,
-    /// Leave out pairs last modified after this revision.
+    /// The highest modification revision of the returned pairs; 0 disables this filter.
     pub max_mod_revision: i64,
-    /// Leave out pairs created before this revision.
+    /// The lowest create revision of the returned pairs; 0 disables this filter.
     pub min_create_revision: i64,
-    /// Leave out pairs created after this revision.
+    /// The highest create revision of the returned pairs; 0 disables this filter.
     pub max_create_revision: i64,
 }
 
 /// The direction in which a range is sorted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum SortOrder {
-    /// As stored, which is ascending by key.
+    /// No explicit order. As in etcd, the pairs then ascend by the sort target, which is the key by
+    /// default.
     #[default]
     None,
-    /// Smallest first.
+    /// Ascending order.
     Ascend,
-    /// Largest first.
+    /// Descending order.
     Descend,
-    /// A number that etcd's API does not define; refused by [`crate::check()`].
+    /// A sort order that etcd's API does not define; rejected by [`crate::check()`].
     Unknown,
 }
 
-/// What a range is sorted by.
+/// The field by which a range is sorted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum SortTarget {
-    /// The key.
+    /// The key's bytes.
     #[default]
     Key,
-    /// The number of changes since creation.
+    /// The version: the number of puts since the key was created.
     Version,
-    /// The revision of creation.
+    /// The revision in which the key was created.
     Create,
-    /// The revision of the last change.
+    /// The revision of the key's last change.
     Mod,
-    /// The value.
+    /// The value's bytes.
     Value,
-    /// A number that etcd's API does not define; refused by [`crate::check()`].
+    /// A sort target that etcd's API does not define; rejected by [`crate::check()`].
     Unknown,
 }
 
-/// If all comparisons hold, `success` is run, otherwise `failure`; one revision for all of it.
+/// A transaction: if all comparisons hold, `success` is executed, otherwise `failure`. All its
+/// changes share one revision.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TxnRequest {
-    /// All comparisons must hold; an empty list holds.
+    /// The comparisons, all of which must hold. An empty list holds.
     pub compare: Vec<Compare>,
-    /// The operations if the comparisons hold.
+    /// The operations to execute if all comparisons hold.
     pub success: Vec<RequestOp>,
-    /// The operations otherwise.
+    /// The operations to execute if a comparison does not hold.
     pub failure: Vec<RequestOp>,
 }
 
@@ -122,11 +123,11 @@ pub enum RequestOp {
     DeleteRange(DeleteRangeRequest),
     /// A nested transaction; its comparisons see the state before all writes of the outermost one.
     Txn(TxnRequest),
-    /// An operation whose union is unset; refused by [`crate::check()`].
+    /// An operation whose protobuf `oneof` is unset; rejected by [`crate::check()`].
     Unset,
 }
 
-/// One comparison: it must hold for every key of the range.
+/// A comparison of a transaction, which holds if it holds for every key of its range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Compare {
     /// The key, or the first key of the range; must not be empty.
@@ -135,40 +136,40 @@ pub struct Compare {
     pub range_end: Bytes,
     /// The required relation between the stored value and the given one.
     pub relation: Relation,
-    /// The field of the stored pair, and the given value.
+    /// The field of the stored pair to compare, with the given value.
     pub operand: Operand,
 }
 
 /// The relation of the stored value (left) to the given value (right).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Relation {
-    /// Both are equal.
+    /// The stored value equals the given value.
     Equal,
-    /// The stored value is greater.
+    /// The stored value is greater than the given value.
     Greater,
-    /// The stored value is less.
+    /// The stored value is less than the given value.
     Less,
-    /// The two differ.
+    /// The stored value differs from the given value.
     NotEqual,
-    /// A number that etcd's API does not define; it always holds, as in etcd.
+    /// A relation that etcd's API does not define; it always holds, as in etcd.
     Unknown,
 }
 
-/// What is compared, and with what.
+/// The field of a pair that a comparison tests, with the value to compare it to.
 ///
-/// etcd's message names the field and has the given value in a separate union. If the two do not
-/// match, the given value is 0 or empty; the conversion of the message does that.
+/// etcd's message names the field, and has the value in a separate `oneof`. If the two do not
+/// match, the conversion from protobuf uses 0 or the empty value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operand {
-    /// The number of changes since creation; 0 if the key is missing.
+    /// The key's version; 0 if the key is missing.
     Version(i64),
-    /// The revision of creation; 0 if the key is missing.
+    /// The revision in which the key was created; 0 if the key is missing.
     CreateRevision(i64),
-    /// The revision of the last change; 0 if the key is missing.
+    /// The revision of the key's last change; 0 if the key is missing.
     ModRevision(i64),
-    /// The value. A missing key has none, so no comparison with it holds.
+    /// The key's value. If the key is missing, the comparison never holds.
     Value(Bytes),
-    /// The lease; 0 if there is none.
+    /// The id of the key's lease; 0 if the key has no lease or is missing.
     Lease(i64),
     /// A field that etcd's API does not define; the two values count as equal, as in etcd.
     Unknown,
@@ -181,11 +182,12 @@ impl TxnRequest {
         self.ops().all(|op| matches!(op, RequestOp::Range(_)))
     }
 
-    /// Whether it may be answered from local state: it has at least one operation, and all are
-    /// serializable reads.
+    /// Whether the transaction may be served from local state: it has at least one operation, and
+    /// all its operations are serializable reads.
     ///
     /// etcd also serves a transaction that has only comparisons from local state, since it has no
-    /// operation that requires more; we do not, because the client did not ask for a stale answer.
+    /// operation that requires more. Tenure does not, because the client did not ask for a stale
+    /// response.
     pub fn is_serializable(&self) -> bool {
         let mut ops = self.ops().peekable();
         ops.peek().is_some()

@@ -12,20 +12,20 @@ pub struct KeyValue {
     pub key: Bytes,
     /// The revision in which the key was last created.
     pub create_revision: i64,
-    /// The revision of its last change.
+    /// The revision of the key's last change.
     pub mod_revision: i64,
     /// The number of puts since the key was created, including the first.
     pub version: i64,
     /// The value.
     pub value: Value,
-    /// The lease that it is attached to; 0 is none.
+    /// The id of the lease that the key is attached to; 0 for none.
     pub lease: i64,
 }
 
 /// The response to a put.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PutResponse {
-    /// The revision of the write; goes into the header.
+    /// The revision of the write, for the response header.
     pub revision: i64,
     /// The previous pair, if requested and if there was one.
     pub prev_kv: Option<KeyValue>,
@@ -34,10 +34,10 @@ pub struct PutResponse {
 /// The response to a delete.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeleteRangeResponse {
-    /// The store's revision after it; goes into the header. If nothing is deleted, there is no new
-    /// revision.
+    /// The store's revision after the delete, for the response header. If no key is deleted, there
+    /// is no new revision.
     pub revision: i64,
-    /// How many keys were deleted.
+    /// The number of deleted keys.
     pub deleted: i64,
     /// The previous pairs, if requested.
     pub prev_kvs: Vec<KeyValue>,
@@ -46,13 +46,13 @@ pub struct DeleteRangeResponse {
 /// The response to a read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RangeResponse {
-    /// The store's latest revision, even if an older one was read; goes into the header.
+    /// The store's latest revision, even if an older one was read, for the response header.
     pub revision: i64,
-    /// The pairs.
+    /// The key-value pairs that were read.
     pub kvs: Vec<KeyValue>,
     /// Whether there are more pairs than the `limit`.
     pub more: bool,
-    /// How many keys the range has at the requested revision, regardless of the limit and the
+    /// The number of keys in the range at the requested revision, regardless of the limit and the
     /// filters.
     pub count: i64,
 }
@@ -81,8 +81,8 @@ impl HasValues for RangeResponse {
     }
 }
 
-/// What a pair takes besides its key and value. It decides which responses sessions keep, so it
-/// must not depend on the build.
+/// The nominal size of a pair besides its key and value, in bytes. It affects which responses
+/// sessions keep, so it must not depend on the build.
 const PAIR_BYTES: usize = 96;
 
 fn pairs_bytes(pairs: &[KeyValue]) -> usize {
@@ -90,21 +90,21 @@ fn pairs_bytes(pairs: &[KeyValue]) -> usize {
 }
 
 impl PutResponse {
-    /// Its approximate size in memory.
+    /// The approximate size of the response in memory, in bytes.
     pub fn size_bytes(&self) -> usize {
         pairs_bytes(self.prev_kv.as_slice())
     }
 }
 
 impl DeleteRangeResponse {
-    /// Its approximate size in memory.
+    /// The approximate size of the response in memory, in bytes.
     pub fn size_bytes(&self) -> usize {
         pairs_bytes(&self.prev_kvs)
     }
 }
 
 impl RangeResponse {
-    /// Its approximate size in memory.
+    /// The approximate size of the response in memory, in bytes.
     pub fn size_bytes(&self) -> usize {
         pairs_bytes(&self.kvs)
     }
@@ -124,6 +124,6 @@ pub enum EventKind {
 pub struct Event {
     /// Whether the key was put or deleted.
     pub kind: EventKind,
-    /// The pair after a put; for a delete only the key and the revision.
+    /// The pair after a put. For a delete, only the key and `mod_revision` are set.
     pub kv: KeyValue,
 }

@@ -1,10 +1,9 @@
-//! The records of a part of a checkpoint, put into the table together.
+//! Bulk loading of a checkpoint part's records into the table of keys.
 //!
-//! A record has to be compared with the key's previous one. Records come in the order of their
-//! revisions: so each search in the tree of the keys would be at another place of the memory.
-//! Instead they are gathered, and brought into the order of their keys. If there are many, nothing
-//! is searched for: they are merged with those of the tree, and a new tree is built from its
-//! leaves.
+//! Each record must be checked against the previous record of its key. Records arrive in revision
+//! order, so each search in the key index would touch a different place in memory. Instead the
+//! records are gathered, and sorted by key. If there are many, no search is needed: they are merged
+//! with the records of the index, and a new tree is built from the leaves up.
 
 use crate::Revision;
 use crate::checkpoint::error::{CheckpointError, require};
@@ -14,12 +13,13 @@ use crate::tables::keys::read::sorting::by_key;
 use crate::tables::keys::record::{Change, Record, read_ahead};
 use crate::tables::keys::state::Keys;
 
-/// Fewer records than this part of the keys are put into the tree one after another.
+/// Threshold for rebuilding the tree: fewer than `key_count / FEW` records are inserted one by one.
 const FEW: usize = 8;
-/// So many records fit into the processor's first cache.
+/// The number of records that are prefetched together; they fit into the L1 cache.
 const AHEAD: usize = 64;
 
-/// The record of an item, until [`add`] gives it its place.
+/// Creates the record for a checkpoint item. [`add`] later links it to the previous record of its
+/// key.
 pub(crate) fn record(
     revision: Revision,
     key: &[u8],
@@ -31,8 +31,8 @@ pub(crate) fn record(
     Ok(Record::unlinked(revision, key, change))
 }
 
-/// Adds records to the table, which are in the order of their revisions. Unless the table is empty,
-/// all are above the compact revision.
+/// Adds `records`, which must be in revision order, to the table. Unless the table is empty, all of
+/// them must be above the compact revision.
 pub(crate) fn add(keys: &mut Keys, mut records: Vec<Record>) -> Result<(), CheckpointError> {
     if records.len() < keys.key_count() / FEW {
         insert(keys, &mut records)?;
@@ -45,7 +45,8 @@ pub(crate) fn add(keys: &mut Keys, mut records: Vec<Record>) -> Result<(), Check
     Ok(())
 }
 
-/// Puts few records into the tree. At least each search is beside the one before it.
+/// Inserts a few records into the trees one by one, in key order, so that consecutive searches
+/// touch nearby nodes.
 fn insert(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError> {
     for place in by_key(records) {
         let record = &mut records[place];
@@ -58,7 +59,7 @@ fn insert(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError
     Ok(())
 }
 
-/// Builds new trees of the records that were there and of these.
+/// Rebuilds the trees by merging their records with `records`, in key order.
 fn merge(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError> {
     let old = keys.take_newest();
     let old: Vec<&Record> = old.iter().collect();

@@ -24,10 +24,11 @@ use imbl::OrdMap;
 
 use crate::Revision;
 
-/// At least this many are kept, however few keys there are.
+/// The number of tombstones that may always be kept, however few keys there are.
 const MIN_LIMIT: usize = 16;
 
-/// The tombstones above some revision that compactions have dropped. A clone only costs a counter.
+/// The tombstones above some revision that compactions have dropped. A clone only increments a
+/// reference count.
 #[derive(Debug, Clone)]
 pub(crate) struct CompactedTombstones {
     complete_above: i64,
@@ -35,21 +36,21 @@ pub(crate) struct CompactedTombstones {
 }
 
 impl CompactedTombstones {
-    /// An empty set: no tombstone above `revision` has been dropped.
+    /// Creates an empty set for a state in which no tombstone above `revision` has been dropped.
     pub(crate) fn complete_above(revision: i64) -> Self {
         Self { complete_above: revision, deletes: OrdMap::new() }
     }
 
-    /// A compaction drops this delete.
+    /// Remembers a delete that a compaction drops, unless it is too old for any future part.
     pub(crate) fn insert(&mut self, revision: Revision, key: &[u8]) {
         if revision.main > self.complete_above {
             self.deletes.insert(revision, Bytes::copy_from_slice(key));
         }
     }
 
-    /// Discards all of them if there are more than half as many as present keys: writing the whole
-    /// state then costs not much more than writing the deletes. `compact_revision` is the one that
-    /// the state has now.
+    /// Discards all tombstones if there are more than half as many as present keys: writing the
+    /// whole state then costs little more than writing the deletes. `compact_revision` is the
+    /// state's current compact revision.
     pub(crate) fn limit(&mut self, present_keys: usize, compact_revision: i64) {
         if self.deletes.len() > MIN_LIMIT.max(present_keys / 2) {
             // The state itself still has the deletes from the compact revision on.
@@ -57,7 +58,7 @@ impl CompactedTombstones {
         }
     }
 
-    /// Discards those up to `revision`: no part will begin before it.
+    /// Discards the tombstones up to `revision`, before which no future part will begin.
     pub(crate) fn forget_through(&mut self, revision: i64) {
         if revision > self.complete_above {
             self.complete_above = revision;
@@ -71,7 +72,7 @@ impl CompactedTombstones {
         since >= self.complete_above.min(compact_revision - 1)
     }
 
-    /// Those above `since`, in order.
+    /// Returns the revisions and keys of the tombstones above `since`, in revision order.
     pub(crate) fn after(&self, since: i64) -> impl Iterator<Item = (&Revision, &Bytes)> {
         let start = Revision { main: since, sub: u32::MAX };
         self.deletes.range((Bound::Excluded(start), Bound::Unbounded))

@@ -1,8 +1,8 @@
-//! The items of the keys in a part of a checkpoint: which records they are, their bytes, and their
-//! approximate size.
+//! The items of the table of keys in a checkpoint part: their selection, encoding and approximate
+//! size.
 //!
-//! First the records that the compaction has left from before its revision, then the history, all
-//! in the order of their revisions.
+//! The records that compaction has retained from before the compact revision come first, then the
+//! history, all in revision order.
 
 use std::iter;
 use std::vec;
@@ -18,11 +18,11 @@ use crate::{Event, EventKind, KeyValue, Revision, ValueView};
 
 /// The approximate size of a record in a part besides its key and value.
 const RECORD_BYTES: u64 = 17;
-/// The size of a reference to a value.
+/// The size of a reference to a value in a file: its length and checksum.
 const REFERENCE_BYTES: u64 = 8;
 
-/// The records of a part after `since` that are below the compact revision, in order: puts that are
-/// still visible, and invisible deletes of keys that an earlier part may contain.
+/// Returns the records of a part after `since` that are below the compact revision, in order: the
+/// puts that are still visible, and the compacted deletes of keys that an earlier part may contain.
 fn below_compaction(keys: &Keys, since: i64) -> Vec<Record> {
     let deletes = deletes_below_compaction(keys, since)
         .map(|(&place, key)| Record::new(place, key, Change::Delete, None));
@@ -32,12 +32,13 @@ fn below_compaction(keys: &Keys, since: i64) -> Vec<Record> {
     records
 }
 
-/// The complete state, at `since` 0, needs no deletes, because there are no earlier parts.
+/// Returns the compacted deletes that a part after `since` must contain. A first part (`since`
+/// is 0) needs none, because there are no earlier parts.
 fn deletes_below_compaction(keys: &Keys, since: i64) -> impl Iterator<Item = (&Revision, &Bytes)> {
     (since > 0).then(|| keys.compacted_tombstones().after(since)).into_iter().flatten()
 }
 
-/// Where the history of a part after `since` begins.
+/// Returns the first revision of the history that a part after `since` contains.
 fn history_start(keys: &Keys, since: i64) -> Revision {
     Revision { main: keys.compact_revision().max(since + 1), sub: 0 }
 }
@@ -61,8 +62,8 @@ pub(crate) fn checkpoint_bytes(keys: &Keys) -> u64 {
     keys.size_bytes() - keys.stored_value_bytes() - needless_bytes * keys.record_count()
 }
 
-/// The items that are still to be written. It has pointers to the records below the compact
-/// revision, and a clone of the table for the rest.
+/// An encoder of the key table's items for a checkpoint part. It holds a sorted list of the records
+/// below the compact revision, and a clone of the table for the history.
 pub(crate) struct KeyItems {
     keys: Keys,
     since: i64,
@@ -70,9 +71,10 @@ pub(crate) struct KeyItems {
 }
 
 enum Stage {
-    /// The records below the compact revision, sorted; they are collected once, by reference.
+    /// The remaining records below the compact revision, in revision order. They are collected
+    /// once, without copying their data.
     BelowCompaction(vec::IntoIter<Record>),
-    /// The history, some records at a time.
+    /// The remaining records in the current block of the history.
     History(Run),
     Done,
 }
@@ -101,8 +103,7 @@ impl KeyItems {
     }
 }
 
-/// All records, in the order of their revisions: the present, and what clients can read of the
-/// past.
+/// Returns all records that clients can read, current and historical, in revision order.
 pub(crate) fn records(keys: Keys) -> impl Iterator<Item = Record> {
     let mut items = KeyItems::new(keys, 0);
     iter::from_fn(move || items.next_record())
@@ -151,7 +152,7 @@ fn put_item(revision: Revision, key: &[u8], change: Change<'_>, out: &mut Vec<u8
     }
 }
 
-/// The item of a change.
+/// Appends the checkpoint item for the change `event` at `revision` to `out`.
 pub(crate) fn put_record(revision: Revision, event: &Event, out: &mut Vec<u8>) {
     let KeyValue { ref key, create_revision, version, lease, ref value, .. } = event.kv;
     let change = match event.kind {

@@ -6,7 +6,7 @@
 //! delete removes it, whatever changes came between. A record above the compact revision must
 //! follow the key's previous one, as when it was written.
 //!
-//! Most records are gathered until the end of the part ([`gathered`](super::gathered)).
+//! Most records are gathered until the end of the part, and then [bulk-loaded](super::bulk_load).
 
 use crate::Revision;
 use crate::checkpoint::error::{CheckpointError, require};
@@ -18,8 +18,9 @@ use crate::tables::keys::record::{Change, Record};
 use crate::tables::keys::state::Keys;
 use crate::wire::Reader;
 
-/// Changes the counters from the end of one part to the beginning of the next, whose records
-/// follow. Drops what the compactions between them have dropped.
+/// Advances the table's revision and compact revision to those in the header of the next part, and
+/// drops the records that compactions between the parts have dropped. A first part resets the
+/// table.
 pub(crate) fn begin_part(keys: &mut Keys, header: &Header) {
     if header.since == 0 {
         *keys = Keys::restoring(header.revision, header.compact_revision);
@@ -33,7 +34,8 @@ pub(crate) fn begin_part(keys: &mut Keys, header: &Header) {
     }
 }
 
-/// Restores a record.
+/// Validates the next record of a part, and adds it to the table or gathers it for bulk loading. A
+/// record that the table already has is skipped.
 pub(crate) fn restore(
     keys: &mut Keys,
     item: &mut Reader<'_>,
@@ -55,7 +57,7 @@ pub(crate) fn restore(
     Ok(())
 }
 
-/// Ends a part.
+/// Ends a part: bulk-loads the gathered records.
 pub(crate) fn end_part(keys: &mut Keys, progress: &mut Progress) -> Result<(), CheckpointError> {
     bulk_load::add(keys, std::mem::take(&mut progress.gathered))?;
     keys.hash_oldest_tombstones();
@@ -76,8 +78,8 @@ fn put_in_place(keys: &mut Keys, revision: Revision, key: &[u8], change: Change<
     }
 }
 
-/// Compares a record with the table that it was written from, and makes the checks of [`restore`],
-/// except those that the table made when it added the record.
+/// Compares the next record of a part with the table that it was written from. Also makes the
+/// checks of [`restore`], except the checks that the table made when it added the record.
 pub(crate) fn verify(
     keys: &Keys,
     item: &mut Reader<'_>,
@@ -110,7 +112,7 @@ pub(crate) fn verify(
     Ok(())
 }
 
-/// The table's record, which must equal this one.
+/// Returns the table's `record` if it has this revision, key and change; otherwise fails.
 fn same<'a>(
     record: Option<&'a Record>,
     revision: Revision,
@@ -125,7 +127,7 @@ fn same<'a>(
         .ok_or(CheckpointError::Invalid { why: "a record does not match the state" })
 }
 
-/// The pair that a record of the table has replaced.
+/// Returns the put that `record` superseded, if the table still has it.
 fn predecessor<'a>(keys: &'a Keys, record: &Record) -> Option<&'a Record> {
     let previous = keys.find(record.previous()?.revision)?;
     Some(previous).filter(|previous| !previous.is_tombstone())

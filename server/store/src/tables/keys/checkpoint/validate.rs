@@ -1,4 +1,5 @@
-//! Which records a part of a checkpoint may have, at which place.
+//! Validation of the records in a checkpoint part: their order, and their consistency with earlier
+//! records of the same key.
 
 use crate::Revision;
 use crate::checkpoint::error::{CheckpointError, require};
@@ -6,7 +7,8 @@ use crate::checkpoint::part::{MAX_COUNT, Progress};
 use crate::tables::keys::record::{Change, Record};
 use crate::tables::keys::state::Keys;
 
-/// Checks that a record of this key is possible at this position.
+/// Checks that a record's revision follows the previous record's and is within the part, and that
+/// its key is valid.
 pub(crate) fn check_place(
     keys: &Keys,
     progress: &Progress,
@@ -20,8 +22,8 @@ pub(crate) fn check_place(
     require(!key.is_empty() || revision.main <= keys.compact_revision(), "a key is empty")
 }
 
-/// Checks that the change can follow the key's previous one. Up to the compact revision the
-/// previous one is dropped: it may be in an earlier part, but not in the same one.
+/// Checks that `change` can follow `old`, the current put of its key. Up to the compact revision,
+/// compaction drops `old`, so `old` may come from an earlier part but not from the same part.
 pub(crate) fn check_change(
     compact_revision: i64,
     since: i64,

@@ -5,10 +5,11 @@ use std::cmp::Ordering;
 use crate::tables::keys::record::Record;
 use crate::{Value, ValueError, Values};
 
-/// This much is read once. Further values are read for each comparison.
+/// The total size of the values that are loaded once and cached during a sort. Further values are
+/// read again for each comparison.
 const MAX_LOADED_BYTES: usize = 64 << 20;
 
-/// The records in the order of their values; equal ones stay in their order.
+/// Returns the records sorted by value. The sort is stable, and fails if a value cannot be read.
 pub(super) fn by_value(
     records: &[Record],
     is_descending: bool,
@@ -35,7 +36,8 @@ pub(super) fn by_value(
     Ok(merge_sort(&positions, &compare)?.into_iter().map(|at| records[at].clone()).collect())
 }
 
-/// The standard library's sorts take no comparison that can fail.
+/// Sorts `items` stably with a comparison that can fail, which the standard library's sorts do not
+/// support.
 fn merge_sort(
     items: &[usize],
     compare: &impl Fn(usize, usize) -> Result<Ordering, ValueError>,

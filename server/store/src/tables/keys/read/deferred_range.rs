@@ -14,20 +14,21 @@ use crate::tables::keys::read::range;
 use crate::tables::keys::state::Keys;
 use crate::{Budget, RangeRequest, Revision, Selection, ValueError};
 
-/// The keys at the end of a transaction, and the revision that its next change would have had.
+/// A cell that is filled when a transaction ends, with the table of keys and the revision that the
+/// transaction's next change would have had.
 pub(crate) type End = Arc<OnceLock<(Keys, Revision)>>;
 
-/// A deferred read.
+/// A read within a transaction that is executed only when its response is needed.
 #[derive(Clone)]
 pub struct DeferredRange {
     end: End,
-    /// The read sees the changes before this one.
+    /// The read's position in the transaction: it sees the changes before this revision.
     position: Revision,
     request: RangeRequest,
 }
 
 impl DeferredRange {
-    /// The revisions of the request must have been checked.
+    /// Creates a deferred read. The request's revision must have passed `check_revision`.
     pub(crate) fn new(end: End, position: Revision, request: RangeRequest) -> Self {
         Self { end, position, request }
     }
@@ -37,7 +38,11 @@ impl DeferredRange {
         self.position.main - i64::from(self.position.sub == 0)
     }
 
-    /// Does the read. To sort by value, it reads the values.
+    /// Executes the read. A sort by value may read values from files.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a value to sort by cannot be read.
     pub fn select(&self) -> Result<Selection, ValueError> {
         let (keys, end) = self.end.get().expect("a transaction ends before its response is read");
         let request = &self.request;
@@ -61,7 +66,7 @@ impl fmt::Debug for DeferredRange {
     }
 }
 
-/// Equal if they have the same response.
+/// Two deferred reads are equal if they give the same response.
 impl PartialEq for DeferredRange {
     fn eq(&self, other: &Self) -> bool {
         self.select().map(Selection::into_response) == other.select().map(Selection::into_response)

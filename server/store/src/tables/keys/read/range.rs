@@ -11,21 +11,22 @@ use crate::{
     ValueError, Values,
 };
 
-/// How far a range of an old revision is read. (The keys of the latest one need not be looked at to
-/// be counted.)
+/// The extent to which a range is scanned at an old revision. (At the latest revision, the keys can
+/// be counted without a scan.)
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extent {
-    /// To its end, because all its keys are counted.
+    /// The scan reaches the end of the range, to count all its keys.
     Whole,
-    /// Up to the limit. The count in the response is then meaningless.
+    /// The scan may stop at the request's limit. The count in the response is then meaningless.
     Limit,
 }
 
-/// So many keys are not listed if they can be read where they are.
+/// The number of keys above which a selection walks the tree in place, if it can, instead of
+/// listing its records.
 const MANY_KEYS: usize = 1024;
 
-/// Reads `request` from the table. `revision` is the latest one: the table's own or, within a
-/// transaction that has written, the one being written.
+/// Executes `request` on the table. `revision` is the latest revision: the table's own or, within a
+/// transaction that has written, the revision being written.
 pub(crate) fn range(
     keys: &Keys,
     revision: i64,
@@ -36,7 +37,8 @@ pub(crate) fn range(
     Ok(selection.expect("without a limit nothing is given up").into_response())
 }
 
-/// Like [`range`], without creating the pairs; none if it takes more than `budget`.
+/// Like [`range`], but without creating the pairs. Returns `None` if the read would exceed
+/// `budget`.
 pub(crate) fn select(
     keys: &Keys,
     revision: i64,
@@ -81,7 +83,7 @@ pub(crate) fn select(
     Ok(reading.select(keys.iter_at(&interval, request.revision))?)
 }
 
-/// Like [`select`], within a transaction whose revisions have passed [`check_revision`].
+/// Like [`select`], for a read within a transaction that has passed [`check_revision`].
 pub(crate) fn select_checked(
     keys: &Keys,
     revision: i64,
@@ -94,8 +96,8 @@ pub(crate) fn select_checked(
     })
 }
 
-/// Reads the keys as they were before a change in the middle of a transaction, when `revision` was
-/// the latest.
+/// Reads the keys as they were just before `change`, in the middle of a transaction. `revision` is
+/// the latest revision at that point.
 pub(crate) fn select_before(
     keys: &Keys,
     change: Revision,
@@ -116,13 +118,14 @@ pub(crate) fn select_before(
         .expect("without a limit nothing is given up"))
 }
 
-/// Whether the response consists of the first keys of the range, in their order.
+/// Whether the response is simply the first keys of the range in key order, without a filter or a
+/// sort, so that it can be read directly from the tree.
 fn is_in_place(request: &RangeRequest) -> bool {
     !request.count_only && !has_filters(request) && is_in_order(request)
 }
 
-/// The order of creation, if only the first keys in that order are asked for. Clients that wait for
-/// a lock or for an election do that.
+/// Returns the sort order if the request asks for a limited number of keys, sorted by create
+/// revision. Clients that wait for a lock or an election make such requests.
 fn creation_order(request: &RangeRequest) -> Option<Order> {
     match (request.sort_target, request.sort_order) {
         _ if request.limit <= 0 || request.count_only => None,
@@ -132,9 +135,9 @@ fn creation_order(request: &RangeRequest) -> Option<Order> {
     }
 }
 
-/// etcd's checks of a read in a transaction, made before anything is executed. Unlike outside of a
-/// transaction, a negative revision does not mean the latest one, but counts as compacted once
-/// there was a compaction.
+/// Checks the revision of a read in a transaction as etcd does, before anything is executed. Unlike
+/// outside of a transaction, a negative revision does not mean the latest one, but counts as
+/// compacted once there was a compaction.
 pub(crate) fn check_revision(keys: &Keys, request: &RangeRequest) -> Result<(), Rejection> {
     match request.revision {
         0 => Ok(()),
@@ -144,16 +147,17 @@ pub(crate) fn check_revision(keys: &Keys, request: &RangeRequest) -> Result<(), 
     }
 }
 
-/// How a request is answered from the records of its range.
+/// The parameters for building the response to a range request from the records of its range.
 struct Reading<'a> {
     values: &'a Values,
     request: &'a RangeRequest,
     /// The latest revision.
     revision: i64,
     budget: Budget,
-    /// So many records are enough.
+    /// The maximum number of records to collect.
     cap: usize,
-    /// How many keys the range has, if that is known. Otherwise the range is read to its end.
+    /// The number of keys in the range, if it is known. Otherwise the range is scanned to its end
+    /// to count them.
     count: Option<usize>,
 }
 
@@ -173,7 +177,8 @@ impl Reading<'_> {
         )
     }
 
-    /// None if it takes more than the budget.
+    /// Filters, sorts and limits the `present` records. Returns `None` if that would exceed the
+    /// budget.
     fn select<'a>(
         &self,
         present: impl Iterator<Item = &'a Record>,
@@ -222,7 +227,8 @@ fn limit(request: &RangeRequest) -> usize {
     usize::try_from(request.limit).unwrap_or(usize::MAX)
 }
 
-/// How many pairs are needed to fill the response and to know whether there are more.
+/// Returns the number of pairs that are needed to fill the response and to know whether there are
+/// more.
 ///
 /// Without a sort order, etcd stops here even if there is a sort target, and then sorts only the
 /// first pairs by key (unless a filter makes it look at all of them). To get the first pairs by
@@ -272,7 +278,8 @@ fn passes_filters(record: &Record, request: &RangeRequest) -> bool {
         && within(put.create_revision, request.min_create_revision, request.max_create_revision)
 }
 
-/// Pairs with equal targets stay in the order of their keys (etcd does not define an order).
+/// Sorts the records as the request specifies. Pairs with equal sort targets stay in key order
+/// (etcd does not define their order).
 fn sort(
     records: &mut Vec<Record>,
     request: &RangeRequest,
@@ -297,7 +304,8 @@ fn sort(
     Ok(())
 }
 
-/// Whether the response has the order of the keys, in which they are read.
+/// Whether the response is in ascending key order, in which the records are read, and so needs no
+/// sort.
 fn is_in_order(request: &RangeRequest) -> bool {
     request.sort_order != SortOrder::Descend
         && matches!(request.sort_target, SortTarget::Key | SortTarget::Unknown)
@@ -308,7 +316,8 @@ mod tests {
     use super::*;
     use crate::{Command, PutRequest, Store};
 
-    /// Like the contenders for a lock: their names say nothing of the order in which they came.
+    /// Returns a store with `count` keys whose names are unrelated to their order of creation, like
+    /// the contenders for a lock.
     fn contenders(count: i64) -> Store {
         let mut store = Store::new();
         for number in 0..count {

@@ -2,8 +2,8 @@
 //!
 //! A pair as clients see it takes a hundred bytes besides its key and value. So a large response is
 //! created while it is being sent, and each chunk is dropped after sending. Until then a selection
-//! has eight bytes for each pair, the address of its record; or only a place in the tree, if many
-//! pairs are asked for in the order of their keys.
+//! holds eight bytes for each pair, the address of its record. For many pairs in key order, it
+//! holds only a position in the tree.
 
 use std::vec;
 
@@ -14,14 +14,14 @@ use crate::{KeyValue, RangeResponse, Value, ValueView, Values};
 /// The limits of a read that must not take long. A read that exceeds them is aborted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Budget {
-    /// The maximum number of keys to look at.
+    /// The maximum number of keys to examine.
     pub keys: usize,
-    /// The maximum size of the selected keys and values.
+    /// The maximum total size of the selected keys and values, in bytes.
     pub bytes: usize,
 }
 
 impl Budget {
-    /// No limits.
+    /// A budget that never aborts a read.
     pub const UNLIMITED: Budget = Budget { keys: usize::MAX, bytes: usize::MAX };
 }
 
@@ -32,9 +32,9 @@ pub struct Selection {
     pub revision: i64,
     /// Whether there are more pairs than the request's limit.
     pub more: bool,
-    /// How many keys the range has.
+    /// The number of keys in the range, regardless of the limit and the filters.
     pub count: i64,
-    /// The pairs.
+    /// The selected key-value pairs.
     pub pairs: Pairs,
 }
 
@@ -43,46 +43,46 @@ impl Selection {
         Self { revision, more, count, pairs }
     }
 
-    /// The response with all its pairs.
+    /// Creates all pairs, and returns the complete response.
     pub fn into_response(self) -> RangeResponse {
         let Self { revision, more, count, pairs } = self;
         RangeResponse { revision, kvs: pairs.collect(), more, count }
     }
 }
 
-/// Pairs, created when they are needed.
+/// An iterator over the key-value pairs of a [`Selection`], which creates each pair on demand.
 #[derive(Debug, Clone)]
 pub struct Pairs {
     source: Source,
     keys_only: bool,
-    /// None if no record needs them.
+    /// The storage of the values that records hold by reference; `None` if no record needs it.
     values: Option<Values>,
 }
 
 #[derive(Debug, Clone)]
 enum Source {
-    /// Records in any order.
+    /// A list of records, in the order of the response.
     Listed(vec::IntoIter<Record>),
-    /// Records in the order of their keys, where they are.
+    /// A walk over the records in the tree, in key order.
     InPlace(Walk),
-    /// Pairs that were created before.
+    /// A list of pairs that are already created.
     Created(vec::IntoIter<KeyValue>),
 }
 
 impl Pairs {
-    /// `records` must contain no tombstones.
+    /// Creates an iterator over the pairs of `records`, which must contain no tombstones.
     pub(crate) fn new(records: Vec<Record>, keys_only: bool, values: &Values) -> Self {
         let values =
             records.iter().any(|record| record.reference().is_some()).then(|| values.clone());
         Self { source: Source::Listed(records.into_iter()), keys_only, values }
     }
 
-    /// A selection of many records, in the order of their keys, without tombstones.
+    /// Creates an iterator that reads pairs directly from a tree without tombstones, in key order.
     pub(crate) fn in_place(records: Walk, keys_only: bool, values: &Values) -> Self {
         Self { source: Source::InPlace(records), keys_only, values: Some(values.clone()) }
     }
 
-    /// Looks at the remaining pairs without removing them.
+    /// Calls `look` for each remaining pair, without advancing the iterator.
     pub fn visit(&self, mut look: impl FnMut(KeyValueRef<'_>)) {
         match &self.source {
             Source::Listed(records) => {
@@ -102,7 +102,7 @@ impl Pairs {
         }
     }
 
-    /// The next pair, without creating it.
+    /// Returns a borrowed view of the next pair, without advancing the iterator.
     pub fn peek(&mut self) -> Option<KeyValueRef<'_>> {
         match &mut self.source {
             Source::Listed(records) => {
@@ -194,7 +194,7 @@ impl<'a> KeyValueRef<'a> {
 }
 
 impl<'a> From<&'a Record> for KeyValueRef<'a> {
-    /// Of a tombstone, only the key and the revision.
+    /// Borrows the pair of a record. For a tombstone, only the key and `mod_revision` are set.
     fn from(record: &'a Record) -> Self {
         let key = record.key();
         let mod_revision = record.revision().main;

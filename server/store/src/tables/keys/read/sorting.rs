@@ -1,23 +1,22 @@
-//! The order of many records by their keys.
+//! Sorts many records by key, with few cache misses.
 //!
-//! A key is somewhere else in memory. So each pass reads every key once, and then sorts by eight
-//! bytes of it: those after the beginning that all keys have in common. Only keys that are alike so
-//! far need another pass.
+//! Each key is in an allocation of its own. So each pass reads every key once, and then sorts by
+//! eight of its bytes: those after the prefix that all keys share. Only keys that are equal so far
+//! need another pass.
 
 use crate::tables::keys::record::Record;
 use crate::tables::keys::tree::{common_bytes, head};
 
-/// So few keys are compared with each other.
+/// The number of keys up to which a group is sorted by comparing whole keys.
 const FEW: usize = 16;
-/// Keys that are alike after so many passes are compared, too.
+/// The maximum number of passes. Keys that are still tied are then compared whole.
 const MAX_PASSES: u32 = 16;
 
-/// Eight bytes of a key, and the place of its record. Records of one key stay in the order of their
-/// places.
+/// A sort entry: eight bytes of a key, and the index of its record. The index breaks ties, which
+/// makes the sort stable.
 type Entry = (u64, u32);
 
-/// The places of the records in the order of their keys, and those of one key in the order of their
-/// places.
+/// Returns the indexes of `records`, sorted by key. Records with the same key keep their order.
 pub(crate) fn by_key(records: &[Record]) -> impl Iterator<Item = usize> + use<> {
     let count = u32::try_from(records.len()).expect("so many records fit into no memory");
     let mut entries: Vec<Entry> = (0..count).map(|place| (0, place)).collect();
@@ -39,7 +38,7 @@ fn sort(records: &[Record], entries: &mut [Entry], passes: u32) {
         .iter()
         .fold(first.len(), |shared, &(_, place)| common_bytes(&first[..shared], key(place)));
     if shared == first.len() && entries.iter().all(|&(_, place)| key(place).len() == shared) {
-        // They are all of one key, and in the order of their places.
+        // All entries have the same key, and are already in index order.
         return;
     }
     for (eight, place) in &mut *entries {

@@ -1,4 +1,4 @@
-//! A record gives back what it was made of.
+//! Tests that a record's fields survive its compact encoding.
 
 use proptest::prelude::*;
 
@@ -46,7 +46,7 @@ fn record_fields_round_trip() {
     assert_eq!(tombstone.as_previous().superseded_bytes(), 0);
 }
 
-/// Of all lengths.
+/// Generates non-negative numbers of every bit length.
 fn number() -> impl Strategy<Value = i64> {
     (0..i64::MAX / 2, 0..64).prop_map(|(number, shift)| number >> shift)
 }
