@@ -15,7 +15,8 @@
 //! ```
 //!
 //! A tombstone at C itself stays, so that a watch that starts at C sees the delete (etcd#18089,
-//! etcd#19179). All parts are persistent maps: a clone of the table costs a few counters.
+//! etcd#19179). All four collections are persistent: a clone of the table only increments a few
+//! reference counts.
 
 use std::iter::Peekable;
 use std::mem;
@@ -45,7 +46,8 @@ const NEVER_COMPACTED: i64 = -1;
 
 const KEYS_DOMAIN: u64 = 6;
 
-/// A delete of at least this many keys may build a new map of the remaining keys.
+/// The minimum number of keys for which a delete may rebuild the trees instead of updating them key
+/// by key.
 const MANY_DOOMED: usize = 1024;
 
 /// All keys and their history.
@@ -60,16 +62,17 @@ pub(crate) struct Keys {
     /// All records from the compact revision on, and up to one block of older ones that are no
     /// longer part of the state.
     pub(super) history: History,
-    /// Not part of what members compare.
+    /// The deletes that compactions have dropped, for the next checkpoint part. Not part of the
+    /// state that members compare.
     pub(super) compacted_tombstones: CompactedTombstones,
     /// The present keys that are attached to a lease, by lease. Derived from `live`.
     pub(super) leased: OrdSet<(i64, Bytes)>,
     pub(super) revision: i64,
     pub(super) compact_revision: i64,
     pub(super) totals: Totals,
-    /// The hash of the tombstones at the compact revision. Members do not compare those: etcd
-    /// before 3.5.16 drops them, so a member that has imported its database lacks what one that has
-    /// followed its log has.
+    /// The hash of the tombstones at the compact revision, which is subtracted from the state hash.
+    /// etcd before 3.5.16 drops these tombstones, so a member that imported etcd's database may
+    /// lack tombstones that a member that followed etcd's log has.
     pub(super) oldest_tombstones_hash: u64,
     pub(crate) values: Values,
 }
@@ -81,12 +84,13 @@ impl Default for Keys {
 }
 
 impl Keys {
-    /// An empty table.
+    /// Creates an empty table.
     pub(crate) fn new() -> Self {
         Self::restoring(FIRST_REVISION, NEVER_COMPACTED)
     }
 
-    /// A table with the given counters, to be filled with the records of a checkpoint.
+    /// Creates an empty table with the given revisions, to be filled with the records of a
+    /// checkpoint.
     pub(super) fn restoring(revision: i64, compact_revision: i64) -> Self {
         Self {
             live: Tree::default(),
@@ -120,12 +124,12 @@ impl Keys {
         self.live.len()
     }
 
-    /// With the history.
+    /// The number of records, including superseded puts and tombstones.
     pub(crate) fn record_count(&self) -> u64 {
         self.live.len() as u64 + self.totals.superseded_records
     }
 
-    /// The memory that a delete of all keys would take.
+    /// The memory that the tombstones would take if all keys were deleted, in bytes.
     pub(crate) fn future_tombstone_bytes(&self) -> u64 {
         const TOMBSTONE_BYTES: u64 = 80;
         self.totals.live_key_bytes + TOMBSTONE_BYTES * self.live.len() as u64
@@ -135,12 +139,12 @@ impl Keys {
         self.totals.live_bytes + self.totals.superseded_bytes
     }
 
-    /// The part of the size that is not in the index.
+    /// The size of the values that may be in files, and so do not count toward the index, in bytes.
     pub(crate) fn movable_value_bytes(&self) -> u64 {
         self.totals.values.movable
     }
 
-    /// The part of the size that this member has by reference.
+    /// The size of the values that this member holds by reference, in bytes.
     pub(crate) fn stored_value_bytes(&self) -> u64 {
         self.totals.values.stored
     }
@@ -161,8 +165,8 @@ impl Keys {
     }
 }
 
-/// The tombstones of one delete, and the bases that it leaves, if they are so many that the maps
-/// get them all at once.
+/// The batch of one large delete: its tombstones and the bases that it creates, which are added to
+/// the table all at once. `None` for a small delete, which updates the table key by key.
 pub(super) struct Tombstones(Option<(Vec<Record>, Vec<Base>)>);
 
 /// The newest record of each key, present or deleted.
@@ -172,13 +176,14 @@ pub(super) struct NewestRecords {
 }
 
 impl NewestRecords {
-    /// In the order of the keys.
+    /// Returns the records of both trees, in key order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Record> {
         MergeByKey { left: self.live.iter().peekable(), right: self.dead.iter().peekable() }
     }
 }
 
-/// Merges two iterators over records that are ascending by key and have no key in common.
+/// An iterator that merges two iterators over records, which ascend by key and have no key in
+/// common.
 struct MergeByKey<L: Iterator, R: Iterator> {
     left: Peekable<L>,
     right: Peekable<R>,
@@ -200,24 +205,25 @@ where
     }
 }
 
-/// Reading.
+/// Methods that read the table.
 impl Keys {
     pub(crate) fn latest(&self, key: &[u8]) -> Option<&Record> {
         self.live.get(key)
     }
 
-    /// The present keys of the interval, in order. It takes no time to say how many there are.
+    /// Returns the current records of the keys in `interval`, in key order. The iterator knows its
+    /// length without a scan.
     pub(crate) fn iter_latest(&self, interval: &Interval<'_>) -> tree::Range<'_> {
         self.live.range(interval)
     }
 
-    /// The present keys of the interval, to be read later.
+    /// Like [`Self::iter_latest`], but returns a walk that does not borrow the table.
     pub(crate) fn walk_latest(&self, interval: &Interval<'_>) -> tree::Walk {
         self.live.walk(interval)
     }
 
-    /// The present keys in the order in which they were created, and only those created within
-    /// these revisions.
+    /// Returns the current records of the keys in `interval` whose create revision is in `created`,
+    /// sorted by create revision.
     pub(crate) fn iter_by_creation(
         &self,
         interval: &Interval<'_>,
@@ -227,8 +233,8 @@ impl Keys {
         self.live.by_creation(interval, order, created)
     }
 
-    /// The keys of the interval that were present at `main`, in order, with their values at that
-    /// time.
+    /// Returns the records that were current at revision `main` for the keys in `interval`, in key
+    /// order.
     pub(crate) fn iter_at<'a>(
         &'a self,
         interval: &Interval<'_>,
@@ -238,7 +244,8 @@ impl Keys {
         self.iter_before(interval, Revision { main: main + 1, sub: 0 })
     }
 
-    /// Like [`Self::iter_at`], just before a change, which may be in the middle of a revision.
+    /// Like [`Self::iter_at`], but for the state just before `change`, which may be in the middle
+    /// of a revision.
     pub(super) fn iter_before<'a>(
         &'a self,
         interval: &Interval<'_>,
@@ -262,7 +269,8 @@ impl Keys {
         Some(record)
     }
 
-    /// A superseded record; `None` if a compaction has dropped it.
+    /// Returns the record at `revision` from the history or the bases; `None` if it is in neither,
+    /// for example after a compaction.
     pub(crate) fn find(&self, revision: Revision) -> Option<&Record> {
         if revision.main >= self.compact_revision {
             self.history.get(revision)
@@ -282,28 +290,32 @@ impl Keys {
         )
     }
 
-    /// Every change from `main` on, in order. `main` must not be below the compact revision.
+    /// Returns every change from `main` on, in order; or from the compact revision on, if that is
+    /// later.
     pub(crate) fn changes_from(&self, main: i64) -> impl Iterator<Item = &Record> {
         self.history.iter_from(main.max(self.compact_revision))
     }
 
-    /// The first changes at or after `start`, which must not be below the compact revision.
+    /// Returns the changes from `start` to the end of a block of the history. `start` must not be
+    /// below the compact revision.
     pub(crate) fn run_from(&self, start: Revision) -> Option<Run> {
         self.history.run_from(start)
     }
 
-    /// The records that the compaction has left from before its revision and after `since`: each
-    /// key's newest put below the compact revision, unless the key changed again at that revision
-    /// itself. Unordered. Looks at every present key, unless there is nothing between the two
-    /// revisions.
+    /// Returns the records after `since` that compaction has retained from before the compact
+    /// revision, in no particular order. These are each key's newest put below the compact
+    /// revision, unless the key changed again at that revision itself.
+    ///
+    /// Scans every present key, unless no revision lies between `since` and the compact revision.
     pub(crate) fn records_below_compaction(&self, since: i64) -> impl Iterator<Item = &Record> {
         let between = since + 1..self.compact_revision;
         let both = (!between.is_empty()).then(|| self.bases.values().chain(self.live.iter()));
         both.into_iter().flatten().filter(move |record| between.contains(&record.revision().main))
     }
 
-    /// Lets go of the trees if the history has all records after `since`. As long as a copy has
-    /// them, each write copies nodes: a long checkpoint would double their memory.
+    /// Drops the trees from this copy of the table if the history has all records after `since`,
+    /// which is all that a checkpoint part needs. While a copy shares the trees, each write copies
+    /// nodes, so a long checkpoint would double their memory.
     pub(crate) fn keep_for_part(&mut self, since: i64) {
         if since >= self.compact_revision {
             self.take_newest();
@@ -319,15 +331,15 @@ impl Keys {
     }
 }
 
-/// Writing. Changes get the revision after the current one; [`Keys::advance_revision`] then makes
-/// it the latest.
+/// Methods that change the table. Changes get the revision after the current one;
+/// [`Keys::advance_revision`] then makes that revision the latest.
 impl Keys {
     pub(crate) fn append(&mut self, record: Record) {
         self.place(&record);
         self.remember(record);
     }
 
-    /// Makes a record its key's newest one. The history does not have it yet.
+    /// Makes `record` the newest record of its key, without adding it to the history.
     pub(super) fn place(&mut self, record: &Record) {
         if record.is_tombstone() {
             let old = self.live.remove(record.key());
@@ -345,8 +357,8 @@ impl Keys {
         }
     }
 
-    /// Counts a change that replaces its key's newest one, but for the trees, which are empty
-    /// meanwhile.
+    /// Updates the totals, bases and leased keys for `record`, which supersedes `before`. It does
+    /// not touch the trees, which are empty during a bulk load.
     pub(super) fn count(&mut self, record: &Record, before: Option<&Record>) {
         if let Some(before) = before.filter(|before| !before.is_tombstone()) {
             self.supersede(before);
@@ -359,17 +371,20 @@ impl Keys {
         }
     }
 
-    /// Removes the newest record of each key, until [`Self::set_newest`].
+    /// Takes both trees out of the table, and leaves them empty until [`Self::set_newest`].
     pub(super) fn take_newest(&mut self) -> NewestRecords {
         NewestRecords { live: mem::take(&mut self.live), dead: mem::take(&mut self.dead) }
     }
 
-    /// The newest records of the present and of the deleted keys, in the order of the keys.
+    /// Builds the trees from the newest records of the present and of the deleted keys, each in key
+    /// order.
     pub(super) fn set_newest(&mut self, live: Vec<Record>, dead: Vec<Record>) {
         (self.live, self.dead) = (Tree::of_sorted(live), Tree::of_sorted(dead));
     }
 
-    /// Removes present keys, whose tombstones must follow. The result is only memory to be freed.
+    /// Removes the `doomed` records, given in key order, from the tree of present keys; the caller
+    /// must then append their tombstones. Returns the old tree if it was replaced, so that it can
+    /// be freed later.
     pub(crate) fn take_out(&mut self, doomed: &[Record]) -> Option<Tree> {
         let left = self.live.len() - doomed.len();
         if doomed.len() < MANY_DOOMED || doomed.len() < left {
@@ -387,8 +402,8 @@ impl Keys {
         Some(mem::replace(&mut self.live, stays))
     }
 
-    /// Begins to append the tombstones of so many keys that were [taken out](Self::take_out), in
-    /// the order of the keys.
+    /// Begins a batch for the tombstones of `count` keys that were [taken out](Self::take_out). The
+    /// tombstones must be appended in key order.
     pub(super) fn begin_tombstones(&self, count: usize) -> Tombstones {
         let is_bulk = count >= MANY_DOOMED && count >= self.dead.len() / 4;
         Tombstones(is_bulk.then(|| (Vec::with_capacity(count), Vec::new())))
@@ -411,7 +426,8 @@ impl Keys {
         self.remember(tombstone);
     }
 
-    /// The result is only memory to be freed.
+    /// Adds a batch of tombstones to the table. Returns the old tree of deleted keys if it was
+    /// replaced, so that it can be freed later.
     pub(super) fn end_tombstones(&mut self, batch: Tombstones) -> Option<Tree> {
         let (mut dead, bases) = batch.0?;
         self.bases.insert_all(bases);
@@ -432,15 +448,16 @@ impl Keys {
         }
     }
 
-    /// Each record must follow the previous one, as the reader of a checkpoint requires. Below the
-    /// compact revision the previous one may be dropped.
+    /// Panics unless `record` is a valid successor of `old`, as the reader of a checkpoint
+    /// requires. Up to the compact revision there is no check, since the predecessor may have been
+    /// dropped.
     fn check_follows(&self, record: &Record, old: Option<&Record>) {
         let is_so = record.revision().main <= self.compact_revision
             || record.change().follows(record.revision(), old);
         assert!(is_so, "a record follows from the one before it: {record:?} after {old:?}");
     }
 
-    /// Adds a record to the history, if it belongs there.
+    /// Adds a record to the history, unless it is below the compact revision.
     pub(super) fn remember(&mut self, record: Record) {
         if record.revision().main >= self.compact_revision {
             self.totals.history_hash = self.totals.history_hash.wrapping_add(record.hash());
@@ -448,15 +465,16 @@ impl Keys {
         }
     }
 
-    /// Records the lease of a new pair, if it has one. The lease of the key's previous pair was
-    /// removed already, or is removed with that pair.
+    /// Adds the key of a new put to `leased`, if the put has a lease. [`Self::detach`] removes the
+    /// entry of the key's previous put, before or after this call.
     fn attach(&mut self, record: &Record) {
         if let Some(lease) = record.lease() {
             self.leased.insert((lease, Bytes::copy_from_slice(record.key())));
         }
     }
 
-    /// Removes the lease of a pair that is gone.
+    /// Removes the key of the superseded put `old` from `leased`, unless the key is still attached
+    /// to the same lease.
     pub(super) fn detach(&mut self, old: &Record) {
         let Some(lease) = old.lease() else { return };
         let newest = self.live.get(old.key()).and_then(Record::lease);
@@ -477,7 +495,7 @@ impl Keys {
         !self.leased.is_empty()
     }
 
-    /// The first of these keys that is not below `from`.
+    /// Returns the first key attached to `lease` that is not below `from`.
     pub(crate) fn leased_key_from(&self, lease: i64, from: &[u8]) -> Option<&Bytes> {
         let (of, key) = self.leased.range((lease, Bytes::copy_from_slice(from))..).next()?;
         (*of == lease).then_some(key)

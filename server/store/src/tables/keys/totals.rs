@@ -15,9 +15,9 @@ pub(crate) struct Totals {
     pub(super) live_key_bytes: u64,
     /// The size of the records that are not, or no longer, the newest put of their key.
     pub(super) superseded_bytes: u64,
-    /// Their number.
+    /// The number of records that `superseded_bytes` covers.
     pub(super) superseded_records: u64,
-    /// The values of all records.
+    /// The size of the values of all records.
     pub(super) values: ValueBytes,
 }
 
@@ -29,7 +29,8 @@ impl Totals {
         self.live_hash = self.live_hash.wrapping_add(record.hash());
     }
 
-    /// Its value still counts.
+    /// Subtracts a put that is no longer current from the live totals. Its value stays in `values`
+    /// until it is compacted.
     pub(super) fn remove_live(&mut self, record: &Record) {
         self.live_bytes -= record.size_bytes();
         self.live_key_bytes -= record.key().len() as u64;
@@ -69,7 +70,7 @@ impl Totals {
 }
 
 impl Totals {
-    /// The sums computed from the records themselves. `superseded` are those that are not the
+    /// Computes the sums from the records themselves. `superseded` has the records that are not the
     /// newest put of their key.
     pub(super) fn from_scratch<'a>(
         live: &'a Tree,

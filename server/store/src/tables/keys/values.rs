@@ -1,5 +1,5 @@
-//! Where this member has the values that its records have only by reference. Not part of the state
-//! that members compare.
+//! This member's storage for the values that its records hold by reference. It is not part of the
+//! state that members compare.
 //!
 //! A new large value is *unsaved*: it stays in memory, as a slice of its log entry, until a
 //! checkpoint has written it to a file.
@@ -13,22 +13,23 @@ use crate::{
     LARGE_VALUE_BYTES, Revision, StoredValue, Value, ValueError, ValueFiles, ValueRef, ValueView,
 };
 
-/// The unsaved values and the files of a store. A clone only costs a few counters, and keeps all of
-/// them readable.
+/// The storage for values that records hold by reference: unsaved values in memory, and value
+/// files. A clone only increments a few reference counts, and keeps all the values readable.
 #[derive(Clone, Debug)]
 pub struct Values {
-    /// New values of at least this size are kept by reference.
+    /// The size from which new values are held by reference, in bytes.
     threshold_bytes: usize,
-    /// While the keys take less memory than this, only large ones are.
+    /// The memory of the keys below which only large values are held by reference, in bytes.
     small_state_bytes: u64,
     unsaved: OrdMap<ValueRef, Bytes>,
     unsaved_bytes: u64,
     files: Option<Arc<dyn ValueFiles>>,
-    /// Set while a command is applied that must not wait for a disk.
+    /// Whether a read from a file panics. Set while a command is applied that must not wait for a
+    /// disk.
     pub(crate) forbids_reads: bool,
 }
 
-/// All values stay in their records.
+/// By default, no value is held by reference.
 impl Default for Values {
     fn default() -> Values {
         Values {
@@ -43,19 +44,19 @@ impl Default for Values {
 }
 
 impl Values {
-    /// From now on new values of at least this size are kept by reference; those with a lease only
-    /// if they are large.
+    /// Sets the size from which new values are held by reference, in bytes. The value of a key with
+    /// a lease must also be at least [`LARGE_VALUE_BYTES`] long.
     pub fn set_threshold(&mut self, bytes: usize) {
         self.threshold_bytes = bytes;
     }
 
-    /// From now on only large values are kept by reference while the keys and their history take
-    /// less memory than this.
+    /// Sets the size of a small state: while the keys and their history take less memory than
+    /// `bytes`, only new values of at least [`LARGE_VALUE_BYTES`] are held by reference.
     pub fn set_small_state(&mut self, bytes: u64) {
         self.small_state_bytes = bytes;
     }
 
-    /// From now on values are read from these files.
+    /// Sets the files that values are read from.
     pub fn set_files(&mut self, files: Arc<dyn ValueFiles>) {
         self.files = Some(files);
     }
@@ -70,17 +71,17 @@ impl Values {
             == other.files.as_ref().map(|files| Arc::as_ptr(files).addr())
     }
 
-    /// The values that are in no file, in the order of their revisions.
+    /// The unsaved values, which no checkpoint has written to a file yet, in revision order.
     pub fn unsaved(&self) -> impl Iterator<Item = (&ValueRef, &Bytes)> {
         self.unsaved.iter()
     }
 
-    /// Their size.
+    /// The total size of the unsaved values, in bytes.
     pub fn unsaved_bytes(&self) -> u64 {
         self.unsaved_bytes
     }
 
-    /// Adds one. It takes precedence over a copy in a file.
+    /// Adds an unsaved value. It takes precedence over a copy in a file.
     pub fn add_unsaved(&mut self, reference: ValueRef, value: Bytes) {
         if self.unsaved.insert(reference, value).is_none() {
             self.unsaved_bytes += u64::from(reference.len);
@@ -96,8 +97,11 @@ impl Values {
         }
     }
 
-    /// Takes over where a fork has the values up to its `revision`. It takes time in proportion to
-    /// the values that stay unsaved. Keep a clone to free the others on another thread.
+    /// Replaces this storage by that of a `fork` at `revision`, but keeps the unsaved values of
+    /// later revisions.
+    ///
+    /// Takes time in proportion to the values that stay unsaved. To free the other values on
+    /// another thread, keep a clone and drop it there.
     pub fn adopt(&mut self, fork: &Values, revision: i64) {
         let before = std::mem::replace(self, fork.clone());
         let first = ValueRef { revision: Revision { main: revision + 1, sub: 0 }, len: 0, crc: 0 };
@@ -106,7 +110,7 @@ impl Values {
         }
     }
 
-    /// A value by its reference. It does no I/O.
+    /// Resolves a reference to an unsaved value, or to a handle for the value's file. Does no I/O.
     pub fn get(&self, reference: ValueRef) -> Value {
         self.unsaved.get(&reference).cloned().map_or_else(
             || {
@@ -119,7 +123,9 @@ impl Values {
         )
     }
 
-    /// What the record of a new value has of it. `resident_bytes` is the memory that the keys take.
+    /// Returns the form in which a record holds a new value: the bytes, or a reference, in which
+    /// case the value is added to the unsaved values. `resident_bytes` is the memory that the keys
+    /// take.
     pub(super) fn put<'a>(
         &mut self,
         revision: Revision,
@@ -137,12 +143,13 @@ impl Values {
         reference.into()
     }
 
-    /// Whether a value is among the unsaved ones.
+    /// Whether the referenced value is unsaved, and so is in memory.
     pub fn is_unsaved(&self, reference: ValueRef) -> bool {
         self.unsaved.contains_key(&reference)
     }
 
-    /// The bytes of a value that the store itself needs.
+    /// Reads a value that the store itself needs. Panics if the value is in a file and
+    /// `forbids_reads` is set.
     pub(crate) fn read(&self, value: &Value) -> Result<Bytes, ValueError> {
         let is_loaded = matches!(value, Value::Loaded(_));
         assert!(is_loaded || !self.forbids_reads, "a command that reads from a disk is heavy");

@@ -1,4 +1,4 @@
-//! Writing in one new revision.
+//! Executes the operations of one command, in one new revision.
 
 use std::any::Any;
 
@@ -18,24 +18,27 @@ use crate::{
     PutResponse, RangeRequest, RangeResponse, Rejection, ResponseOp, Revision, ValueError,
 };
 
-/// The limit of all immediate reads together in a transaction whose large reads are deferred.
+/// The budget for all immediate reads of a transaction whose large reads are deferred.
 pub(super) const SMALL: Budget = Budget { keys: 1024, bytes: 256 << 10 };
 
-/// The records of many deleted keys are scattered in memory. This many are looked up at a time, so
-/// that the processor waits for several cache misses at once.
+/// The number of records that a delete prefetches at a time. The records are scattered in memory,
+/// so this lets their cache misses overlap.
 const DELETED_TOGETHER: usize = 64;
 
-/// The changes of one command, all in the revision after the current one. They are visible in the
-/// state immediately, so everything that could fail must be checked before a writer is created.
-/// Only a value may turn out to be unreadable; then the state must be discarded.
+/// An executor for the operations of one command, whose changes all get the next revision.
+///
+/// The changes are visible in the state immediately, so everything that could fail must be checked
+/// before a writer is created. Only a value may turn out to be unreadable; then the state must be
+/// discarded.
 pub(crate) struct Writer<'a> {
     keys: &'a mut Keys,
     changes: u32,
     operations: OperationCounts,
     responses: Responses,
-    /// The rest of [`SMALL`].
+    /// The remaining budget for immediate reads, initially [`SMALL`].
     small: Budget,
-    /// What the deferred reads wait for, if there are any.
+    /// The cell that gives deferred reads the state at the end of the transaction; `None` if no
+    /// read is deferred.
     end: Option<End>,
     garbage: Vec<Box<dyn Any + Send>>,
 }
@@ -58,7 +61,8 @@ impl<'a> Writer<'a> {
         self.keys.revision() + i64::from(self.changes > 0)
     }
 
-    /// Makes the changes the latest revision; without changes there is no new one.
+    /// Advances the revision if anything changed, and adds the counts of changes and operations to
+    /// `applying`.
     pub(crate) fn finish(self, applying: &mut Applying) {
         if self.changes > 0 {
             self.keys.advance_revision();
@@ -71,7 +75,8 @@ impl<'a> Writer<'a> {
         applying.changes += self.changes;
     }
 
-    /// Memory to be freed after the changes.
+    /// Takes the memory that large deletes have released, so that it can be freed on another
+    /// thread.
     pub(crate) fn take_garbage(&mut self) -> Option<Garbage> {
         let garbage = std::mem::take(&mut self.garbage);
         (!garbage.is_empty()).then(|| Garbage::new(garbage))
@@ -109,7 +114,8 @@ impl<'a> Writer<'a> {
         )
     }
 
-    /// The transaction has made all its changes: its deferred reads can be done from now on.
+    /// Gives the deferred reads the state at the end of the transaction, so that they can be
+    /// executed.
     pub(crate) fn release_reads(&mut self) {
         if let Some(end) = self.end.take() {
             let mut keys = self.keys.clone();
@@ -118,7 +124,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// The request must have passed [`check_put`].
+    /// Executes a put, which must have passed [`check_put`]. Fails only if `ignore_value` needs a
+    /// value that cannot be read.
     pub(crate) fn put(&mut self, request: &PutRequest) -> Result<PutResponse, ValueError> {
         self.operations.puts += 1;
         let next = self.next_revision();
@@ -181,14 +188,15 @@ impl<'a> Writer<'a> {
         self.discard(doomed);
     }
 
-    /// Most deletes affect few keys.
+    /// Adds a long list of deleted records to the garbage. A short list, the usual case, is dropped
+    /// at once.
     fn discard(&mut self, doomed: Vec<Record>) {
         if doomed.len() > SMALL.keys {
             self.garbage.push(Box::new(doomed));
         }
     }
 
-    /// Deletes present pairs, given in the order of their keys.
+    /// Deletes the keys of the `doomed` records, which must be current and in key order.
     fn delete(&mut self, doomed: &[Record]) {
         if let Some(taken_out) = self.keys.take_out(doomed) {
             self.garbage.push(Box::new(taken_out));
@@ -217,7 +225,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// The checks of a put that depend on the state, in etcd's order.
+/// Checks a put against the state, in etcd's order: its lease must exist, and with an `ignore_`
+/// flag its key must exist.
 pub(crate) fn check_put(
     keys: &Keys,
     leases: &Leases,
@@ -232,7 +241,8 @@ pub(crate) fn check_put(
     Ok(())
 }
 
-/// How many bytes a put copies from the state, and so adds to it without having them in its entry.
+/// Returns the number of bytes that a put with `ignore_value` copies from the state. They enlarge
+/// the state without being in the log entry.
 pub(crate) fn copied_bytes(keys: &Keys, request: &PutRequest) -> u64 {
     let old = request.ignore_value.then(|| keys.latest(&request.key)).flatten();
     old.map_or(0, |old| old.value().len() as u64)

@@ -7,21 +7,22 @@ use super::node::{Child, Node};
 use super::sum::Sum;
 use crate::tables::keys::record::Record;
 
-/// Which keys come first. Those that were created in the same revision stay in the order of the
-/// keys.
+/// The direction of a sort by create revision. Keys that were created in the same revision stay in
+/// key order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
     FirstCreated,
     LastCreated,
 }
 
-/// The records of an interval in the order of their creation. It opens the node that may have the
-/// next one, and leaves the others closed.
+/// An iterator over the records of an interval, sorted by create revision. It is a best-first
+/// search, which expands only the nodes that may contain the next record.
 #[derive(Debug)]
 pub(crate) struct ByCreation<'a> {
-    /// What is still to come: by the earliest possible turn, then by the place among all records.
+    /// The priority queue of unexpanded nodes and records, ordered by their best create revision
+    /// (negated for descending order), then by the rank of their first record.
     candidates: BTreeMap<(i64, usize), Candidate<'a>>,
-    /// The places of the interval.
+    /// The ranks of the interval's records: their positions among all records, in key order.
     ranks: Range<usize>,
     order: Order,
     created: RangeInclusive<i64>,
@@ -45,7 +46,8 @@ impl<'a> ByCreation<'a> {
         found
     }
 
-    /// Adds a candidate whose first record has this rank, unless none of its records is wanted.
+    /// Queues a candidate whose first record has this rank, unless it lies outside the interval or
+    /// the range of create revisions.
     fn add(&mut self, rank: usize, sum: Sum, candidate: Candidate<'a>) {
         let is_inside = rank < self.ranks.end && rank + sum.records > self.ranks.start;
         let first = sum.first_created.max(*self.created.start());

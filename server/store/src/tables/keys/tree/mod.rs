@@ -1,10 +1,10 @@
 //! The newest record of each key, in the order of the keys: a persistent B+ tree.
 //!
-//! A clone costs two counters. A write copies the nodes on its way if a clone still uses them, and
-//! changes them in place otherwise. Each node knows how many records are below it and when the
-//! first and the last of their keys were created. So the keys of a range are counted, and the first
-//! or last created of them is found, without looking at all of them: contenders for a lock ask for
-//! that.
+//! A clone only increments two reference counts. A write copies the nodes on its path if a clone
+//! still uses them, and changes them in place otherwise. Each node stores the number of records
+//! below it, and the lowest and highest create revision of their keys. So the keys of a range can
+//! be counted, and its first or last created key found, without a scan. Contenders for a lock need
+//! these queries.
 
 mod by_creation;
 mod node;
@@ -22,14 +22,14 @@ pub(crate) use walk::Walk;
 use super::interval::Interval;
 use super::record::Record;
 
-/// At most one record of each key.
+/// A persistent B+ tree with at most one record per key.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tree {
     root: Child,
 }
 
 impl Tree {
-    /// A tree of these records, which must be in the order of their keys. Nothing is searched for.
+    /// Builds a tree bottom-up from `records`, which must be in key order.
     pub(crate) fn of_sorted(records: Vec<Record>) -> Self {
         Self { root: Child::of_sorted(records) }
     }
@@ -43,7 +43,7 @@ impl Tree {
         at.ok().map(|at| &records[at])
     }
 
-    /// Returns the record of the same key that it replaces.
+    /// Inserts a record, and returns the record of the same key that it replaces, if any.
     pub(crate) fn insert(&mut self, record: Record) -> Option<Record> {
         let (old, split) = self.root.insert(record);
         if let Some(right) = split {
@@ -78,13 +78,13 @@ impl Tree {
         }
     }
 
-    /// The records of an interval, to be read later.
+    /// Returns a walk over the records of an interval, which does not borrow the tree.
     pub(crate) fn walk(&self, interval: &Interval<'_>) -> Walk {
         Walk::new(&self.root, interval.start(), self.ranks(interval).len())
     }
 
-    /// The records of an interval in the order in which their keys were created, as far as they are
-    /// asked for. Only those created within `created` are looked at.
+    /// Returns a lazy iterator over the records of an interval whose create revision is in
+    /// `created`, sorted by create revision.
     pub(crate) fn by_creation(
         &self,
         interval: &Interval<'_>,
@@ -94,7 +94,7 @@ impl Tree {
         ByCreation::new(&self.root, self.ranks(interval), order, created)
     }
 
-    /// The places of an interval's records among all.
+    /// Returns the positions of an interval's records among all records, in key order.
     fn ranks(&self, interval: &Interval<'_>) -> std::ops::Range<usize> {
         let start = self.root.rank(interval.start());
         let end = match interval {

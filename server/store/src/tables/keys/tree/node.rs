@@ -13,10 +13,11 @@ pub(super) enum Node {
     Inner(Sorted<Child>),
 }
 
-/// A node with what the one above it knows of it.
+/// A parent's entry for a child node: the separator key, the summary of the subtree, and the node.
 #[derive(Debug, Clone)]
 pub(super) struct Child {
-    /// Above all keys of the child before it, and not above any of its own.
+    /// The separator key: above all keys of the previous child, and not above any key of this
+    /// child.
     from: Arc<[u8]>,
     pub(super) sum: Sum,
     pub(super) node: Arc<Node>,
@@ -40,7 +41,7 @@ impl Default for Child {
     }
 }
 
-/// The child in which a key is, or would be.
+/// Returns the index of the child whose subtree has, or would have, `key`.
 pub(super) fn position(children: &Sorted<Child>, key: &[u8]) -> usize {
     children.search(key).unwrap_or_else(|next| next.saturating_sub(1))
 }
@@ -50,7 +51,7 @@ impl Child {
         Self { from, sum: node.sum(), node: Arc::new(node) }
     }
 
-    /// The root of a tree of these records, which must be in the order of their keys.
+    /// Builds a tree from `records`, which must be in key order, and returns its root.
     pub(super) fn of_sorted(records: Vec<Record>) -> Self {
         let mut level: Vec<Child> = Vec::new();
         for records in Sorted::cut(records) {
@@ -68,7 +69,8 @@ impl Child {
         level.pop().unwrap_or_default()
     }
 
-    /// The leaf of a key, and where the key is in it, or would be.
+    /// Returns the leaf for `key`, with the key's index in it (`Ok`) or its insertion point
+    /// (`Err`).
     pub(super) fn search(&self, key: &[u8]) -> (&Sorted<Record>, Result<usize, usize>) {
         let mut node = &self.node;
         loop {
@@ -79,7 +81,7 @@ impl Child {
         }
     }
 
-    /// The number of records with lower keys.
+    /// Returns the number of records whose keys are below `key`.
     pub(super) fn rank(&self, key: &[u8]) -> usize {
         let mut node = &self.node;
         let mut before = 0;
@@ -96,8 +98,8 @@ impl Child {
         }
     }
 
-    /// Returns the record that it replaces, and a node that has to follow this one if it had to be
-    /// split.
+    /// Inserts a record into this subtree. Returns the record that it replaces, and the new right
+    /// sibling if this node was split.
     pub(super) fn insert(&mut self, record: Record) -> (Option<Record>, Option<Child>) {
         let added = Sum::of_record(&record);
         let (old, split) = Arc::make_mut(&mut self.node).insert(record);
@@ -115,7 +117,8 @@ impl Child {
         Some(removed)
     }
 
-    /// Adds the entries of the next node. If there are too many then, both get half of them.
+    /// Merges the right sibling `next` into this node. If the entries do not fit, divides them
+    /// evenly and returns the new right sibling.
     fn join(&mut self, next: Child) -> Option<Child> {
         let next = Arc::unwrap_or_clone(next.node);
         let split = match (Arc::make_mut(&mut self.node), next) {
@@ -131,14 +134,14 @@ impl Child {
         split
     }
 
-    /// Puts the root and the node that has to follow it below a new root.
+    /// Adds a level to the tree: puts this root and its new sibling `right` below a new root.
     pub(super) fn grow(&mut self, right: Child) {
         let mut left = mem::take(self);
         left.from = left.node.first_key().into();
         *self = above(Sorted::new(vec![left, right]));
     }
 
-    /// Removes roots with one child alone.
+    /// Replaces the root by its only child, as long as it has just one.
     pub(super) fn shrink(&mut self) {
         while let Node::Inner(children) = &*self.node
             && children.len() == 1
@@ -219,7 +222,8 @@ impl Node {
     }
 }
 
-/// The leaf that follows another one. The shortest key between the two tells them apart.
+/// Creates the parent's entry for the leaf `right`, with the shortest key that separates it from
+/// its left sibling.
 fn after(left: &Sorted<Record>, right: Sorted<Record>) -> Child {
     let last = left[left.len() - 1].key();
     let first = right[0].key();
@@ -227,12 +231,12 @@ fn after(left: &Sorted<Record>, right: Sorted<Record>) -> Child {
     Child::new(from, Node::Leaf(right))
 }
 
-/// The node above these.
+/// Creates an inner node with these children.
 fn above(children: Sorted<Child>) -> Child {
     Child::new(Arc::clone(&children[0].from), Node::Inner(children))
 }
 
-/// Joins a narrow child with its neighbour.
+/// Rebalances the underfull child at index `at` by merging it with a sibling.
 fn widen(children: &mut Sorted<Child>, at: usize) {
     let left = at.min(children.len() - 2);
     let right = children.remove(left + 1);

@@ -1,4 +1,4 @@
-//! Records in the order of their keys.
+//! A borrowing iterator over the tree's records, in key order.
 
 use std::slice;
 
@@ -6,10 +6,10 @@ use super::node::{Child, Node, position};
 use super::sorted::Sorted;
 use crate::tables::keys::record::Record;
 
-/// The records of an interval, in the order of their keys. It knows how many there are.
+/// An exact-size iterator over the records of an interval, in key order.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Range<'a> {
-    /// What follows in the nodes above the leaf, from the root down.
+    /// The remaining children of each ancestor of the current leaf, from the root down.
     above: Vec<slice::Iter<'a, Child>>,
     leaf: slice::Iter<'a, Record>,
     left: usize,
@@ -20,7 +20,8 @@ impl<'a> Range<'a> {
         Self { above: Vec::new(), leaf: records.iter_from(at), left: 1 }
     }
 
-    /// The first `count` records below `root` whose keys are not below `start`.
+    /// Creates an iterator over the first `count` records under `root` whose keys are at least
+    /// `start`.
     pub(super) fn new(root: &'a Child, start: &[u8], count: usize) -> Self {
         let mut above = Vec::new();
         let mut node = &root.node;
@@ -39,7 +40,7 @@ impl<'a> Range<'a> {
         }
     }
 
-    /// Enters the next leaf.
+    /// Advances to the next leaf; returns `None` if there is none.
     fn enter_next_leaf(&mut self) -> Option<()> {
         let mut child = loop {
             match self.above.last_mut()?.next() {

@@ -1,49 +1,52 @@
 //! The entries of a node, in the order of their keys.
 //!
-//! A key is somewhere else in memory, and reading it takes longer than everything else in a search.
-//! So a node itself has the beginning that all its keys have in common, and the next four bytes of
-//! each. They decide nearly every comparison. (Graefe, "Modern B-Tree Techniques", 2011, §3.6,
-//! calls them poor man's normalized keys.)
+//! Each key is in an allocation of its own, and the cache miss of reading it takes longer than
+//! everything else in a search. So a node stores the common prefix of its keys, and the next four
+//! bytes of each key. These bytes decide nearly every comparison. (Graefe, "Modern B-Tree
+//! Techniques", 2011, §3.6, calls them poor man's normalized keys.)
 
 use std::ops::{Index, IndexMut};
 use std::{mem, slice};
 
-/// The most entries of a node.
+/// The maximum number of entries in a node.
 pub(super) const MAX_WIDTH: usize = 32;
-/// A node with fewer is joined with its neighbour.
+/// The minimum number of entries in a node other than the root. A smaller node is merged with a
+/// sibling.
 pub(super) const MIN_WIDTH: usize = MAX_WIDTH / 4;
-/// If the entries fill their memory, it grows by so many: few nodes ever need twice as much.
+/// The number of entries by which a node's capacity grows. Doubling it would waste memory in most
+/// nodes.
 const GROWTH: usize = 4;
-/// A longer common beginning is read from a key.
+/// The maximum length of the common prefix that a node stores. A longer prefix is read from the
+/// node's first key.
 const PREFIX_BYTES: usize = 36;
 
-/// What a node consists of.
+/// An entry of a node, which has a key: a record in a leaf, or a child in an inner node.
 pub(super) trait Keyed {
     fn key(&self) -> &[u8];
 }
 
-/// At most [`MAX_WIDTH`] entries.
+/// The entries of one node in key order, at most [`MAX_WIDTH`], with the data for a fast search.
 #[derive(Debug, Clone)]
 pub(super) struct Sorted<T> {
-    /// All keys begin with the same bytes, at least this many.
+    /// The length of a prefix that all keys share; not necessarily the longest such prefix.
     shared_bytes: usize,
-    /// These bytes, if they fit.
+    /// The shared prefix, if it fits.
     prefix: [u8; PREFIX_BYTES],
-    /// What follows in each key, as a number.
+    /// For each key, the four bytes after the shared prefix, as a big-endian number.
     heads: [u32; MAX_WIDTH + 1],
     entries: Vec<T>,
 }
 
 impl<T: Keyed> Sorted<T> {
-    /// The entries must be in the order of their keys.
+    /// Creates a node from `entries`, which must be in key order.
     pub(super) fn new(entries: Vec<T>) -> Self {
         let mut sorted = Self { shared_bytes: 0, prefix: [0; _], heads: [0; _], entries };
         sorted.read_keys();
         sorted
     }
 
-    /// Cuts entries in the order of their keys into nodes of equal width, which have space for
-    /// more.
+    /// Divides `entries`, which must be in key order, into nodes of about equal width that have
+    /// room for inserts.
     pub(super) fn cut(entries: Vec<T>) -> impl Iterator<Item = Self> {
         let nodes = entries.len().div_ceil(MAX_WIDTH - MIN_WIDTH);
         let mut rest = entries.into_iter();
@@ -57,7 +60,7 @@ impl<T: Keyed> Sorted<T> {
         self.entries.len()
     }
 
-    /// The entries from this place on.
+    /// Returns the entries from index `at` on.
     pub(super) fn iter_from(&self, at: usize) -> slice::Iter<'_, T> {
         self.entries[at..].iter()
     }
@@ -66,7 +69,7 @@ impl<T: Keyed> Sorted<T> {
         self.entries.iter()
     }
 
-    /// The common beginning of the keys, if there are any.
+    /// The shared prefix of the keys; `None` if the node is empty.
     fn shared(&self) -> Option<&[u8]> {
         let first = self.entries.first()?;
         Some(
@@ -76,7 +79,8 @@ impl<T: Keyed> Sorted<T> {
         )
     }
 
-    /// Where the key is, or where it would be. Reads only keys that four bytes do not tell from it.
+    /// Returns the index of `key` (`Ok`) or its insertion point (`Err`). Reads only the keys whose
+    /// four bytes in `heads` equal those of `key`.
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
         let Some(shared) = self.shared() else { return Err(0) };
         let Some(rest) = key.strip_prefix(shared) else {
@@ -84,15 +88,16 @@ impl<T: Keyed> Sorted<T> {
         };
         let all = &self.heads[..self.len()];
         let wanted = short_head(rest);
-        // Unlike a binary search, this does not wait for one line of the cache after another.
+        // Unlike a binary search, a linear scan does not wait for one cache line after another.
         let from = all.iter().filter(|&&other| other < wanted).count();
         let alike = all[from..].iter().take_while(|&&other| other == wanted).count();
         let found = self.entries[from..from + alike].binary_search_by(|entry| entry.key().cmp(key));
         found.map(|at| from + at).map_err(|at| from + at)
     }
 
-    /// Inserts an entry at the place where [`Self::search`] has not found it. If there are too many
-    /// then, returns some of the last ones. Keys that come in order fill their nodes.
+    /// Inserts an entry at the insertion point that [`Self::search`] returned. If the node
+    /// overflows, splits it and returns the right part. A split after an insert at the end leaves
+    /// the left node fuller, so that ascending keys fill their nodes.
     pub(super) fn insert(&mut self, at: usize, entry: T) -> Option<Self> {
         let begins_alike = self.shared().is_some_and(|shared| entry.key().starts_with(shared));
         if begins_alike {
@@ -122,7 +127,8 @@ impl<T: Keyed> Sorted<T> {
         self.entries.remove(at)
     }
 
-    /// Adds the entries of the next node. If there are too many then, both nodes get half of them.
+    /// Appends the entries of the right sibling `next`. If they do not fit, keeps the first half of
+    /// all entries and returns the second half.
     pub(super) fn join(&mut self, next: Self) -> Option<Self> {
         let mut all = mem::take(&mut self.entries);
         all.extend(next.entries);
@@ -133,7 +139,8 @@ impl<T: Keyed> Sorted<T> {
 
     fn split_off(&mut self, at: usize) -> Self {
         let right = self.entries.split_off(at);
-        // A copy: the allocator would not give up the rest of this memory.
+        // Copy to a smaller vector: shrinking in place would not make the allocator release the
+        // rest of the memory.
         let mut left = Vec::with_capacity(at + GROWTH);
         left.append(&mut self.entries);
         self.entries = left;
@@ -141,7 +148,7 @@ impl<T: Keyed> Sorted<T> {
         Self::new(right)
     }
 
-    /// Finds out what all keys have in common, and what follows.
+    /// Recomputes the shared prefix and `heads` from the keys.
     fn read_keys(&mut self) {
         let (Some(first), Some(last)) = (self.entries.first(), self.entries.last()) else { return };
         self.shared_bytes = common_bytes(first.key(), last.key());
@@ -178,25 +185,25 @@ impl<T> Index<usize> for Sorted<T> {
     }
 }
 
-/// The key of an entry must stay as it is.
+/// The caller must not change the key of the entry.
 impl<T> IndexMut<usize> for Sorted<T> {
     fn index_mut(&mut self, at: usize) -> &mut T {
         &mut self.entries[at]
     }
 }
 
-/// How many bytes two keys have in common at the beginning.
+/// Returns the length of the common prefix of two keys.
 pub(in super::super) fn common_bytes(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(one, other)| one == other).count()
 }
 
-/// The first half of [`head`].
+/// Like [`head`], but for the first four bytes of `key`.
 fn short_head(key: &[u8]) -> u32 {
     u32::from_be_bytes(std::array::from_fn(|at| key.get(at).copied().unwrap_or(0)))
 }
 
-/// The first eight bytes as a number, which is in the order of the keys. Zeros follow the end of a
-/// shorter key.
+/// Returns the first eight bytes of `key` as a big-endian number, which preserves the order of
+/// keys. A shorter key is padded with zeros.
 pub(in super::super) fn head(key: &[u8]) -> u64 {
     let mut bytes = [0; 8];
     let count = key.len().min(bytes.len());

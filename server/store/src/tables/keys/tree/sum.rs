@@ -1,9 +1,9 @@
-//! What a node of the tree says of the records below it.
+//! The summary that the tree keeps for each subtree.
 
 use crate::tables::keys::record::Record;
 
-/// The number of records, and the create revisions of the first and the last key that was created.
-/// Of no records: 0 and an empty range.
+/// The summary of a subtree: its number of records, and their lowest and highest create revision.
+/// An empty subtree has 0 records and an empty range of revisions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Sum {
     pub(super) records: usize,
@@ -29,7 +29,8 @@ impl Sum {
         self.last_created = self.last_created.max(other.last_created);
     }
 
-    /// The sum without one of its records; none if that can only be said by the other records.
+    /// Returns the summary without `record`; `None` if that record has the lowest or highest create
+    /// revision, so that the summary must be recomputed.
     pub(super) fn without(self, record: &Record) -> Option<Self> {
         let created = record.create_revision();
         let is_inside = self.first_created < created && created < self.last_created;

@@ -1,4 +1,4 @@
-//! The tree against a sorted list.
+//! Property tests that compare the tree with a `BTreeMap`.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::*;
 use crate::Revision;
 use crate::tables::keys::record::Change;
 
-/// Keys of different lengths, many of which begin alike.
+/// Returns the key for `number`. The keys have different lengths, and many share a prefix.
 fn key(number: u16) -> Bytes {
     let text = match number % 4 {
         0 => format!("/registry/pods/{:05}", number / 4),
@@ -34,7 +34,7 @@ fn record(number: u16, created: i64) -> Record {
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// Inserts keys in ascending order, or in no order.
+    /// Inserts `count` keys, whose numbers begin at `from` and are `step` apart.
     Insert {
         from: u16,
         count: u16,
@@ -131,7 +131,7 @@ proptest! {
             built.check_invariants();
             prop_assert!(built.iter().eq(list.values()));
             if at % 2 == 1 {
-                // The next steps change the one that was built at once.
+                // The next steps change the bulk-built tree.
                 tree = built;
             }
             prop_assert!(tree.iter().eq(list.values()));

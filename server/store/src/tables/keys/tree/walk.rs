@@ -1,4 +1,4 @@
-//! A place in a tree that can be kept.
+//! An owning cursor over the tree's records.
 
 use std::hint;
 use std::sync::Arc;
@@ -6,21 +6,21 @@ use std::sync::Arc;
 use super::node::{Child, Node, position};
 use crate::tables::keys::record::Record;
 
-/// The records of an interval that are still to be read, in the order of their keys, whatever is
-/// written meanwhile. It has the nodes on the way to the next record: a few counters, however many
-/// records there are.
+/// A cursor over the records of an interval, in key order, which later writes do not affect. It
+/// holds only references to the nodes on the path to the next record, however many records there
+/// are.
 #[derive(Debug, Clone)]
 pub(crate) struct Walk {
-    /// The nodes above the leaf from the root down, and which child of each comes next.
+    /// The ancestors of the leaf from the root down, each with the index of its next child.
     above: Vec<(Arc<Node>, usize)>,
     leaf: Arc<Node>,
-    /// The next record of the leaf.
+    /// The index of the next record in the leaf.
     at: usize,
     left: usize,
 }
 
 impl Walk {
-    /// The first `count` records below `root` whose keys are not below `start`.
+    /// Creates a walk over the first `count` records under `root` whose keys are at least `start`.
     pub(super) fn new(root: &Child, start: &[u8], count: usize) -> Self {
         let mut above = Vec::new();
         let mut node = &root.node;
@@ -43,12 +43,12 @@ impl Walk {
         self.left
     }
 
-    /// Leaves out the last ones.
+    /// Limits the walk to its next `count` records.
     pub(crate) fn truncate(&mut self, count: usize) {
         self.left = self.left.min(count);
     }
 
-    /// The next record.
+    /// Returns the next record, without advancing.
     pub(crate) fn peek(&mut self) -> Option<&Record> {
         if self.left == 0 {
             return None;
@@ -62,7 +62,7 @@ impl Walk {
         }
     }
 
-    /// Passes the record that was looked at.
+    /// Advances past the record that [`Self::peek`] returned.
     pub(crate) fn pass(&mut self) {
         self.at += 1;
         self.left -= 1;
@@ -86,8 +86,7 @@ impl Walk {
             node = first;
         }
         if let Node::Leaf(records) = &*node {
-            // Has the processor fetch them from memory all at once, instead of waiting for one
-            // after another.
+            // Prefetch the leaf's records, so that their cache misses overlap.
             hint::black_box(records.iter().fold(0, |sum, record| sum ^ record.hash()));
         }
         (self.leaf, self.at) = (node, 0);

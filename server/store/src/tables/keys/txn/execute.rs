@@ -16,13 +16,15 @@ use crate::{
     Relation, RequestOp, ResponseOp, TxnRequest, TxnResponse, ValueError, ValueRef, ValueView,
 };
 
-/// The maximum number of keys that all comparisons of a writing transaction together may look at.
-/// All members execute them in the apply loop, where they delay everything else
+/// The maximum number of keys that all comparisons of a writing transaction together may examine.
+///
+/// All members execute the comparisons in the apply loop, where they delay everything else
 /// (`docs/internals/adr/0014-transaction-responses.md`). A comparison ends with the first key for
 /// which it does not hold. A comparison of values counts each [`LARGE_VALUE_BYTES`] as another key.
 pub const MAX_COMPARED_KEYS: usize = 1 << 20;
 
-/// The branch that a transaction takes, including those of nested transactions.
+/// The execution plan of a transaction: the operations of the branch that it takes, with the plans
+/// of its nested transactions.
 pub(crate) struct Plan<'a> {
     succeeded: bool,
     steps: Vec<Step<'a>>,
@@ -36,8 +38,8 @@ enum Step<'a> {
 }
 
 impl<'a> Plan<'a> {
-    /// Compares, chooses the branch, and checks it. Rejected if the comparisons look at more than
-    /// `left` keys, which is counted down.
+    /// Evaluates the comparisons, chooses the branch, and checks its operations against the state.
+    /// Subtracts the compared keys from `left`, and fails with `TooManyOps` if they exceed it.
     pub(crate) fn new(
         keys: &Keys,
         leases: &Leases,
@@ -71,7 +73,7 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// The [`copied_bytes`] of all its puts; none if it has no puts.
+    /// Returns the sum of [`copied_bytes`] over the plan's puts; `None` if it has no puts.
     pub(crate) fn copied_bytes(&self, keys: &Keys) -> Option<u64> {
         let of_step = |step: &Step<'_>| match step {
             Step::Put(request) => Some(copied_bytes(keys, request)),
@@ -145,7 +147,8 @@ fn holds_for(keys: &Keys, record: &Record, compare: &Compare) -> Result<bool, Va
         Operand::CreateRevision(given) => create_revision.cmp(given),
         Operand::ModRevision(given) => record.revision().main.cmp(given),
         Operand::Value(given) => match value {
-            // They differ, and the relation does not ask how.
+            // The values differ, and the relation only tests equality, so any unequal ordering will
+            // do.
             ValueView::Stored { .. }
                 if !needs_bytes(value.reference(record.revision()), compare.relation, given) =>
             {
@@ -162,8 +165,8 @@ fn holds_for(keys: &Keys, record: &Record, compare: &Compare) -> Result<bool, Va
     Ok(relates(ordering, compare.relation))
 }
 
-/// Whether a comparison has to read a value. Another length or checksum proves that it differs from
-/// the operand.
+/// Whether a comparison has to read a value from its file. An equality test need not read a value
+/// whose length or checksum differs from the operand's.
 pub(crate) fn needs_bytes(value: ValueRef, relation: Relation, operand: &[u8]) -> bool {
     !matches!(relation, Relation::Equal | Relation::NotEqual) || value.matches(operand)
 }

@@ -15,7 +15,8 @@ use std::ops::Bound;
 use crate::tables::keys::interval::Interval;
 use crate::{Rejection, RequestOp, TxnRequest};
 
-/// Checks both branches of a transaction and all nested transactions.
+/// Checks that neither branch of a transaction, including its nested transactions, changes a key
+/// twice.
 pub(crate) fn check(request: &TxnRequest) -> Result<(), Rejection> {
     Footprint::of_branch(&request.success)?;
     Footprint::of_branch(&request.failure)?;
@@ -30,7 +31,9 @@ struct Footprint<'a> {
 }
 
 impl<'a> Footprint<'a> {
-    /// Adds the operations in etcd's order: deletes, nested transactions, puts. A put must not
+    /// Computes the footprint of a branch, and fails if the branch changes a key twice.
+    ///
+    /// The operations are added in etcd's order: deletes, nested transactions, puts. A put must not
     /// overlap anything that was added before it, while a delete may overlap any put; so the order
     /// determines which cases are not detected.
     fn of_branch(ops: &'a [RequestOp]) -> Result<Self, Rejection> {
@@ -56,7 +59,8 @@ impl<'a> Footprint<'a> {
         Ok(all)
     }
 
-    /// Both are executed, and `later` must put no key that `self` has changed.
+    /// Combines the footprints of two operations that are both executed. Fails if `later` puts a
+    /// key that `self` changes.
     fn then(self, later: Self) -> Result<Self, Rejection> {
         let (many, few) = larger_first(&self.puts, &later.puts, |puts| puts.len());
         if few.iter().any(|key| many.contains(key)) || self.deletes.meets(&later.puts) {
@@ -65,8 +69,9 @@ impl<'a> Footprint<'a> {
         Ok(self.or(later))
     }
 
-    /// One of the two is executed. The smaller set is moved into the larger one, so that each key
-    /// is moved only a logarithmic number of times, however transactions are nested.
+    /// Combines the footprints of two branches, of which only one is executed. The smaller set is
+    /// moved into the larger one, so that each key is moved only a logarithmic number of times,
+    /// however transactions are nested.
     fn or(self, other: Self) -> Self {
         let (mut puts, fewer_puts) = larger_first(self.puts, other.puts, BTreeSet::len);
         puts.extend(fewer_puts);
@@ -80,7 +85,8 @@ fn larger_first<T>(a: T, b: T, len: impl Fn(&T) -> usize) -> (T, T) {
     if len(&a) < len(&b) { (b, a) } else { (a, b) }
 }
 
-/// A set of keys as non-overlapping spans: the first key of each, and the first key after it.
+/// A set of keys as non-overlapping spans: a map from each span's start (inclusive) to its end
+/// (exclusive).
 #[derive(Default)]
 struct Spans(BTreeMap<Vec<u8>, Vec<u8>>);
 
@@ -170,7 +176,8 @@ mod tests {
         assert_eq!(spans, expected);
     }
 
-    /// Comparing each put with each deleted range would take a hundred million comparisons.
+    /// Checks that the overlap check is not quadratic: comparing each put with each deleted range
+    /// would take a hundred million comparisons.
     #[test]
     fn ten_thousand_puts_and_ranges_are_compared_in_no_time() {
         let key = |n: usize| Bytes::from(format!("{n:08}"));

@@ -7,8 +7,8 @@ use crate::{HasValues, Value, ValueError};
 /// The response to a transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TxnResponse {
-    /// The store's revision after it; goes into the header. In a nested transaction it is 0, as in
-    /// etcd.
+    /// The store's revision after the transaction, for the response header. In a nested transaction
+    /// it is 0, as in etcd.
     pub revision: i64,
     /// Whether the comparisons held.
     pub succeeded: bool,
@@ -19,27 +19,32 @@ pub struct TxnResponse {
 /// The response to one operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResponseOp {
-    /// To a read.
+    /// The response to a read.
     Range(RangeResponse),
-    /// To a deferred read: see [`crate::Store::apply_lazily`].
+    /// A read that is not executed yet: see [`crate::Store::apply_lazily`].
     Deferred(DeferredRange),
-    /// To a put.
+    /// The response to a put.
     Put(PutResponse),
-    /// To a delete.
+    /// The response to a delete.
     DeleteRange(DeleteRangeResponse),
-    /// To a nested transaction.
+    /// The response to a nested transaction.
     Txn(TxnResponse),
 }
 
 impl TxnResponse {
-    /// The response with all deferred reads done.
+    /// Executes all deferred reads, and returns the complete response.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a read sorts by value, and a value cannot be read.
     pub fn settled(mut self) -> Result<TxnResponse, ValueError> {
         self.responses =
             self.responses.into_iter().map(ResponseOp::settled).collect::<Result<_, _>>()?;
         Ok(self)
     }
 
-    /// Its approximate size in memory; the maximum, if there are deferred reads.
+    /// The approximate size of the response in memory, in bytes; `usize::MAX` if it has deferred
+    /// reads.
     pub fn size_bytes(&self) -> usize {
         self.responses.iter().map(ResponseOp::size_bytes).fold(0, usize::saturating_add)
     }
