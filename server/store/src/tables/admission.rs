@@ -1,4 +1,4 @@
-//! Which commands are refused while an alarm is active.
+//! The rules for rejecting commands while an alarm is active.
 
 use super::alarms::Alarms;
 use crate::{
@@ -7,8 +7,8 @@ use crate::{
 };
 
 impl Alarms {
-    /// Whether a command may be executed while these alarms are in force. Lack of space is reported
-    /// first, as in etcd.
+    /// Checks that the command may be executed while these alarms are active. As in etcd, lack of
+    /// space is reported before corruption.
     pub(super) fn admit(&self, command: &Command) -> Result<(), Rejection> {
         let has = |kind| self.iter().any(|alarm| alarm.kind == kind);
         if *command == Command::Cluster(ClusterCommand::NoSpace) {
@@ -26,8 +26,11 @@ impl Alarms {
 }
 
 impl Command {
-    /// What takes the place of a session's write that finds no space now. If the write was executed
-    /// before, it gets the response of that time; else it is refused.
+    /// Returns the command to propose instead of this one when there is no space for it; `None`
+    /// unless the command is a session's write or a batch on znodes.
+    ///
+    /// If a session's write was executed before, its substitute gets the kept response; otherwise
+    /// it is rejected for lack of space. In a batch on znodes, the operations that need space fail.
     #[must_use]
     pub fn without_space(&self) -> Option<Command> {
         match self {
@@ -48,8 +51,8 @@ impl Command {
         }
     }
 
-    /// Whether it makes the state notably larger. Deletes and compactions are the way out of a full
-    /// disk.
+    /// Whether the command can make the state notably larger. Deletes and compactions do not count,
+    /// since they are the way to free a full disk.
     pub fn needs_space(&self) -> bool {
         match self {
             Command::Keys(KeyCommand::Put(_)) | Command::Leases(LeaseCommand::Grant { .. }) => true,
@@ -68,7 +71,7 @@ impl Command {
         }
     }
 
-    /// Whether a client changes keys or leases with it.
+    /// Whether the command is a client's change of keys or leases, which a corruption alarm blocks.
     fn is_write(&self) -> bool {
         match self {
             Command::Keys(_)
@@ -114,7 +117,8 @@ mod tests {
         Command::Sessions(SessionCommand { session: 7, serial, command: Box::new(command) })
     }
 
-    /// Applies commands in turn, and returns the refusals.
+    /// Applies the commands in order, and returns the rejection of each. Also checks that each
+    /// survives encoding and decoding.
     fn refusals<const N: usize>(
         store: &mut Store,
         commands: [Command; N],

@@ -1,4 +1,5 @@
-//! Alarms: conditions that all members know of, until an operator disarms them.
+//! Alarms: replicated reports of a member's problem, which stay active until an operator disarms
+//! them.
 //!
 //! ```text
 //! alarm = kind:u8 member:varint     1 no space, 2 corrupt, 3 diverged
@@ -9,29 +10,31 @@ use std::sync::Arc;
 
 use crate::wire::{DecodeError, Reader, put_varint};
 
-/// The most alarms at a time; more are ignored. A cluster has fewer members.
+/// The maximum number of active alarms; further alarms are ignored. It exceeds the number of
+/// members in a cluster.
 pub const MAX_ALARMS: usize = 64;
 
-/// A condition of one member.
+/// A report that a member has a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Alarm {
-    /// What is wrong.
+    /// The kind of problem.
     pub kind: AlarmKind,
-    /// The id of the member, or 0 if it is not known which one.
+    /// The id of the affected member, or 0 if that member is not known.
     pub member: u64,
 }
 
-/// What is wrong with a member.
+/// The kind of problem that an [`Alarm`] reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AlarmKind {
-    /// It has no space for more data: no member executes commands that add any. Raised by an
-    /// operator. (Members that notice it themselves need no alarm: see
+    /// The member has no space for more data, so no member executes commands that add data. Raised
+    /// by an operator. (A member that detects a full disk itself needs no alarm: see
     /// docs/internals/adr/0012-a-full-disk.md.)
     NoSpace,
-    /// The data cannot be trusted: no member executes writes. Raised by an operator, or by the
-    /// leader when the states of the members differ and no quorum agrees on one.
+    /// The data cannot be trusted, so no member executes writes. Raised by an operator, or by the
+    /// leader when the members' states differ and no quorum agrees on any state.
     Corrupt,
-    /// Its state differs from the one that a quorum agrees on: it stops. The others go on.
+    /// The member's state differs from the state that a quorum agrees on. That member stops, and
+    /// the other members continue.
     Diverged,
 }
 
@@ -60,7 +63,7 @@ impl Alarm {
     }
 }
 
-/// The alarms in force.
+/// The set of active alarms.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Alarms(Arc<BTreeSet<Alarm>>);
 
@@ -77,7 +80,7 @@ impl Alarms {
         }
     }
 
-    /// A removed member has no alarms.
+    /// Clears the alarms of a member that was removed.
     pub(super) fn forget(&mut self, member: u64) {
         if self.0.iter().any(|alarm| alarm.member == member) {
             Arc::make_mut(&mut self.0).retain(|alarm| alarm.member != member);

@@ -1,16 +1,21 @@
 //! The table of the cluster: settings and conditions that concern all members.
 //!
-//! The version that an operator wants to downgrade the cluster to, the quota, the members' memory
-//! budgets, and the alarms.
+//! The table holds the target version of a downgrade, the quota, the members' memory budgets, and
+//! the alarms.
 //!
 //! ```text
-//! command  = kind:u8 body                        2 downgrade: major:u8 minor:u8    3 no downgrade any more
-//!                                                4 raise an alarm    5 disarm an alarm    6 no space
-//!                                                7 set the quota: bytes, 0 for none
-//!                                                8 set a memory budget: member bytes, 0 for none
-//! item     = kind:u8 body                        3 the target of a downgrade: major:u8 minor:u8
-//!                                                4 an alarm    5 the quota: bytes    6 a memory budget: member bytes
-//!                                                7 the revisions are still those of a backup
+//! command = kind:u8 body    2 begin a downgrade: major:u8 minor:u8
+//!                           3 end the downgrade
+//!                           4 raise an alarm
+//!                           5 disarm an alarm
+//!                           6 no space
+//!                           7 set the quota: bytes, 0 for none
+//!                           8 set a memory budget: member bytes, 0 for none
+//! item    = kind:u8 body    3 the target of a downgrade: major:u8 minor:u8
+//!                           4 an alarm
+//!                           5 the quota: bytes
+//!                           6 a memory budget: member bytes
+//!                           7 the state is restored from a backup, and awaits its timeline
 //! ```
 
 use std::collections::BTreeMap;
@@ -24,56 +29,56 @@ use crate::hash::Hasher;
 use crate::table::{Items, Table};
 use crate::wire::{DecodeError, Reader, put_varint};
 
-/// A change of the cluster as a whole.
+/// A command that changes cluster-wide settings or alarms.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClusterCommand {
-    /// An operator wants to downgrade the cluster to this version; to none any more, if there is
-    /// none.
+    /// Sets the target version of a downgrade; `None` ends the downgrade.
     Downgrade(Option<ApiVersion>),
-    /// An alarm is in force from here on. If there are too many, it is ignored.
+    /// Raises an alarm. The command is ignored if too many alarms are active.
     Raise(Alarm),
-    /// An alarm is not in force any more; nothing changes if it was not.
+    /// Disarms an alarm. Nothing changes if the alarm is not active.
     Disarm(Alarm),
-    /// Stands for a write that found no space, and is refused for that. In a session, a response
-    /// that was kept comes first.
+    /// A substitute for a write for which there was no space; it is rejected with `NoSpace`. Within
+    /// a session, a kept response to the same serial number takes precedence.
     NoSpace,
-    /// From here on puts are refused while the state takes more than this many bytes, which are
-    /// not 0.
+    /// Sets the quota in bytes, which must not be 0; `None` removes it. Puts are rejected while the
+    /// state is larger than the quota.
     SetQuota(Option<u64>),
-    /// From here on puts and lease grants are refused while the [index](crate::Store::index_bytes)
-    /// takes more than two thirds of the smallest budget.
+    /// Sets a member's memory budget. Puts and lease grants are rejected while the
+    /// [index](crate::Store::index_bytes) takes more than two thirds of the smallest budget.
     SetMemoryBudget {
         /// The id of the member.
         member: u64,
-        /// The memory that it may use; 0 withdraws its budget.
+        /// The memory that the member may use, in bytes; 0 removes its budget.
         bytes: u64,
     },
 }
 
-/// A version of etcd, whose API clients see.
+/// A version of etcd's API, as reported to clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ApiVersion {
-    /// The first number.
+    /// The major version.
     pub major: u8,
-    /// The second number.
+    /// The minor version.
     pub minor: u8,
 }
 
-/// Data about the cluster.
+/// The table of cluster-wide settings and alarms.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Cluster {
     /// The target version of a downgrade in progress.
     downgrade: Option<ApiVersion>,
     quota_bytes: Option<u64>,
-    /// By member.
+    /// The memory budgets in bytes, by member id.
     budgets: Arc<BTreeMap<u64, u64>>,
     alarms: Alarms,
-    /// See [`Imported::begins_timeline`](crate::checkpoint::Imported::begins_timeline).
+    /// Whether the next term begins a timeline: see
+    /// [`Imported::begins_timeline`](crate::checkpoint::Imported::begins_timeline).
     pub(crate) awaits_timeline: bool,
 }
 
 impl Cluster {
-    /// The alarms in force.
+    /// The active alarms.
     pub(crate) fn alarms(&self) -> &Alarms {
         &self.alarms
     }
@@ -83,7 +88,7 @@ impl Cluster {
         self.downgrade
     }
 
-    /// The size of the state beyond which puts are refused.
+    /// The size of the state beyond which puts are rejected, in bytes.
     pub(crate) fn quota_bytes(&self) -> Option<u64> {
         self.quota_bytes
     }
@@ -92,7 +97,8 @@ impl Cluster {
         &self.budgets
     }
 
-    /// The size of the index beyond which puts are refused. The rest is for buffers and caches.
+    /// The size of the index beyond which puts are rejected: two thirds of the smallest memory
+    /// budget. The last third is left for buffers and caches.
     pub(crate) fn index_limit_bytes(&self) -> Option<u64> {
         self.budgets.values().min().map(|bytes| bytes / 3 * 2)
     }
@@ -117,7 +123,7 @@ impl Cluster {
         }
     }
 
-    /// A removed member has no alarms and no budget.
+    /// Clears the alarms and the memory budget of a member that was removed.
     pub(crate) fn remove(&mut self, id: u64) {
         self.alarms.forget(id);
         self.set_budget(id, 0);
@@ -180,9 +186,8 @@ fn take_version(reader: &mut Reader<'_>) -> Result<ApiVersion, DecodeError> {
     Ok(ApiVersion { major: reader.byte("version")?, minor: reader.byte("version")? })
 }
 
-/// The items of the table in a checkpoint: the target of a downgrade, if there is one, then the
-/// alarms, then the quota, if there is one, then the budgets, and last whether a timeline is
-/// awaited.
+/// An item of the cluster table in a checkpoint. The items are written in the order of these
+/// variants.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Item {
     Downgrade(ApiVersion),
@@ -212,7 +217,7 @@ impl Cluster {
             .nth(position)
     }
 
-    /// How many there are.
+    /// The number of the table's items in a checkpoint.
     fn len(&self) -> u64 {
         let optional = u64::from(self.downgrade.is_some()) + u64::from(self.quota_bytes.is_some());
         (self.alarms.iter().len() + self.budgets.len()) as u64
@@ -232,7 +237,7 @@ fn take_item(reader: &mut Reader<'_>) -> Result<Item, DecodeError> {
     }
 }
 
-/// The items that are still to be written.
+/// An encoder of the cluster table's items for a checkpoint.
 struct ClusterItems {
     cluster: Cluster,
     next: usize,
@@ -286,12 +291,12 @@ impl Table for Cluster {
         alarms.chain(quota).chain(budgets).chain(timeline).fold(hasher, Hasher::word).finish()
     }
 
-    /// Zero: clients are told the size of the keys, as in etcd, and this table is tiny.
+    /// Returns zero: this table is tiny, and clients expect the size of the keys, as in etcd.
     fn size_bytes(&self) -> u64 {
         0
     }
 
-    /// Each part contains the whole table.
+    /// Returns the size of the whole table, which each part contains.
     fn part_bytes(&self, _since: Cursor) -> u64 {
         self.checkpoint_bytes()
     }

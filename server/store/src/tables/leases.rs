@@ -1,17 +1,18 @@
-//! The table of the leases: how long each lasts, and when it expires if it is not renewed.
+//! The table of the leases: the TTL of each lease, and the time at which it expires unless renewed.
 //!
-//! Time is the cluster's clock, as recorded in the entries of the log: a lease is granted, renewed
+//! All times are cluster time, as recorded in the entries of the log: a lease is granted, renewed
 //! and ended by entries, each at the time at which its leader created it. So all members agree. A
 //! change of leader does not shorten a lease, and prolongs it at most by the time without a leader.
-//! No lease ends too early: an entry that expires leases affects only those that are over by the
-//! entry's own time, whichever leader proposed it.
+//! No lease ends too early: an entry that expires leases affects only the leases whose deadline has
+//! passed at the entry's own time, whichever leader proposed it.
 //!
-//! The keys that are attached to a lease are tracked by the table of the keys (`keys/state.rs`),
-//! from which they are derived.
+//! The table of the keys (`keys/state.rs`) tracks which keys are attached to each lease, since that
+//! is derived from the keys' records.
 //!
 //! ```text
-//! command  = kind:u8 body         1 grant: id ttl_s   2 revoke: id   3 renew: count id…   4 expire: count id…
-//! item     = id ttl_s end_us owner
+//! command = kind:u8 body    1 grant: id ttl_s     2 revoke: id
+//!                           3 renew: count id…    4 expire: count id…
+//! item    = id ttl_s end_us owner
 //! ```
 
 use imbl::{OrdMap, OrdSet};
@@ -24,41 +25,43 @@ use crate::table::{Items, Table};
 use crate::wire::{DecodeError, Reader, put_list, put_signed, put_varint, take_list};
 use crate::{Caller, Rejection};
 
-/// The maximum duration of a lease, in seconds, as in etcd.
+/// The maximum TTL of a lease, in seconds, as in etcd.
 pub const MAX_TTL_S: i64 = 9_000_000_000;
 /// The maximum number of leases that one entry renews or ends.
 pub const MAX_LEASES_IN_ENTRY: usize = 4096;
 
 const MICROS: u64 = 1_000_000;
 
-/// A lease.
+/// A lease: a TTL and a deadline, at which the keys that are attached to the lease are deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lease {
-    /// Its id: not 0.
+    /// The lease's id, which is never 0.
     pub id: i64,
-    /// How long it lasts from the last renewal on, in seconds.
+    /// The lease's TTL, in seconds: the time from a renewal to the expiry.
     pub ttl_s: i64,
-    /// When it expires if it is not renewed, by the cluster's clock, in microseconds.
+    /// The cluster time at which the lease expires unless it is renewed, in microseconds.
     pub end_us: u64,
-    /// A hash of the name of the user who has granted it; 0 if it was granted while users were
-    /// disabled. Two values mark a lease that [`is_restored`](Self::is_restored).
+    /// A hash of the name of the user who granted the lease; 0 if it was granted while
+    /// authentication was disabled. Two reserved values mark a lease that
+    /// [`is_restored`](Self::is_restored).
     pub owner: u64,
 }
 
-/// The owner of a lease from a backup, which does not name one.
+/// The reserved `owner` of a lease from a backup or from etcd's log, whose owner is unknown.
 const RESTORED: u64 = u64::MAX;
-/// The owner of a lease that can no longer be renewed: see [`Lease::fenced`].
+/// The reserved `owner` of a lease that can no longer be renewed: see [`Lease::fenced`].
 const FENCED: u64 = u64::MAX - 1;
 
 impl Lease {
-    /// A lease from a backup, with its full TTL: it may have been renewed since. The clock of the
-    /// restored cluster begins at 0.
+    /// Creates a lease from a backup. It gets its full TTL, since it may have been renewed after
+    /// the backup. The TTL runs from cluster time 0, at which the restored cluster begins.
     pub fn restored(id: i64, ttl_s: i64) -> Lease {
         Lease { id, ttl_s: ttl_s.min(MAX_TTL_S), end_us: end_of(ttl_s, 0), owner: RESTORED }
     }
 
-    /// This lease, which then expires whatever its client does. After writes were lost, that is the
-    /// only way to tell the client that a lock which it holds may be among them.
+    /// Returns this lease fenced: it cannot be renewed, and expires whatever its client does. After
+    /// writes were lost, that is the only way to notify the client that a lock which it holds may
+    /// be among the lost writes.
     #[must_use]
     pub fn fenced(self) -> Lease {
         Lease { owner: FENCED, ..self }
@@ -69,14 +72,14 @@ impl Lease {
         self.owner == FENCED
     }
 
-    /// Whether it is older than a restore or a forced new cluster. Which writes it has made as a
-    /// session is not known then, so it can make no more.
+    /// Whether the lease comes from a backup or from etcd's log, or is fenced. The writes that it
+    /// has made as a session are then unknown, so further session writes are rejected.
     pub fn is_restored(&self) -> bool {
         self.owner == RESTORED || self.owner == FENCED
     }
 }
 
-/// What a lease keeps of its owner's name.
+/// Returns the [`Lease::owner`] for a lease that `caller` grants: for a user, a hash of the name.
 pub(crate) fn owner_of(caller: Option<&Caller>) -> u64 {
     match caller {
         Some(Caller::User { name, .. }) => {
@@ -87,30 +90,30 @@ pub(crate) fn owner_of(caller: Option<&Caller>) -> u64 {
     }
 }
 
-/// A change of leases.
+/// A command that grants, renews or ends leases.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LeaseCommand {
     /// Creates a lease.
     Grant {
-        /// Its id: not 0.
+        /// The id of the new lease; must not be 0.
         id: i64,
-        /// How long it lasts, in seconds.
+        /// The TTL of the new lease, in seconds.
         ttl_s: i64,
     },
     /// Ends a lease, and deletes the keys that are attached to it.
     Revoke {
-        /// The lease.
+        /// The id of the lease.
         id: i64,
     },
-    /// From now on the leases last their whole time again. Missing leases are ignored.
+    /// Renews leases for their full TTL. Missing and fenced leases are ignored.
     Renew {
-        /// The leases.
+        /// The ids of the leases to renew.
         ids: Vec<i64>,
     },
-    /// Ends those of these leases that have expired, and deletes the keys that are attached to
-    /// them.
+    /// Ends each listed lease that has expired by the time of the entry, and deletes the keys that
+    /// are attached to it.
     Expire {
-        /// The leases.
+        /// The ids of the leases that the leader found expired.
         ids: Vec<i64>,
     },
 }
@@ -118,21 +121,21 @@ pub enum LeaseCommand {
 /// The response to a [`LeaseCommand`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LeaseResponse {
-    /// To a grant.
+    /// The response to a grant.
     Granted {
-        /// The lease.
+        /// The id of the new lease.
         id: i64,
-        /// How long it lasts, in seconds.
+        /// The TTL of the new lease, in seconds.
         ttl_s: i64,
     },
-    /// To a revocation, and the end of leases: it was done.
+    /// The response to a revocation or an expiry, which carries no data.
     Done,
-    /// To a renewal: how long each of the leases lasts, in seconds; 0 for one that does not exist
-    /// or is fenced.
+    /// The response to a renewal: the TTL of each lease, in seconds; 0 for a lease that does not
+    /// exist or is fenced.
     Renewed(Vec<i64>),
 }
 
-/// All leases.
+/// The table of leases, indexed by id and by expiry time.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Leases {
     by_id: OrdMap<i64, Lease>,
@@ -141,7 +144,7 @@ pub(crate) struct Leases {
     hash: u64,
 }
 
-/// Reading.
+/// Methods that read the table.
 impl Leases {
     pub(crate) fn contains(&self, id: i64) -> bool {
         self.by_id.contains_key(&id)
@@ -151,7 +154,7 @@ impl Leases {
         self.by_id.get(&id)
     }
 
-    /// In the order of their expiry, then of their ids.
+    /// Returns the leases, ordered by expiry time, then by id.
     pub(crate) fn by_end(&self) -> impl Iterator<Item = &Lease> {
         self.by_end.iter().map(|(_, id)| &self.by_id[id])
     }
@@ -161,7 +164,7 @@ impl Leases {
     }
 }
 
-/// Changing.
+/// Methods that change the table.
 impl Leases {
     pub(crate) fn grant(
         &mut self,
@@ -182,7 +185,7 @@ impl Leases {
             let Some(&lease) = self.by_id.get(&id).filter(|lease| !lease.is_fenced()) else {
                 return 0;
             };
-            // Another entry with the same time has renewed it already.
+            // Skip the update if an entry with the same time has already renewed the lease.
             let end_us = end_of(lease.ttl_s, now_us);
             if end_us != lease.end_us {
                 self.set(Lease { end_us, ..lease });
@@ -192,7 +195,7 @@ impl Leases {
         ids.iter().map(renew).collect()
     }
 
-    /// Gives all leases their full TTL, also fenced ones.
+    /// Gives all leases their full TTL from `now_us` on, including fenced leases.
     pub(crate) fn restart(&mut self, now_us: u64) {
         for &lease in self.by_id.clone().values() {
             self.set(Lease { end_us: end_of(lease.ttl_s, now_us), ..lease });
@@ -205,7 +208,7 @@ impl Leases {
         }
     }
 
-    /// Whether a lease has expired.
+    /// Whether the lease exists and has expired at `now_us`.
     pub(crate) fn is_over(&self, id: i64, now_us: u64) -> bool {
         self.by_id.get(&id).is_some_and(|lease| lease.end_us <= now_us)
     }
@@ -237,7 +240,8 @@ const OWNER_DOMAIN: u64 = 11;
 fn hash(lease: &Lease) -> u64 {
     let Lease { id, ttl_s, end_us, owner } = lease;
     let hasher = Hasher::new(LEASE_DOMAIN).word(*id as u64).word(*ttl_s as u64).word(*end_us);
-    // Members that do not know owners have the same hash while there are none.
+    // An owner of 0 is not hashed, so that members of a version without owners compute the same
+    // hash while no lease has one.
     if *owner == 0 { hasher.finish() } else { hasher.word(*owner).finish() }
 }
 
@@ -247,7 +251,7 @@ const RENEW: u8 = 3;
 const EXPIRE: u8 = 4;
 
 impl LeaseCommand {
-    /// The checks that need no state.
+    /// Validates the command, without looking at the state.
     pub(crate) fn check(&self) -> Result<(), Rejection> {
         match self {
             Self::Grant { ttl_s, .. } if *ttl_s > MAX_TTL_S => Err(Rejection::TtlTooLarge),
@@ -313,7 +317,7 @@ fn take_lease(reader: &mut Reader<'_>) -> Result<Lease, DecodeError> {
     Ok(Lease { id, ttl_s, end_us: reader.varint()?, owner: reader.varint()? })
 }
 
-/// The items that are still to be written, by their ids.
+/// An encoder of the leases for a checkpoint, in the order of their ids.
 struct LeaseItems {
     leases: OrdMap<i64, Lease>,
     last: Option<i64>,
@@ -335,8 +339,9 @@ impl Items for LeaseItems {
     }
 }
 
-/// The size of a lease in memory, and its maximum size in a checkpoint.
+/// The approximate size of a lease in memory, in bytes.
 const LEASE_BYTES: u64 = 128;
+/// The maximum size of a lease's item in a checkpoint, in bytes.
 const LEASE_ITEM_BYTES: u64 = 42;
 
 impl Table for Leases {
@@ -348,7 +353,7 @@ impl Table for Leases {
         self.len() as u64 * LEASE_BYTES
     }
 
-    /// Each part contains the whole table.
+    /// Returns the size of the whole table, which each part contains.
     fn part_bytes(&self, _since: Cursor) -> u64 {
         self.checkpoint_bytes()
     }
@@ -365,7 +370,7 @@ impl Table for Leases {
         Some(self.len() as u64)
     }
 
-    /// Every part contains all leases.
+    /// Clears the table, since every part contains all leases.
     fn begin_part(&mut self, _header: &Header) {
         *self = Self::default();
     }

@@ -54,7 +54,7 @@ const USERS: u8 = 5;
 const CALLER: u8 = 6;
 const ZNODES: u8 = 7;
 
-/// All tables.
+/// All tables of the state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tables {
     pub(crate) cluster: Cluster,
@@ -99,7 +99,8 @@ impl Tables {
 
     /// The approximate size of all tables.
     pub(crate) fn size_bytes(&self) -> u64 {
-        // Not through `all`: this is asked several times for each entry.
+        // This avoids the dynamic dispatch of `all`, because it is called several times for each
+        // entry.
         let Tables { cluster, keys, leases, sessions, users, tree } = self;
         cluster.size_bytes()
             + keys.size_bytes()
@@ -109,19 +110,19 @@ impl Tables {
             + tree.size_bytes()
     }
 
-    /// The approximate size without the values that may be in files. Deletes are never refused, so
-    /// their tombstones count in advance.
+    /// The approximate size of all tables without the values that may be in files, in bytes.
+    /// Deletes are never rejected, so a tombstone for each key is counted in advance.
     pub(crate) fn index_bytes(&self) -> u64 {
         self.size_bytes() - self.keys.movable_value_bytes() + self.keys.future_tombstone_bytes()
     }
 
-    /// Whether the index has outgrown the smallest memory budget.
+    /// Whether the index exceeds the limit that the smallest memory budget sets.
     pub(crate) fn is_over_budget(&self) -> bool {
         self.cluster.index_limit_bytes().is_some_and(|limit_bytes| self.index_bytes() > limit_bytes)
     }
 
-    /// While a table of a later version is empty, it does not count: members of both versions have
-    /// the same state then, and can compare it.
+    /// Mixes the hashes of the tables into `hasher`. A table that a later version introduced is
+    /// skipped while it is empty, so that members of both versions compute the same hash.
     pub(crate) fn hash_into(&self, hasher: Hasher) -> Hasher {
         let counts =
             |(number, table): &(u8, &dyn Table)| *number <= LEASES || table.item_count() != Some(0);
@@ -130,8 +131,8 @@ impl Tables {
         })
     }
 
-    /// Applies a command that has passed [`check`], if its caller may have it executed. A rejected
-    /// command changes nothing (except what is kept of its session).
+    /// Authorizes and applies a command that has passed [`check`]. A rejected command changes
+    /// nothing, except that a session is renewed and keeps the rejection.
     pub(crate) fn execute(
         &mut self,
         command: &Command,
@@ -146,12 +147,12 @@ impl Tables {
             applying.space_bytes = quota_bytes.checked_sub(self.size_bytes());
         }
         if let Some(limit_bytes) = self.cluster.index_limit_bytes() {
-            // Copies count in full: they are in memory until the next checkpoint.
+            // Copied values count in full: they are in memory until the next checkpoint.
             let left_bytes = limit_bytes.checked_sub(self.index_bytes());
             applying.space_bytes = applying.space_bytes.min(left_bytes);
         }
-        // A session's write may have been executed before, when there was no alarm. In a batch on
-        // znodes, only some requests may fail.
+        // These commands check the alarms themselves: a session's write may have been executed
+        // before the alarm, and in a batch on znodes only some requests may fail.
         if !matches!(command, Command::Sessions(_) | Command::Znodes(_)) {
             self.cluster.alarms().admit(command)?;
         }
@@ -194,8 +195,8 @@ impl Tables {
         }
     }
 
-    /// Executes a session's write, unless that was done before: then it gets the response of the
-    /// first time.
+    /// Executes a session's write exactly once. A retry gets the kept response of the first
+    /// execution.
     fn apply_once(
         &mut self,
         caller: Option<&Caller>,
@@ -217,9 +218,9 @@ impl Tables {
             return response;
         }
         self.cluster.alarms().admit(command)?;
-        // A client that writes is alive.
+        // A write shows that its client is alive, so it renews the session.
         self.leases.renew(&[*session], applying.time_us);
-        // All members keep the response, so all make it, whether a client waits or not.
+        // All members keep the response, so all must build it, whether a client waits or not.
         let wanted = std::mem::replace(&mut applying.responses, Responses::Small);
         let mut result = self.apply(caller, command, applying);
         match &mut result {
@@ -227,15 +228,16 @@ impl Tables {
             Err(Rejection::Unreadable(_)) => return result,
             Err(_) => {}
         }
-        // It may have ended its own session. A write that found no space can be repeated when there
-        // is some.
+        // The write may have revoked its own session. A rejection for lack of space is not kept, so
+        // that the write can be retried when there is space.
         if self.leases.contains(*session) && !matches!(result, Err(Rejection::NoSpace)) {
             self.sessions.keep(*session, *serial, self.keys.revision(), &result);
         }
         if wanted == Responses::All { Ok(result?.settled()?) } else { result }
     }
 
-    /// The end of a lease takes its keys with it, so this needs both tables.
+    /// Applies a lease command. Ending a lease also deletes its keys and its session's responses,
+    /// so this involves three tables.
     fn apply_to_leases(
         &mut self,
         caller: Option<&Caller>,
@@ -261,7 +263,7 @@ impl Tables {
             }
             LeaseCommand::Expire { ids } => {
                 for &id in ids {
-                    // It may have been renewed since the leader considered it expired.
+                    // The lease may have been renewed since the leader considered it expired.
                     if self.leases.is_over(id, applying.time_us) {
                         self.leases.remove(id);
                         self.sessions.end(id);
@@ -273,18 +275,20 @@ impl Tables {
         }
     }
 
-    /// See [`Snapshot::needed_values`](crate::Snapshot::needed_values).
+    /// Returns the values in files that the command may read: see
+    /// [`Snapshot::needed_values`](crate::Snapshot::needed_values).
     pub(crate) fn needed_values(&self, command: &Command) -> Vec<StoredValue> {
         let (caller, command) = command.split_caller();
         let mut needs = Needs::new(&self.keys, sessions::response::MAX_RESPONSE_BYTES);
-        // A caller must not learn anything of keys that it may not use.
+        // An unauthorized caller must not learn anything about the keys, not even from an error.
         if self.permit_command(caller, command).is_ok() {
             command.for_each_use(&mut |used| needs.add(used));
         }
         needs.into_values()
     }
 
-    /// Whether ending these leases takes more work than deleting `keys` small keys.
+    /// Whether ending these leases, with their keys, takes more work than deleting `keys` small
+    /// keys.
     fn hangs_more(&self, leases: &[i64], keys: usize) -> bool {
         let mut work = leases.len().saturating_sub(1);
         work > keys
@@ -294,8 +298,8 @@ impl Tables {
             })
     }
 
-    /// Whether applying the command may take more work than `keys` small keys do, or read from a
-    /// disk.
+    /// Whether applying the command may read from a disk, or take more work than changing `keys`
+    /// small keys. `keeps_response` says that a session keeps the response.
     pub(crate) fn is_heavy(&self, command: &Command, keys: usize, keeps_response: bool) -> bool {
         match command {
             Command::Keys(command) => command.is_heavy(&self.keys, keys, keeps_response),
@@ -315,43 +319,49 @@ impl Tables {
     }
 }
 
-/// An entry of the log, from the store's point of view.
+/// A command to the store: the payload of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// On the cluster.
+    /// A command on cluster-wide settings or alarms.
     Cluster(ClusterCommand),
-    /// On keys.
+    /// A command on keys.
     Keys(KeyCommand),
-    /// On leases, and the keys that are attached to them.
+    /// A command on leases, and on the keys that are attached to them.
     Leases(LeaseCommand),
-    /// Another command, sent with a session and a serial number so that it is executed once. The
-    /// response is that command's.
+    /// A command wrapped with a session and a serial number, so that it is executed exactly once.
+    /// The response is that of the wrapped command.
     Sessions(SessionCommand),
-    /// On users and roles.
+    /// A command on users and roles.
     Users(UserCommand),
-    /// Another command, in the name of a user. The response is that command's.
+    /// A command wrapped with the identity of its caller. The response is that of the wrapped
+    /// command.
     AsUser(CallerCommand),
-    /// On znodes and their sessions.
+    /// A command on znodes and ZooKeeper sessions.
     Znodes(TreeCommand),
 }
 
 /// The response to a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Response {
-    /// To a command on the cluster: it was done.
+    /// The response to a cluster command, which carries no data.
     Cluster,
-    /// To a command on keys.
+    /// The response to a command on keys.
     Keys(KeyResponse),
-    /// To a command on leases.
+    /// The response to a command on leases.
     Leases(LeaseResponse),
-    /// To a command on users: it was done.
+    /// The response to a command on users or roles, which carries no data.
     Users,
-    /// To a command on znodes: see [`Store::take_outcome`](crate::Store::take_outcome).
+    /// The response to a command on znodes. [`Store::take_outcome`](crate::Store::take_outcome)
+    /// returns its results.
     Znodes,
 }
 
 impl Response {
-    /// The response with all deferred reads done.
+    /// Executes all deferred reads, and returns the complete response.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a read sorts by value, and a value cannot be read.
     pub fn settled(self) -> Result<Response, ValueError> {
         match self {
             Response::Cluster | Response::Leases(_) | Response::Users | Response::Znodes => {
@@ -370,7 +380,11 @@ impl HasValues for Response {
     }
 }
 
-/// Checks a command before it is proposed.
+/// Validates a command before it is proposed, without looking at the state.
+///
+/// # Errors
+///
+/// Returns the rejection for the client if the command is malformed or exceeds `limits`.
 pub fn check(command: &Command, limits: &Limits) -> Result<(), Rejection> {
     match command {
         Command::Cluster(_) | Command::Znodes(_) => Ok(()),
@@ -396,18 +410,19 @@ pub fn check(command: &Command, limits: &Limits) -> Result<(), Rejection> {
 /// The version of the encoding, in the first byte of each command.
 const FORMAT_VERSION: u8 = 2;
 
-/// Commands as bytes, as stored in an entry of the log.
+/// The binary encoding of commands in log entries.
 ///
 /// ```text
-/// command  = version:u8 table:u8 kind:u8 body   version 2; table: 1 cluster, 2 keys, 3 leases,
-///                                             4 sessions, 5 users, 7 znodes; or 6 and a caller
+/// command = version:u8 table:u8 kind:u8 body
+///           version: 2
+///           table: 1 cluster, 2 keys, 3 leases, 4 sessions, 5 users, 7 znodes; or 6 and a caller
 /// ```
 ///
 /// Each table defines its own kinds and bodies (`cluster.rs`, `keys/codec.rs`, `leases.rs`).
-/// Counts, lengths and ids are variable-length numbers, revisions, limits and leases signed ones;
-/// byte strings carry their length. Every command has one encoding, except that numbers may have
-/// unnecessary zero bytes. Decoding shares the memory of the entry and allocates in proportion to
-/// its size, whatever it contains.
+/// Counts, lengths and member ids are unsigned varints; revisions, limits and lease ids are signed
+/// varints; byte strings are prefixed with their length. Every command has one encoding, except
+/// that numbers may have unnecessary zero bytes. Decoding shares the memory of the entry and
+/// allocates in proportion to its size, whatever it contains.
 impl Command {
     /// Appends the command's bytes to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
@@ -451,7 +466,13 @@ impl Command {
         }
     }
 
-    /// Reads a command that must fill all of `bytes`. Keys and values share its memory.
+    /// Decodes a command that must fill all of `bytes`. Its keys and values share the memory of
+    /// `bytes`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the bytes are malformed, truncated, followed by other bytes, or of an unknown
+    /// version.
     pub fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::sharing(bytes);
         match reader.byte("format version")? {
@@ -471,7 +492,7 @@ impl Command {
         Ok(command)
     }
 
-    /// Reads a command that may be one of a session, but not of a session within a session.
+    /// Decodes a command that may be wrapped in a session. A session within a session is an error.
     fn decode_of_session(table: u8, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         if table != SESSIONS {
             return Self::decode_of(table, reader);
@@ -496,7 +517,8 @@ impl Command {
 }
 
 impl Command {
-    /// The command without its caller.
+    /// Returns the command inside an [`AsUser`](Command::AsUser) wrapper, or else the command
+    /// itself.
     pub fn without_caller(&self) -> &Command {
         self.split_caller().1
     }
@@ -508,14 +530,14 @@ impl Command {
         }
     }
 
-    /// Whether applying it to any state may read a value from a file.
+    /// Whether there is any state in which applying the command reads a value from a file.
     pub fn may_read_files(&self) -> bool {
         let mut may_read = false;
         self.for_each_use(&mut |used| may_read |= used.may_read_file());
         may_read
     }
 
-    /// The operands with which it compares values.
+    /// Returns the operands of the command's value comparisons.
     pub fn compared_values(&self) -> Vec<&Bytes> {
         let mut operands = Vec::new();
         self.for_each_use(&mut |used| {
@@ -526,7 +548,8 @@ impl Command {
         operands
     }
 
-    /// Visits each use of values by apply.
+    /// Calls `visit` for each use of values that applying the command involves. Values in the
+    /// response count only if a session keeps the response.
     fn for_each_use<'a>(&'a self, visit: &mut dyn FnMut(Use<'a>)) {
         let (command, keeps_response) = match self.without_caller() {
             Command::Sessions(once) => (&*once.command, true),
@@ -542,24 +565,24 @@ impl Command {
     }
 }
 
-/// Short ways to create commands.
+/// Shorthand constructors.
 impl Command {
-    /// A [`KeyCommand::Put`].
+    /// Creates a [`KeyCommand::Put`] command.
     pub fn put(request: PutRequest) -> Self {
         Self::Keys(KeyCommand::Put(request))
     }
 
-    /// A [`KeyCommand::DeleteRange`].
+    /// Creates a [`KeyCommand::DeleteRange`] command.
     pub fn delete_range(request: DeleteRangeRequest) -> Self {
         Self::Keys(KeyCommand::DeleteRange(request))
     }
 
-    /// A [`KeyCommand::Txn`].
+    /// Creates a [`KeyCommand::Txn`] command.
     pub fn txn(request: TxnRequest) -> Self {
         Self::Keys(KeyCommand::Txn(request))
     }
 
-    /// A [`KeyCommand::Compact`] without `physical`.
+    /// Creates a [`KeyCommand::Compact`] command with `physical` unset.
     pub fn compact(revision: i64) -> Self {
         Self::Keys(KeyCommand::Compact { revision, physical: false })
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::*;
 use crate::{Command, PutRequest, RangeRequest, Response, Store};
 
-/// A store that applies entries at given times.
+/// A test fixture: a store that applies entries at given times.
 struct Log {
     store: Store,
     index: u64,

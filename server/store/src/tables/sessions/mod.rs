@@ -1,17 +1,17 @@
-//! The table of the sessions: which writes they have made, and what came of each.
+//! The table of the sessions: the recent writes of each session, with their responses.
 //!
-//! A client whose response was lost does not know whether its write was executed. If it names a
-//! session (a lease) and a serial number with the write, it can repeat the write until it is
-//! answered, at any member: the write is executed once, and each repetition gets the response of
-//! the first time (Raft thesis §6.3).
+//! A client whose response was lost does not know whether its write was executed. If it sends a
+//! session (a lease) and a serial number with the write, it can retry the write at any member until
+//! it gets a response. The write is executed once, and each retry gets the response of the first
+//! execution (Raft thesis §6.3).
 //!
 //! The table keeps the responses to the last [`SESSION_WINDOW`] serial numbers of each session. It
 //! is part of the state, so all members agree on what was done, across leaders, restarts and
-//! snapshots. A session ends with its lease, and its responses go.
+//! snapshots. A session ends with its lease, and its responses are then dropped.
 //!
 //! ```text
-//! command  = session serial command              the command without its version
-//! item     = session serial revision answer      the response is empty if it was too long to be kept
+//! command = session serial command              the command without its version
+//! item    = session serial revision response    the response is empty if it was too long to keep
 //! ```
 
 pub(crate) mod response;
@@ -29,28 +29,30 @@ use crate::{ClusterCommand, Command, KeyCommand, LeaseCommand, Rejection, Respon
 
 /// The number of most recent writes that a session can retry. Older serial numbers are rejected.
 pub const SESSION_WINDOW: u64 = 32;
-/// Responses count toward the quota, but deletes are executed beyond it. Then no more responses are
-/// kept than this. (A limit that always held would let one client with many sessions lock out all
-/// others.)
+/// The maximum number of kept responses while the state exceeds its quota.
+///
+/// Responses count toward the quota, but deletes are executed beyond it, and add responses. (A
+/// limit that always held would let one client with many sessions lock out all other clients.)
 const MAX_RESPONSES: usize = 1 << 20;
-/// When all responses take this many bytes, only short ones are kept, as all refusals are: a write
-/// that was refused must not seem done.
+/// The total size of the kept responses from which only short responses are kept, in bytes. All
+/// rejections are short, which matters because a rejected write must not appear to have succeeded.
 const MAX_RESPONSES_BYTES: u64 = 64 << 20;
+/// The maximum size of a response that is kept even beyond [`MAX_RESPONSES_BYTES`].
 const SHORT_RESPONSE_BYTES: usize = 64;
 
-/// A write that is executed once, however often it is repeated.
+/// A write that is executed once, however often it is retried.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionCommand {
-    /// The lease that is the session.
+    /// The id of the lease that serves as the session.
     pub session: i64,
-    /// Which of the session's writes it is; not 0.
+    /// The serial number of the write within its session; must not be 0.
     pub serial: u64,
-    /// The write.
+    /// The write to execute.
     pub command: Box<Command>,
 }
 
 impl SessionCommand {
-    /// The checks that need no state.
+    /// Checks that the serial number is not 0, and that sessions support the wrapped command.
     pub(crate) fn check(&self) -> Result<(), Rejection> {
         let is_write = match &*self.command {
             Command::Keys(command) => !matches!(command, KeyCommand::Compact { .. }),
@@ -68,32 +70,33 @@ impl SessionCommand {
     }
 }
 
-/// What came of a write.
+/// The kept result of a session's write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Kept {
-    /// The store's revision after it.
+    /// The store's revision after the write.
     revision: i64,
-    /// See [`response`]; empty if it was too long to be kept.
+    /// The encoded [`response`]; empty if it was too long to be kept.
     response: Bytes,
 }
 
-/// The latest writes of all sessions.
+/// The table with the results of the latest writes of all sessions.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sessions {
-    /// By session and serial number.
+    /// The kept results, by session and serial number.
     kept: OrdMap<(i64, u64), Kept>,
-    /// What the responses take.
+    /// The total size of the encoded responses, in bytes.
     response_bytes: u64,
-    /// The sum of the hashes.
+    /// The sum of the hashes of the kept results.
     hash: u64,
 }
 
-/// What came of a write.
+/// The result of a write: its response or its rejection.
 type Outcome = Result<Response, Rejection>;
 
 impl Sessions {
-    /// The kept response to this write and the revision after it. `None`: the session has not made
-    /// this write yet, and may make it now.
+    /// Returns the revision after this write and its kept response; or `None` if the write is new
+    /// and may be executed. Fails if the response was too long to keep, if the serial number is too
+    /// old, or if no more responses can be kept.
     pub(crate) fn response_to(
         &self,
         session: i64,
@@ -109,7 +112,8 @@ impl Sessions {
         if latest.is_some_and(|((_, latest), _)| is_behind(serial, *latest)) {
             return Err(Rejection::SerialTooOld);
         }
-        // A session that goes on forgets as much as it adds.
+        // A write that evicts its session's oldest response does not add to the number of
+        // responses, so it is allowed at the limit.
         let oldest = self.kept.range((session, 0)..=(session, u64::MAX)).next();
         let replaces = oldest.is_some_and(|((_, oldest), _)| is_behind(*oldest, serial));
         if is_over_quota && self.kept.len() >= MAX_RESPONSES && !replaces {
@@ -118,7 +122,7 @@ impl Sessions {
         Ok(None)
     }
 
-    /// Keeps what came of a write, and forgets what falls out of the session's window.
+    /// Keeps the result of a write, and evicts the responses that fall out of the session's window.
     pub(crate) fn keep(&mut self, session: i64, serial: u64, revision: i64, result: &Outcome) {
         let old = self.kept.range((session, 0)..(session, serial)).map(|(key, _)| *key);
         let old: Vec<_> = old.take_while(|&(_, old)| is_behind(old, serial)).collect();
@@ -133,7 +137,7 @@ impl Sessions {
         self.insert((session, serial), Kept { revision, response });
     }
 
-    /// The session has ended.
+    /// Drops all responses of a session that has ended.
     pub(crate) fn end(&mut self, session: i64) {
         let all: Vec<_> =
             self.kept.range((session, 0)..=(session, u64::MAX)).map(|(key, _)| *key).collect();
@@ -156,7 +160,8 @@ impl Sessions {
     }
 }
 
-/// Whether a serial number has fallen out of the window of a session whose latest is `latest`.
+/// Whether `serial` has fallen out of the window of a session whose latest serial number is
+/// `latest`.
 fn is_behind(serial: u64, latest: u64) -> bool {
     latest.saturating_sub(serial) >= SESSION_WINDOW
 }
@@ -182,7 +187,7 @@ fn take_item(reader: &mut Reader<'_>) -> Result<((i64, u64), Kept), DecodeError>
     Ok((key, Kept { revision: reader.signed()?, response: reader.bytes()? }))
 }
 
-/// The items that are still to be written.
+/// An encoder of the kept responses for a checkpoint, by session and serial number.
 struct SessionItems {
     kept: OrdMap<(i64, u64), Kept>,
     last: Option<(i64, u64)>,
@@ -199,10 +204,11 @@ impl Items for SessionItems {
     }
 }
 
-/// What a response takes beside its bytes: in memory, and in a checkpoint at the most and at the
-/// least.
+/// The approximate memory of a kept response besides its encoded bytes.
 const KEPT_BYTES: u64 = 128;
+/// The maximum size of a response's checkpoint item besides the encoded response.
 const ITEM_BYTES: u64 = 40;
+/// The minimum size of a response's checkpoint item besides the encoded response.
 const SHORT_ITEM_BYTES: u64 = 5;
 
 impl Table for Sessions {
@@ -214,7 +220,7 @@ impl Table for Sessions {
         self.kept.len() as u64 * KEPT_BYTES + self.response_bytes
     }
 
-    /// Each part has the whole table.
+    /// Estimates the size of the whole table, which each part contains.
     fn part_bytes(&self, _since: Cursor) -> u64 {
         self.kept.len() as u64 * SHORT_ITEM_BYTES + self.response_bytes
     }

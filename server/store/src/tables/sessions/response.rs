@@ -1,7 +1,7 @@
-//! The responses to a session's writes as bytes.
+//! The binary encoding of the responses that sessions keep.
 //!
 //! ```text
-//! answer      = 0 reason:u8 | 1 put | 2 delete | 3 txn | 4 lease ttl | 5
+//! response    = 0 reason:u8 | 1 put | 2 delete | 3 txn | 4 lease ttl | 5
 //! put         = revision pairs                  at most one pair
 //! delete      = revision deleted pairs
 //! txn         = revision succeeded:u8 count operation…
@@ -9,7 +9,7 @@
 //! pairs       = count (key create_revision mod_revision version value lease)…
 //! ```
 //!
-//! A reason is the place of the rejection in [`REASONS`].
+//! A reason is the index of the rejection in [`REASONS`].
 
 use bytes::Bytes;
 
@@ -20,10 +20,12 @@ use crate::{
     RangeResponse, Rejection, Response, ResponseOp, TxnResponse, ValueError, Values,
 };
 
-/// A response that takes more is not kept: the session is told that its write was done, and when.
+/// The maximum size of a kept response, in bytes. If the response was longer, a retry learns only
+/// that the write was applied, and at which revision.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 4096;
 
-/// What a session's write can be refused for. New ones come last.
+/// The rejections that a session can keep. The index is the encoding, so new rejections must be
+/// appended.
 const REASONS: [Rejection; 12] = [
     Rejection::EmptyKey,
     Rejection::KeyNotFound,
@@ -47,7 +49,7 @@ const GRANTED: u8 = 4;
 const DONE: u8 = 5;
 const RANGE: u8 = 6;
 
-/// Loads the values of a response, unless they are too long to be kept.
+/// Loads the values of a response from their files, until their total size is too large to be kept.
 pub(crate) fn load(response: &mut Response, values: &Values) -> Result<(), ValueError> {
     let mut bytes = 0;
     let mut result = Ok(());
@@ -60,7 +62,8 @@ pub(crate) fn load(response: &mut Response, values: &Values) -> Result<(), Value
     result
 }
 
-/// The bytes of a response that has passed [`load`]; none if it is too long to be kept.
+/// Encodes a result whose response has passed [`load`]. Returns no bytes if it is too long to be
+/// kept.
 pub(super) fn encode(result: &Result<Response, Rejection>) -> Vec<u8> {
     let mut out = Vec::new();
     match result {
@@ -87,17 +90,17 @@ pub(super) fn encode(result: &Result<Response, Rejection>) -> Vec<u8> {
     out
 }
 
-/// Whether a response is too long already; what is left of it need not be written.
+/// Whether the encoded response is already too long to be kept, so that encoding can stop.
 fn is_full(out: &[u8]) -> bool {
     out.len() > MAX_RESPONSE_BYTES
 }
 
-/// Makes a response too long.
+/// Pads the encoded response beyond the limit, so that it is not kept.
 fn fill(out: &mut Vec<u8>) {
     out.resize(MAX_RESPONSE_BYTES + 1, 0);
 }
 
-/// Reads what [`encode`] wrote.
+/// Decodes a result that [`encode`] wrote.
 pub(super) fn decode(bytes: &Bytes) -> Result<Result<Response, Rejection>, DecodeError> {
     let mut reader = Reader::sharing(bytes);
     let keys = |response| Ok(Response::Keys(response));
@@ -177,7 +180,7 @@ fn operation(response: &ResponseOp, out: &mut Vec<u8>) {
             put_signed(response.count, out);
             put_list(&response.kvs, out, pair);
         }
-        // Large reads are put off.
+        // A deferred read is not kept: it is large, or it sorts by value.
         ResponseOp::Deferred(_) => fill(out),
     }
 }

@@ -1,4 +1,4 @@
-//! Writes that are repeated, by a client that has not heard the response.
+//! Tests of writes that a client retries because it has not received the response.
 
 use super::*;
 use crate::{Compare, Operand, PutRequest, RangeRequest, Relation, RequestOp, Store, TxnRequest};
@@ -8,7 +8,7 @@ struct Client {
 }
 
 impl Client {
-    /// A store with the session 7.
+    /// Creates a store with one session, whose id is 7.
     fn new() -> Client {
         let mut client = Client { store: Store::new() };
         client.apply(&Command::Leases(LeaseCommand::Grant { id: 7, ttl_s: 60 })).unwrap();
@@ -149,7 +149,8 @@ fn a_response_of_many_small_parts_can_be_too_long_to_be_kept() {
     assert_eq!(client.once(1, Command::txn(txn)), Err(Rejection::ResponseNotKept { revision: 2 }));
 }
 
-/// Else a refused write would seem done when it is repeated.
+/// Checks that rejections are always kept. Otherwise the retry of a rejected write would appear to
+/// have succeeded.
 #[test]
 fn short_responses_are_kept_even_when_there_is_no_space_for_others() {
     let mut client = Client::new();
