@@ -1,8 +1,8 @@
-//! What each request needs: the permissions of its user. The rules are etcd's (`server/auth`,
+//! Authorization: the permissions that each request needs. The rules are etcd's (`server/auth`,
 //! `etcdserver/apply`).
 //!
-//! A command is checked by the entry that executes it, a read on the state that it reads. While
-//! users are disabled, everybody may do everything.
+//! A command is authorized when its entry is applied; a read is authorized against the state that
+//! it reads. While authentication is disabled, every request is allowed.
 
 use super::Tables;
 use super::keys::interval::Interval;
@@ -15,35 +15,37 @@ use crate::{
     PutRequest, Rejection, RequestOp, ResponseOp, SessionCommand, TxnRequest, TxnResponse,
 };
 
-/// What a request does, besides executing a command.
+/// The access that a request needs, for requests that are not commands.
 #[derive(Debug, Clone, Copy)]
 pub enum Access<'a> {
-    /// Something that any user may do.
+    /// An operation that any authenticated user may perform.
     AnyUser,
-    /// Something that only users with the role `root` may do.
+    /// An operation that only users with the role `root` may perform.
     Root,
-    /// It reads or watches the keys of a range.
+    /// Reading or watching the keys of a range.
     Range {
         /// The key, or the first key of the range.
         key: &'a [u8],
         /// The end of the range; see [`RangeRequest::range_end`](crate::RangeRequest::range_end).
         range_end: &'a [u8],
     },
-    /// It reads in a transaction.
+    /// Executing a read-only transaction.
     Txn(&'a TxnRequest),
-    /// It asks for the keys that are attached to a lease.
+    /// Listing the keys that are attached to the lease with this id, which needs read permission
+    /// for all of those keys.
     KeysOfLease(i64),
-    /// It lists the leases, which needs the right to read all keys that are attached to any of
-    /// them.
+    /// Listing the leases, which needs read permission for every key that is attached to a lease.
     KeysOfAllLeases,
-    /// It renews a lease, and so keeps the keys that are attached to it.
+    /// Renewing the lease with this id. That keeps the lease's keys alive, so it needs write
+    /// permission for all of them.
     Renewal(i64),
 }
 
 type Verdict = Result<(), UserRejection>;
 
 impl Tables {
-    /// Whether a caller may do something; without a caller the request has named no user.
+    /// Checks that `caller` is authorized for `access`. `caller` is `None` if the request names no
+    /// user.
     pub(crate) fn permit(
         &self,
         caller: Option<&Caller>,
@@ -75,7 +77,7 @@ impl Tables {
         self.authorize(caller, is_on_keys, authorizer)
     }
 
-    /// Whether a caller may have a command executed.
+    /// Checks that `caller` is authorized to execute `command`.
     pub(crate) fn permit_command(
         &self,
         caller: Option<&Caller>,
@@ -100,8 +102,9 @@ impl Tables {
             command => is_on_keys(command),
         };
         self.authorize(caller, is_on_keys, |authorizer| authorizer.command(command))?;
-        // This holds for `root` too. Another user may have revoked its lease and been granted the
-        // same id: that user could then read its kept responses, and use its serial numbers first.
+        // Only the owner may use a session, and this holds for `root` too. Otherwise a user could
+        // revoke another user's lease, obtain the same id, and then read the responses kept for the
+        // other user and use up that user's serial numbers.
         if let Command::Sessions(once) = command
             && self.users.is_enabled()
             && let Some(lease) = self.leases.get(once.session)
@@ -112,9 +115,10 @@ impl Tables {
         Ok(())
     }
 
-    /// Whether a caller may read the keys in a response that its session has kept. The request that
-    /// repeats the serial number may be another one, and the user may have lost a role since, or be
-    /// a new one of the same name.
+    /// Checks that `caller` may read the keys in a response that a session has kept.
+    ///
+    /// Authorizing the retry is not enough: the retry may be a different request with the same
+    /// serial number, and the user may have lost a role since, or be a new user of the same name.
     pub(crate) fn permit_kept_response(
         &self,
         caller: Option<&Caller>,
@@ -128,8 +132,8 @@ impl Tables {
         })
     }
 
-    /// Whether etcd executes an entry of its log for any user. It has authorized the request before
-    /// that, if at all.
+    /// Whether the command comes from etcd's log, and is of a kind that etcd applies without a
+    /// permission check. etcd authorizes such a request before proposing it, if at all.
     fn is_unchecked_in_etcd(&self, caller: Option<&Caller>, command: &Command) -> bool {
         matches!(caller, Some(Caller::Etcd { .. }))
             && match command {
@@ -141,8 +145,9 @@ impl Tables {
             }
     }
 
-    /// Whether a request on a lease counts as one on keys. As in etcd, the keys are not looked at
-    /// for `root`, so its token may be older than the last change of the users.
+    /// Whether a request on a lease is authorized like a request on keys. As in etcd, the lease's
+    /// keys are not checked for `root`, whose token may therefore predate the last change of users
+    /// or roles.
     fn is_on_leased_keys(&self, caller: Option<&Caller>, lease: i64) -> bool {
         self.has_keys(lease) && !self.is_root(caller)
     }
@@ -155,6 +160,8 @@ impl Tables {
         self.keys.leased_key_from(lease, &[]).is_some()
     }
 
+    /// Runs `authorizer` with the caller's permissions, unless authentication is disabled or the
+    /// caller may do everything.
     fn authorize(
         &self,
         caller: Option<&Caller>,
@@ -176,7 +183,7 @@ impl Tables {
     }
 }
 
-/// Compares what requests need with what a user has.
+/// A checker of requests against the permissions of one user.
 struct Authorizer<'a> {
     tables: &'a Tables,
     permissions: &'a Permissions,
@@ -191,8 +198,8 @@ impl Authorizer<'_> {
             Command::Leases(LeaseCommand::Revoke { id }) => {
                 self.covers_lease(&self.permissions.writes, *id)
             }
-            // A write renews its session. One that was begun while users were disabled is left to
-            // `root`.
+            // A write renews its session, so it needs the permissions for a renewal. Only `root`
+            // may use a session that began while authentication was disabled.
             Command::Sessions(SessionCommand { session, command, .. }) => {
                 allow(self.tables.leases.get(*session).is_none_or(|lease| lease.owner != 0))?;
                 self.covers_lease(&self.permissions.writes, *session)?;
@@ -215,8 +222,9 @@ impl Authorizer<'_> {
         allow(self.permissions.writes.cover(&Interval::parse(key, range_end)))
     }
 
-    /// A response with the previous pair is a read. A key that is attached to a lease binds the
-    /// lease's other keys to it, since a user that may write all keys of a lease may end it.
+    /// Authorizes a put. With `prev_kv` it also needs read permission. With a lease it needs write
+    /// permission for all keys of that lease, because the new key affects which users may revoke
+    /// the lease.
     fn put(&self, request: &PutRequest) -> Verdict {
         self.writes(&request.key, &[])?;
         if request.prev_kv {
@@ -234,8 +242,8 @@ impl Authorizer<'_> {
         if request.prev_kv { self.reads(&request.key, &request.range_end) } else { Ok(()) }
     }
 
-    /// Both branches count, at any depth: which one is executed would tell something about the
-    /// keys.
+    /// Authorizes a transaction. Both branches are checked, at any depth: checking only the
+    /// executed branch would leak information about the compared keys.
     fn txn(&self, request: &TxnRequest) -> Verdict {
         let TxnRequest { compare, success, failure } = request;
         compare.iter().try_for_each(|compare| self.reads(&compare.key, &compare.range_end))?;
@@ -262,8 +270,8 @@ impl Authorizer<'_> {
         })
     }
 
-    /// Whether all keys that are attached to a lease are in a set. Takes time in proportion to the
-    /// spans of the set, however many keys there are.
+    /// Checks that all keys attached to `lease` lie within `spans`. Takes time in proportion to the
+    /// number of spans, however many keys there are.
     fn covers_lease(&self, spans: &Spans, lease: i64) -> Verdict {
         let mut next = self.tables.keys.leased_key_from(lease, &[]);
         while let Some(key) = next {

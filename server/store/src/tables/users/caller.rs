@@ -1,10 +1,10 @@
-//! In whose name a request is made.
+//! The identity of a request's caller, and its encoding.
 //!
 //! ```text
 //! command  = caller command                     the command without its version
 //! caller   = 0                                  the member itself
-//!          | 1 name credential                  a token that a member has signed
-//!          | 2 name auth_revision               a claim (JWT) that somebody else has signed
+//!          | 1 name credential                  a token signed with the cluster's secret
+//!          | 2 name auth_revision               a JWT
 //!          | 3 name                             a client certificate
 //!          | 4 name auth_revision               the header of an entry of etcd's log
 //! ```
@@ -18,51 +18,50 @@ use crate::wire::{DecodeError, Reader, put_bytes, put_varint};
 /// The identity behind a request, as verified by the member that received it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Caller {
-    /// The member itself, when it compacts the history from time to time, say. It may do
-    /// everything.
+    /// The member itself, for example in an automatic compaction. It has all permissions.
     Member,
-    /// A user.
+    /// An authenticated user.
     User {
-        /// The name.
+        /// The user's name.
         name: String,
-        /// What the client has shown.
+        /// The way in which the client authenticated.
         proof: Proof,
     },
-    /// The header of an entry of etcd's log, during a migration. The command must have the effect
-    /// that it has in etcd, and must leave the same state as an [import](crate::checkpoint::import)
-    /// of etcd's database after it.
+    /// The caller named in the header of an entry of etcd's log, during a migration. The command
+    /// must have the effect that it has in etcd, and must leave the same state as a later
+    /// [import](crate::checkpoint::import) of etcd's database.
     Etcd {
-        /// The user; empty if the request has named none.
+        /// The user's name; empty if the request names no user.
         name: String,
         /// The auth revision at which the user was authenticated.
         auth_revision: u64,
     },
 }
 
-/// How a client has authenticated as its user.
+/// The way in which a client has authenticated as a user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Proof {
-    /// A token that was given out for the user's password. It is valid while the user has the same
+    /// A token that a member issued for the user's password. It is valid while the user has this
     /// [`credential`](super::User::credential).
     Credential(u64),
-    /// A token that somebody else has signed, at an auth revision. Any change of users and roles
-    /// makes it invalid for requests on keys.
+    /// A JWT that was signed at this auth revision. Any change of users or roles makes it invalid
+    /// for requests on keys.
     AuthRevision(u64),
-    /// A certificate. If no user has its name, the caller has no roles.
+    /// A client certificate. If no user has the certificate's name, the caller has no roles.
     Certificate,
 }
 
 /// A command that is executed only if its caller is authorized.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallerCommand {
-    /// In whose name.
+    /// The caller in whose name the command is executed.
     pub caller: Caller,
-    /// The command.
+    /// The command to execute.
     pub command: Box<Command>,
 }
 
 impl CallerCommand {
-    /// The checks that need no state.
+    /// Checks that a caller with a token has a non-empty user name.
     pub(crate) fn check(&self) -> Result<(), UserRejection> {
         match &self.caller {
             Caller::User { name, proof } if name.is_empty() && *proof != Proof::Certificate => {
@@ -80,14 +79,18 @@ const CERTIFICATE: u8 = 3;
 const ETCD: u8 = 4;
 
 impl Caller {
-    /// Its bytes, for a request that is not a command.
+    /// Encodes the caller by itself, for a request that is not a command.
     pub fn to_bytes(&self) -> Bytes {
         let mut out = Vec::new();
         self.encode(&mut out);
         out.into()
     }
 
-    /// Reads what [`Caller::to_bytes`] wrote.
+    /// Decodes a caller that [`Caller::to_bytes`] encoded.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the bytes are malformed, truncated or followed by other bytes.
     pub fn from_bytes(bytes: &Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::sharing(bytes);
         let caller = Self::decode(&mut reader)?;

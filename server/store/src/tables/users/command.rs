@@ -1,4 +1,4 @@
-//! The changes of users and roles.
+//! The commands that change users and roles, and their encoding.
 //!
 //! ```text
 //! command     = kind:u8 body
@@ -6,8 +6,10 @@
 //!   5 change a password: name password    6 grant a role: user role    7 revoke a role: user role
 //!   8 add a role: name    9 delete a role: name
 //!   10 grant a permission: role permission    11 revoke a permission: role key range_end
-//! password    = 0, or 1 and a string
-//! permission  = kind:u8 key range_end           0 nothing (a type that etcd does not define), 1 read, 2 write, 3 both
+//!   12 set the secret: secret
+//! password    = 0, or 1 and a string            in command 5, only the string
+//! permission  = kind:u8 key range_end           0 nothing (a type that etcd does not define),
+//!                                               1 read, 2 write, 3 both
 //! ```
 
 use bytes::Bytes;
@@ -15,85 +17,85 @@ use bytes::Bytes;
 use super::rejection::UserRejection;
 use crate::wire::{DecodeError, Reader, put_bytes};
 
-/// A change of users or roles.
+/// A command that changes users, roles or the authentication settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UserCommand {
-    /// From now on every request needs a user.
+    /// Enables authentication: every later request needs a user.
     Enable {
-        /// Random bytes, with which tokens are signed.
+        /// The random secret with which tokens are signed.
         secret: Bytes,
     },
-    /// Sets the secret if auth is enabled without one, as after a restore. Otherwise it does
-    /// nothing.
+    /// Sets the secret if authentication is enabled without one, as after a restore. Otherwise the
+    /// command does nothing.
     SetSecret {
-        /// Random bytes, with which tokens are signed.
+        /// The random secret with which tokens are signed.
         secret: Bytes,
     },
-    /// From now on no request needs a user.
+    /// Disables authentication.
     Disable,
     /// Adds a user without roles.
     AddUser {
-        /// The name; not empty.
+        /// The user's name; must not be empty.
         name: String,
-        /// The bcrypt hash of the password; none if the user cannot log in with one.
+        /// The bcrypt hash of the password; `None` if the user cannot log in with a password.
         password: Option<Bytes>,
     },
     /// Deletes a user.
     DeleteUser {
-        /// The name.
+        /// The user's name.
         name: String,
     },
-    /// Gives a user another password.
+    /// Changes a user's password.
     ChangePassword {
-        /// The name.
+        /// The user's name.
         name: String,
-        /// The bcrypt hash of the password.
+        /// The bcrypt hash of the new password.
         password: Bytes,
     },
-    /// Gives a role to a user.
+    /// Grants a role to a user.
     GrantRole {
-        /// The user.
+        /// The user's name.
         user: String,
-        /// The role.
+        /// The role's name.
         role: String,
     },
-    /// Takes a role from a user.
+    /// Revokes a role from a user.
     RevokeRole {
-        /// The user.
+        /// The user's name.
         user: String,
-        /// The role.
+        /// The role's name.
         role: String,
     },
     /// Adds a role without permissions.
     AddRole {
-        /// The name; not empty.
+        /// The role's name; must not be empty.
         name: String,
     },
-    /// Deletes a role, and takes it from all users.
+    /// Deletes a role, and revokes it from all users.
     DeleteRole {
-        /// The name.
+        /// The role's name.
         name: String,
     },
-    /// Lets those who have a role use some keys.
+    /// Grants a role a permission on a range of keys.
     GrantPermission {
-        /// The role.
+        /// The role's name.
         role: String,
-        /// The permission. It replaces one for the same keys, if that is the role's first with this
-        /// first key.
+        /// The permission to grant. As in etcd, it replaces the role's first permission with the
+        /// same `key` if the range end is equal too; otherwise it is added.
         permission: Permission,
     },
-    /// Takes a permission from a role.
+    /// Revokes a permission from a role.
     RevokePermission {
-        /// The role.
+        /// The role's name.
         role: String,
-        /// The first key of the permission.
+        /// The first key of the permission's range.
         key: Bytes,
-        /// The end of its range.
+        /// The end of the permission's range.
         range_end: Bytes,
     },
 }
 
-/// Some keys, and what may be done with them.
+/// A permission to read or write a range of keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Permission {
     /// Whether the keys may be read.
@@ -107,7 +109,8 @@ pub struct Permission {
 }
 
 impl Permission {
-    /// As in etcd, all keys are the range from a zero byte on: an empty key is none.
+    /// Whether the permission has a non-empty key and a non-empty range. As in etcd, a permission
+    /// on all keys starts at a zero byte, not at the empty key.
     fn is_valid(&self) -> bool {
         let Permission { key, range_end, .. } = self;
         let is_range = range_end.is_empty() || range_end == "\0" || key < range_end;
@@ -116,7 +119,7 @@ impl Permission {
 }
 
 impl UserCommand {
-    /// The checks that need no state.
+    /// Validates the command, without looking at the state.
     pub(crate) fn check(&self) -> Result<(), UserRejection> {
         match self {
             Self::AddUser { name, .. } if name.is_empty() => Err(UserRejection::NoUser),

@@ -1,4 +1,4 @@
-//! The users and roles as bytes, and what all tables have in common.
+//! The checkpoint items of users and roles, and the table's implementation of `Table`.
 //!
 //! ```text
 //! item        = 1 is_enabled:u8 revision changes secret
@@ -6,7 +6,7 @@
 //!             | 3 user_name password credential count role_name…    the users, by name
 //! ```
 //!
-//! Passwords and permissions are those of [`command`](super::command). A table that was never
+//! Passwords and permissions are encoded as in [`command`](super::command). A table that was never
 //! changed has no items.
 
 use std::sync::Arc;
@@ -31,7 +31,7 @@ fn take_name(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
     reader.text()
 }
 
-/// An item of a checkpoint.
+/// An item of the table of users in a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Item {
     Settings { is_enabled: bool, revision: u64, changes: u64, secret: Bytes },
@@ -100,7 +100,7 @@ const ROLE_DOMAIN: u64 = 11;
 const USER_DOMAIN: u64 = 12;
 const USERS_DOMAIN: u64 = 13;
 
-/// The sums of the hashes and of the lengths of some items.
+/// The sum of the hashes, and the sum of the encoded lengths, of a set of users and roles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Total {
     hash: u64,
@@ -114,8 +114,9 @@ impl Total {
         Total::of(ROLE_DOMAIN, &bytes)
     }
 
-    /// Of the password, only the length of its hash counts. Up to 3.4, each member of etcd has
-    /// hashed it with a salt of its own, and the differences stay through all upgrades.
+    /// Returns the hash and the length of one user. Only the length of the password hash counts: up
+    /// to etcd 3.4, each member hashed the password with its own salt, and the differences survive
+    /// all upgrades.
     pub(super) fn of_user(name: &str, user: &User) -> Total {
         let password = user.password.as_ref().map(|hash| vec![0; hash.len()].into());
         let mut bytes = Vec::new();
@@ -146,7 +147,8 @@ impl Users {
         }
     }
 
-    /// The item after this one; the settings are the first.
+    /// Returns the checkpoint item that follows `last`: first the settings, then the roles, then
+    /// the users.
     fn item_after(&self, last: Option<&Item>) -> Option<Item> {
         use std::ops::Bound::{Excluded, Unbounded};
         let role = |(name, permissions): (&String, &Vec<Permission>)| {
@@ -169,7 +171,7 @@ impl Users {
     }
 }
 
-/// The items that are still to be written.
+/// An encoder of the settings, roles and users for a checkpoint.
 struct UserItems {
     users: Users,
     last: Option<Item>,
@@ -184,7 +186,7 @@ impl Items for UserItems {
     }
 }
 
-/// What an item takes besides the user or the role itself.
+/// The size of a checkpoint item besides the user or role itself: the table's number and the kind.
 const ITEM_BYTES: u64 = 2;
 
 impl Table for Users {
@@ -193,12 +195,12 @@ impl Table for Users {
         hasher.word(self.changes).bytes(&self.secret).word(self.total.hash).finish()
     }
 
-    /// Zero, like the table of the cluster: clients are told the size of the keys.
+    /// Returns zero, as the cluster table does: clients expect the size of the keys.
     fn size_bytes(&self) -> u64 {
         0
     }
 
-    /// Each part contains the whole table.
+    /// Returns the size of the whole table, which each part contains.
     fn part_bytes(&self, _since: Cursor) -> u64 {
         self.checkpoint_bytes()
     }

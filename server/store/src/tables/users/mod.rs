@@ -1,17 +1,17 @@
-//! The table of the users: who there is, which roles they have, and which keys a role may read and
-//! write.
+//! The table of the users: the users, their roles, and the keys that each role may read and write.
 //!
-//! The rules are those of etcd's Auth service. While users are enabled, every request of a client
-//! is made in the name of a user ([`Caller`]), and is checked against this table by the entry that
-//! executes it: so all members decide alike, and a right that was taken away does not help a
-//! request that was proposed before. `tables/access.rs` says which permissions each request needs.
+//! The rules are those of etcd's Auth service. While authentication is enabled, every request of a
+//! client is made in the name of a user ([`Caller`]), and a command is checked against this table
+//! when its entry is applied. So all members decide alike, and a revoked permission also stops a
+//! request that was proposed before the revocation. `tables/access.rs` says which permissions each
+//! request needs.
 //!
-//! Passwords are kept as bcrypt hashes, which the member that was asked computes; applying a
-//! command costs next to nothing.
+//! Passwords are kept as bcrypt hashes. The member that receives the request computes the hash, so
+//! applying a command is cheap.
 //!
 //! Reading order: [`command`] (the changes), this file (the data), [`permissions`] (which keys a
-//! user may use), [`caller`] (who sends a request), [`items`] (encodings and the interface of all
-//! tables).
+//! user may use), [`caller`] (the identity behind a request), [`items`] (encodings and the
+//! interface of all tables).
 
 pub(crate) mod caller;
 pub(crate) mod command;
@@ -31,43 +31,45 @@ use self::items::Total;
 use self::permissions::Permissions;
 use self::rejection::UserRejection;
 
-/// The name of the user who must exist before users are enabled, and of the role that may do
-/// everything.
+/// The name of the user that must exist before authentication is enabled, and of the role that has
+/// all permissions.
 pub const ROOT: &str = "root";
 
 /// The [credential](User::credential) of a password that comes from a backup, or from etcd.
 const IMPORTED: u64 = 1;
 
-/// A user.
+/// A user: a password hash and a set of roles.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
-    /// The bcrypt hash of the password; none if the user can never have one. No password matches an
-    /// empty hash.
+    /// The bcrypt hash of the password; `None` if the user can never have a password. No password
+    /// matches an empty hash.
     pub password: Option<Bytes>,
-    /// Changes with the password, and never repeats: a token that names an older one is invalid.
+    /// A number that identifies the current password. It changes with the password and never
+    /// repeats, so a token with an older credential is invalid.
     pub credential: u64,
-    /// The names of the user's roles, in order. A role need not exist if it is [`ROOT`].
+    /// The names of the user's roles, sorted. The role [`ROOT`] may be listed without existing.
     pub roles: Vec<String>,
-    /// What the roles allow together; derived from them.
+    /// The union of the permissions of the user's roles, derived from `roles`.
     pub(crate) rights: Arc<Permissions>,
 }
 
-/// All users and roles.
+/// The table of all users and roles, with the authentication settings.
 #[derive(Debug, Clone)]
 pub struct Users {
     is_enabled: bool,
-    /// Grows with every change but the one that enables users, as etcd's does.
+    /// The auth revision. As in etcd, it increases with every change except enabling
+    /// authentication.
     revision: u64,
-    /// Grows with every change.
+    /// A counter that increases with every change, including enabling authentication.
     changes: u64,
-    /// With it members sign the tokens that they give out, so that all members accept them. Random;
-    /// new whenever users are enabled. Empty after a backup was restored, until the leader has
-    /// drawn one.
+    /// The secret with which members sign the tokens that they issue, so that all members accept
+    /// them. It is random, and replaced whenever authentication is enabled. After a restore it is
+    /// empty until the leader has generated one.
     secret: Bytes,
     by_name: OrdMap<String, User>,
     /// The permissions of each role, in the order of their keys.
     roles: OrdMap<String, Vec<Permission>>,
-    /// What all users and roles come to.
+    /// The sums of the hashes and sizes of all users and roles.
     total: Total,
 }
 
@@ -86,8 +88,8 @@ impl Default for Users {
 }
 
 impl Users {
-    /// The table of a backup. It has no secret: the leader draws one, so that the owner of the file
-    /// cannot sign tokens.
+    /// Creates the table from a backup. It has no secret: the leader generates one, so that the
+    /// owner of the backup file cannot sign tokens.
     pub(crate) fn imported(
         roles: BTreeMap<String, Vec<Permission>>,
         users: BTreeMap<String, (Option<Bytes>, Vec<String>)>,
@@ -112,13 +114,15 @@ impl Users {
         table
     }
 
-    /// A count that grows with every change, from what etcd's database has.
+    /// Derives a value for `changes`, which increases with every change, from data that etcd's
+    /// database has too.
     fn imported_changes(&self) -> u64 {
         (self.revision - 1).saturating_mul(2).min(u64::MAX >> 2) + u64::from(self.is_enabled)
     }
 
-    /// After a command of etcd's log, sets the counters that etcd does not have as an import would:
-    /// members import at different indexes, and compare their states.
+    /// After a command from etcd's log, sets the counters that etcd lacks to the values that an
+    /// import would give them. Members import at different indexes, and their states must still be
+    /// equal.
     pub(crate) fn count_as_imported(&mut self, command: &UserCommand) {
         self.changes = self.imported_changes();
         if let UserCommand::AddUser { name, .. } | UserCommand::ChangePassword { name, .. } =
@@ -130,19 +134,20 @@ impl Users {
     }
 }
 
-/// Reading.
+/// Methods that read the table.
 impl Users {
-    /// Whether every request needs a user.
+    /// Whether authentication is enabled.
     pub fn is_enabled(&self) -> bool {
         self.is_enabled
     }
 
-    /// The auth revision: 1 at first.
+    /// The auth revision, which starts at 1 and increases with every change except enabling
+    /// authentication.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// How often the table has changed.
+    /// A counter that increases with every change of the table, including enabling authentication.
     pub fn changes(&self) -> u64 {
         self.changes
     }
@@ -152,7 +157,7 @@ impl Users {
         &self.secret
     }
 
-    /// A user.
+    /// The user with this name, if there is one.
     pub fn user(&self, name: &str) -> Option<&User> {
         self.by_name.get(name)
     }
@@ -172,8 +177,12 @@ impl Users {
         self.roles.iter().map(|(name, permissions)| (name, permissions.as_slice()))
     }
 
-    /// Whether a caller may do something that any user may, or only one with the role [`ROOT`];
-    /// without a caller the request has named no user.
+    /// Checks that `caller` is authenticated and, if `needs_root`, has the role [`ROOT`]. `caller`
+    /// is `None` if the request names no user. Always succeeds while authentication is disabled.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the caller is missing, has an invalid token, or lacks the role.
     pub fn permit(&self, caller: Option<&Caller>, needs_root: bool) -> Result<(), UserRejection> {
         if !self.is_enabled {
             return Ok(());
@@ -182,8 +191,8 @@ impl Users {
         if rights.is_some() && needs_root { Err(UserRejection::PermissionDenied) } else { Ok(()) }
     }
 
-    /// What a caller may do; none if everything. As in etcd, the auth revision of a token that
-    /// somebody else has signed counts only if the request is on keys.
+    /// Authenticates a caller, and returns its permissions; `None` means all permissions. As in
+    /// etcd, the auth revision of a JWT is checked only if the request is on keys.
     pub(crate) fn permissions_of(
         &self,
         caller: &Caller,
@@ -206,13 +215,14 @@ impl Users {
             {
                 return Err(UserRejection::InvalidToken);
             }
-            // A later revision may be from before a restore.
+            // A token with a later auth revision may be from before a restore, so it is invalid
+            // too.
             Proof::AuthRevision(revision) if is_on_keys && revision != self.revision => {
                 return Err(UserRejection::OldRevision);
             }
             Proof::Credential(_) | Proof::AuthRevision(_) | Proof::Certificate => {}
         }
-        // A name that others have confirmed need not be a user's. Health checks often have such a
+        // The name in a certificate need not be that of a user. Health checks often have such a
         // certificate.
         let Some(user) = user else {
             return (*proof == Proof::Certificate)
@@ -224,7 +234,7 @@ impl Users {
     }
 }
 
-/// Changing.
+/// Methods that change the table.
 impl Users {
     /// Applies a command that has passed [`UserCommand::check`]. A rejected command changes
     /// nothing.
@@ -263,7 +273,8 @@ impl Users {
         if self.is_enabled && !self.secret.is_empty() {
             return Ok(());
         }
-        // A backup in which users are enabled gets its secret in any case.
+        // A restored state in which authentication is already enabled gets its secret without these
+        // checks.
         if !self.is_enabled {
             let root = self.by_name.get(ROOT).ok_or(UserRejection::NoRootUser)?;
             if !root.roles.iter().any(|role| role == ROOT) {
@@ -364,8 +375,8 @@ impl Users {
         Ok(())
     }
 
-    /// As in etcd, only the first permission with the same first key can be replaced. Any other
-    /// stays, and the rights add up.
+    /// Grants a permission to a role. As in etcd, only the role's first permission with the same
+    /// key can be replaced. Any other permission stays, and the rights add up.
     fn grant_permission(
         &mut self,
         role: &str,
@@ -405,7 +416,7 @@ impl Users {
         Ok(())
     }
 
-    /// Changes all users who have a role, and updates their permissions.
+    /// Applies `change` to all users that have `role`, and recomputes their permissions.
     fn change_users_with(&mut self, role: &str, change: impl Fn(&mut User)) {
         let has_role = |user: &User| user.roles.iter().any(|other| other == role);
         let users = self.by_name.iter().filter(|(_, user)| has_role(user));
@@ -418,7 +429,8 @@ impl Users {
     }
 }
 
-/// The two maps change only here, so that their total and the permissions always fit.
+/// The only methods that change the maps of users and roles, so that `total` and each user's
+/// derived permissions stay consistent.
 impl Users {
     fn put_user(&mut self, name: &str, mut user: User) {
         self.take_user(name);

@@ -1,4 +1,4 @@
-//! Which keys a user may read and write: the permissions of all the user's roles together.
+//! The keys that a user may read and write: the union of the permissions of the user's roles.
 
 use std::cmp::Ordering;
 
@@ -8,7 +8,7 @@ use imbl::OrdMap;
 use super::command::Permission;
 use crate::tables::keys::interval::Interval;
 
-/// Which keys may be read and which may be written.
+/// The effective permissions of a user: the set of readable keys and the set of writable keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Permissions {
     pub(crate) reads: Spans,
@@ -16,7 +16,8 @@ pub(crate) struct Permissions {
 }
 
 impl Permissions {
-    /// What some roles allow together. Roles that do not exist allow nothing.
+    /// Returns the union of the permissions of `roles`, which are looked up in `all`. Roles that do
+    /// not exist allow nothing.
     pub(super) fn of(roles: &[String], all: &OrdMap<String, Vec<Permission>>) -> Permissions {
         let permissions = || roles.iter().filter_map(|role| all.get(role.as_str())).flatten();
         Permissions {
@@ -26,10 +27,10 @@ impl Permissions {
     }
 }
 
-/// Keys from the first one on and before the second; without a second, all that follow.
+/// A range of keys: its start (inclusive) and its end (exclusive), or `None` for no upper bound.
 type Span = (Bytes, Option<Bytes>);
 
-/// A set of keys: spans in order, which neither overlap nor touch each other.
+/// A set of keys, as sorted spans that neither overlap nor touch each other.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Spans(Vec<Span>);
 
@@ -44,7 +45,7 @@ impl Spans {
         let mut merged: Vec<Span> = Vec::with_capacity(spans.len());
         for (start, end) in spans {
             match merged.last_mut() {
-                // Two neighbours are one span, so that a range over both is allowed.
+                // Adjacent spans are merged, so that a range over both is allowed.
                 Some((_, last)) if last.as_ref().is_none_or(|last| start <= *last) => {
                     if compare_ends(last.as_ref(), end.as_ref()).is_lt() {
                         *last = end;
@@ -67,7 +68,7 @@ impl Spans {
         }
     }
 
-    /// The span that a key is in.
+    /// Returns the span that contains `key`, if any.
     pub(crate) fn span_with(&self, key: &[u8]) -> Option<&Span> {
         let after = self.0.partition_point(|(start, _)| &start[..] <= key);
         let span = self.0[..after].last()?;
@@ -85,7 +86,7 @@ fn span_of(permission: &Permission) -> Span {
     (permission.key.clone(), end)
 }
 
-/// No end is after all others.
+/// Compares the ends of two spans; `None`, for no upper bound, is the greatest.
 fn compare_ends(one: Option<&Bytes>, other: Option<&Bytes>) -> Ordering {
     match (one, other) {
         (Some(one), Some(other)) => one.cmp(other),
@@ -124,7 +125,7 @@ mod tests {
         assert!(covers(&open, "a", "\0") && covers(&open, "z", ""));
     }
 
-    /// What etcd 3.7.3 answers (and 3.7.0 did not: GHSA-xg4h-6gfc-h4m8).
+    /// Checks the behaviour of etcd 3.7.3, which differs from that of 3.7.0 (GHSA-xg4h-6gfc-h4m8).
     #[test]
     fn a_single_key_allows_no_range_to_the_end() {
         let single = spans(&[("a", "")]);
@@ -153,7 +154,8 @@ mod tests {
                 .prop_filter("a range", |(key, end)| end.is_empty() || *end == "\0" || key < end)
         }
 
-        /// The dumb version: every short key of the interval is in one of the permissions.
+        /// Returns all short keys over a small alphabet, for a brute-force check of each key of an
+        /// interval.
         fn all_keys() -> Vec<String> {
             let parts = ["", "\0", "a", "b", "c", "d", "\u{7f}"];
             let pairs =

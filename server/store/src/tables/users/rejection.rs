@@ -1,41 +1,41 @@
-//! Why a request on users is refused, or one of a user.
+//! The errors of authentication, authorization and user management.
 
 use thiserror::Error;
 
-/// An authentication, authorization or user management error. Nothing has changed.
+/// An authentication, authorization or user management error. The rejected request changes nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum UserRejection {
-    /// Users are enabled, and the request names none; or the name of a user is empty.
+    /// Authentication is enabled and the request names no user; or a user's name is empty.
     #[error("the user name is empty")]
     NoUser,
-    /// The user does not exist any more, or has another password since.
+    /// The token's user no longer exists, or the password has changed since the token was issued.
     #[error("the token is invalid")]
     InvalidToken,
     /// Users or roles have changed since the token was signed.
     #[error("the token's auth revision is outdated")]
     OldRevision,
-    /// The user lacks a right.
+    /// The user lacks a permission that the request needs.
     #[error("permission denied")]
     PermissionDenied,
-    /// Users cannot be enabled without the user `root`.
+    /// Authentication cannot be enabled without the user `root`.
     #[error("the root user does not exist")]
     NoRootUser,
-    /// Users cannot be enabled while the user `root` lacks the role `root`.
+    /// Authentication cannot be enabled while the user `root` lacks the role `root`.
     #[error("the root user does not have the root role")]
     NoRootRole,
-    /// There is a user of this name.
+    /// A user with this name already exists.
     #[error("the user already exists")]
     UserExists,
-    /// There is no user of this name.
+    /// No user has this name.
     #[error("the user does not exist")]
     UserNotFound,
     /// The name of a role is empty.
     #[error("the role name is empty")]
     NoRole,
-    /// There is a role of this name.
+    /// A role with this name already exists.
     #[error("the role already exists")]
     RoleExists,
-    /// There is no role of this name.
+    /// No role has this name.
     #[error("the role does not exist")]
     RoleNotFound,
     /// The user does not have the role.
@@ -44,8 +44,8 @@ pub enum UserRejection {
     /// The role does not have the permission.
     #[error("the role does not have the permission")]
     PermissionNotGranted,
-    /// The keys of a permission are no range, or `root` would lose what it needs while users are
-    /// enabled.
+    /// A permission's key range is invalid; or, while authentication is enabled, the command would
+    /// delete the user or the role `root`, or revoke that role from that user.
     #[error("this change of users or roles is not allowed")]
     InvalidManagement,
 }

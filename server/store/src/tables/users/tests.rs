@@ -1,4 +1,4 @@
-//! What users and roles allow, and what is refused.
+//! Tests of authorization and of the management of users and roles.
 
 use super::*;
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
 const ALLOWED: Result<(), UserRejection> = Ok(());
 const DENIED: Result<(), UserRejection> = Err(UserRejection::PermissionDenied);
 
-/// A store with users, and its one administrator.
+/// A test fixture: a store, with helpers that apply commands as different callers.
 struct Cluster {
     store: Store,
 }
@@ -20,7 +20,8 @@ impl Cluster {
         Cluster { store: Store::new() }
     }
 
-    /// With `root`, and with `ann`, whose role `some` has these permissions.
+    /// Creates a store with authentication enabled, the user `root`, and the user `ann`, whose role
+    /// `some` has these permissions.
     fn with_ann(permissions: &[(&'static str, &'static str, &'static str)]) -> Cluster {
         let mut cluster = Cluster::new();
         for (user, role) in [("root", "root"), ("ann", "some")] {
@@ -43,7 +44,7 @@ impl Cluster {
         result
     }
 
-    /// As the member itself.
+    /// Applies a user command in the name of the member itself.
     fn change(&mut self, command: UserCommand) -> Result<(), UserRejection> {
         self.run(Caller::Member, Command::Users(command))
     }
@@ -94,7 +95,7 @@ fn txn(operation: RequestOp) -> TxnRequest {
     TxnRequest { failure: vec![operation], ..TxnRequest::default() }
 }
 
-/// The auth revisions that etcd 3.7.3 was seen to have.
+/// Checks the auth revisions against those observed in etcd 3.7.3.
 #[test]
 fn auth_revision_increases_with_each_change_except_auth_enable() {
     let mut cluster = Cluster::new();
@@ -156,11 +157,11 @@ fn requests_without_a_user_are_rejected_while_auth_is_enabled() {
     assert_eq!(cluster.apply(&Command::compact(1)), refused);
     assert_eq!(cluster.apply(&Command::Users(UserCommand::Disable)), refused);
     assert_eq!(cluster.store.snapshot().permit(None, Access::AnyUser), refused.map(|_| ()));
-    // What members do by themselves goes on.
+    // The members' own commands, such as batched renewals, need no user.
     assert!(cluster.apply(&Command::Leases(LeaseCommand::Renew { ids: vec![1] })).is_ok());
 }
 
-/// With a permission to write, and none to read, nothing can be learnt.
+/// Checks that a user with write permission but no read permission can learn nothing about a key.
 #[test]
 fn write_permission_reveals_no_values() {
     let mut cluster = Cluster::with_ann(&[("w", "a", "")]);
@@ -179,7 +180,7 @@ fn write_permission_reveals_no_values() {
     };
     let compares = TxnRequest { compare: vec![compare], ..TxnRequest::default() };
     assert_eq!(cluster.as_ann(Command::txn(compares.clone())), DENIED);
-    // However deep it is (GHSA-rfx7-8w68-q57q).
+    // Comparisons are checked at any depth (GHSA-rfx7-8w68-q57q).
     let nested = txn(RequestOp::Txn(txn(RequestOp::Txn(compares))));
     assert_eq!(cluster.as_ann(Command::txn(nested)), DENIED);
     let read = RequestOp::Range(RangeRequest { key: "a".into(), ..RangeRequest::default() });
@@ -197,7 +198,7 @@ fn a_range_is_read_or_deleted_only_if_all_of_it_is_granted() {
     assert_eq!(cluster.as_ann(Command::delete_range(delete("b", "\0"))), DENIED);
 }
 
-/// The end of a lease deletes its keys, so it needs the right to write them; so does a put with the
+/// Revoking a lease deletes its keys, so it needs write permission on them; so does a put with that
 /// lease.
 #[test]
 fn revoking_or_renewing_a_lease_requires_write_permission_on_its_keys() {
@@ -235,7 +236,8 @@ fn only_root_compacts_and_changes_users() {
     assert!(cluster.apply(&Command::put(put("a"))).is_ok(), "now nobody is asked for a user");
 }
 
-/// What a caller has shown counts when the entry is applied, not when it was proposed.
+/// Checks that a caller's token and permissions count as of when the entry is applied, not when it
+/// was proposed.
 #[test]
 fn tokens_and_permissions_are_checked_at_apply_time() {
     let mut cluster = Cluster::with_ann(&[("rw", "a", "")]);
@@ -356,7 +358,7 @@ fn a_session_belongs_to_the_user_who_began_it() {
     };
     assert_eq!(cluster.as_ann(Command::Leases(LeaseCommand::Grant { id: 7, ttl_s: 9 })), ALLOWED);
     assert_eq!(cluster.as_ann(once(1, Command::put(put("b")))), ALLOWED);
-    // Neither is he told her answer, nor can he take the number of her next write.
+    // Bob can neither get Ann's kept response, nor use up the serial number of her next write.
     assert_eq!(cluster.run(bob(), once(1, Command::txn(TxnRequest::default()))), DENIED);
     assert_eq!(cluster.run(bob(), once(2, Command::put(put("c")))), DENIED);
     let revision = cluster.store.revision();
@@ -393,7 +395,7 @@ fn a_kept_response_needs_the_right_to_read_its_keys() {
     assert_eq!(repeat(&mut cluster), [ALLOWED, DENIED, DENIED]);
 }
 
-/// etcd 3.7.3 refuses them with "revision of auth store is old", too.
+/// etcd 3.7.3 rejects these requests too, with "revision of auth store is old".
 #[test]
 fn an_outdated_token_is_rejected_for_a_lease_with_keys() {
     let mut cluster = Cluster::with_ann(&[("rw", "b", "d")]);
