@@ -7,17 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::acl::{self, Identity, Scheme, parse_network, perms};
 use super::node::Node;
 
-/// A shorter ACL is checked faster than its result is looked up.
+/// The encoded size from which an ACL is cached or indexed. Checking a shorter ACL is faster than
+/// looking up a cached result.
 const MIN_REMEMBERED_BYTES: usize = 256;
 
-/// What a client may do. An ACL can be as long as a request, and so can a multi; so each long ACL
-/// is read only once.
+/// An ACL checker for the operations of one client. An ACL can be as long as a request, and so can
+/// a multi, so the checker caches its result for each long ACL.
 #[derive(Debug, Default)]
 pub struct Access<'a> {
-    /// Sorted.
+    /// The client's identities, sorted.
     identities: Cow<'a, [Identity]>,
-    /// The permissions, by the address of the encoded ACL. The znode keeps that address from being
-    /// used again.
+    /// The cached permissions, by the memory address of the encoded ACL. Each entry holds its
+    /// znode, which prevents the address from being reused.
     known: BTreeMap<usize, (Node, i32)>,
     checked_bytes: usize,
 }
@@ -46,18 +47,18 @@ impl<'a> Access<'a> {
         *granted & wanted != 0
     }
 
-    /// How many bytes of ACLs it has read: a measure of its work.
+    /// The total size of the ACLs that this checker has scanned, in bytes: a measure of its work.
     pub fn checked_bytes(&self) -> usize {
         self.checked_bytes
     }
 }
 
-/// The readers of one znode, for checking many clients: a long ACL is read once, and each client
-/// then takes a few lookups.
+/// A checker of the read permission on one znode, for many clients. A long ACL is indexed once, and
+/// each client then takes a few lookups.
 #[derive(Debug)]
 pub struct Readers<'a> {
     node: &'a Node,
-    /// None for a short ACL.
+    /// The index of the ACL; `None` for a short ACL.
     index: Option<ReaderIndex<'a>>,
 }
 
@@ -65,11 +66,11 @@ pub struct Readers<'a> {
 struct ReaderIndex<'a> {
     is_public: bool,
     ids: BTreeSet<(Scheme, &'a [u8])>,
-    /// By prefix length, what [`prefix`] gives for each network.
+    /// The networks that may read, by prefix length, each in the form that [`prefix`] returns.
     networks: BTreeMap<u32, BTreeSet<(bool, u128)>>,
 }
 
-/// The family of an address, and its first bits.
+/// Returns whether `address` is IPv4, and its first `bits` bits.
 fn prefix(address: IpAddr, bits: u32) -> (bool, u128) {
     let aligned = match address {
         IpAddr::V4(address) => u128::from(address.to_bits()) << 96,
@@ -79,7 +80,7 @@ fn prefix(address: IpAddr, bits: u32) -> (bool, u128) {
 }
 
 impl<'a> Readers<'a> {
-    /// The readers of a znode.
+    /// Creates the checker for `node`.
     pub fn of(node: &'a Node) -> Readers<'a> {
         let index = (node.acl_bytes() >= MIN_REMEMBERED_BYTES).then(|| {
             let mut index = ReaderIndex::default();
@@ -101,7 +102,8 @@ impl<'a> Readers<'a> {
         Readers { node, index }
     }
 
-    /// Whether one of the identities may read, as by [`Node::permits`].
+    /// Whether a client with these identities, which must be sorted, may read the znode. The result
+    /// is that of [`Node::permits`].
     pub fn include(&self, identities: &[Identity]) -> bool {
         let Some(index) = &self.index else { return self.node.permits(identities, perms::READ) };
         let is_listed = |Identity { scheme, id }: &Identity| match scheme {

@@ -9,32 +9,32 @@ use crate::wire::{DecodeError, Reader, put_bytes, put_signed};
 
 /// The bits of [`AclEntry::perms`].
 pub mod perms {
-    /// Read the data and list the children.
+    /// Permission to read the data and list the children.
     pub const READ: i32 = 1;
-    /// Set the data.
+    /// Permission to set the data.
     pub const WRITE: i32 = 2;
-    /// Create a child.
+    /// Permission to create a child.
     pub const CREATE: i32 = 4;
-    /// Delete a child.
+    /// Permission to delete a child.
     pub const DELETE: i32 = 8;
-    /// Set the ACL.
+    /// Permission to set the ACL.
     pub const ADMIN: i32 = 16;
-    /// All of them.
+    /// All five permissions.
     pub const ALL: i32 = 31;
 }
 
-/// How an identity was established.
+/// An authentication scheme of ZooKeeper: the way in which an identity is established.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scheme {
-    /// Not at all: the id `anyone` matches every client.
+    /// No authentication: the id `anyone` matches every client.
     World,
-    /// By a password; the id is `user:` and a hash.
+    /// Authentication by password; the id is the user name, a colon and a hash.
     Digest,
-    /// By the client's address; in an ACL the id may be a network.
+    /// Authentication by the client's IP address; in an ACL the id may be a network.
     Ip,
-    /// By SASL; the id is the user name.
+    /// Authentication by SASL; the id is the user name.
     Sasl,
-    /// By a TLS certificate; the id is its subject.
+    /// Authentication by a TLS certificate; the id is the certificate's subject.
     X509,
     /// The superuser, who passes every check.
     Super,
@@ -44,12 +44,12 @@ impl Scheme {
     const ALL: [Scheme; 6] =
         [Scheme::World, Scheme::Digest, Scheme::Ip, Scheme::Sasl, Scheme::X509, Scheme::Super];
 
-    /// Its name in ZooKeeper.
+    /// The scheme's name in ZooKeeper.
     pub fn name(self) -> &'static str {
         ["world", "digest", "ip", "sasl", "x509", "super"][self as usize]
     }
 
-    /// The scheme of this name.
+    /// Returns the scheme with this name, if there is one.
     pub fn named(name: &[u8]) -> Option<Scheme> {
         Scheme::ALL.into_iter().find(|scheme| scheme.name().as_bytes() == name)
     }
@@ -66,36 +66,36 @@ impl Scheme {
 /// An authenticated identity of a connection's client.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Identity {
-    /// How.
+    /// The scheme by which the client authenticated.
     pub scheme: Scheme,
-    /// The id within that scheme.
+    /// The client's id within the scheme.
     pub id: Bytes,
 }
 
-/// Grants permissions to an identity.
+/// An entry of an ACL, which grants permissions to an identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AclEntry<'a> {
-    /// A set of [`perms`].
+    /// The granted permissions, as a bit set of [`perms`].
     pub perms: i32,
-    /// The scheme of the id.
+    /// The authentication scheme of the identity.
     pub scheme: Scheme,
-    /// The id.
+    /// The id of the identity within its scheme.
     pub id: &'a [u8],
 }
 
 impl AclEntry<'_> {
-    /// Everything, for everybody.
+    /// The entry that grants all permissions to every client.
     pub const OPEN: AclEntry<'static> =
         AclEntry { perms: perms::ALL, scheme: Scheme::World, id: b"anyone" };
 }
 
-/// An encoded list of entries. The default is [`AclEntry::OPEN`] alone, which most znodes have, and
-/// takes no memory.
+/// An access control list, in encoded form. The default is [`AclEntry::OPEN`] alone, which most
+/// znodes have, and which takes no memory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Acl(pub(super) Bytes);
 
 impl Acl {
-    /// A list of these entries. An empty list is the open one.
+    /// Encodes an ACL with these entries. No entries give the default, open ACL.
     pub fn new<'a>(entries: impl IntoIterator<Item = AclEntry<'a>>) -> Acl {
         let mut out = Vec::new();
         let mut is_open = true;
@@ -108,7 +108,7 @@ impl Acl {
         if is_open { Acl::default() } else { Acl(out.into()) }
     }
 
-    /// The entries, in their order.
+    /// Returns the ACL's entries, in order.
     pub fn entries(&self) -> impl Iterator<Item = AclEntry<'_>> {
         entries(&self.0)
     }
@@ -124,8 +124,8 @@ pub(super) fn entries(encoded: &[u8]) -> impl Iterator<Item = AclEntry<'_>> {
     encoded.is_empty().then_some(AclEntry::OPEN).into_iter().chain(std::iter::from_fn(next))
 }
 
-/// Those of the `wanted` permissions that the list grants to any of the identities, which are
-/// sorted.
+/// Returns the subset of the `wanted` permissions that the encoded ACL grants to any of the
+/// `identities`, which must be sorted.
 pub(super) fn granted(encoded: &[u8], identities: &[Identity], wanted: i32) -> i32 {
     if identities.last().is_some_and(|identity| identity.scheme == Scheme::Super) {
         return wanted;
@@ -153,7 +153,8 @@ pub(super) fn granted(encoded: &[u8], identities: &[Identity], wanted: i32) -> i
     wanted & !missing
 }
 
-/// The address and the prefix length of `address` or `address/bits`.
+/// Parses `address` or `address/bits` into an IP address and a prefix length; `None` if `id` is
+/// invalid.
 pub fn parse_network(id: &[u8]) -> Option<(IpAddr, u32)> {
     let id = std::str::from_utf8(id).ok()?;
     let (address, bits) =

@@ -1,4 +1,4 @@
-//! Commands and znodes as bytes.
+//! The binary encoding of znodes and of the commands on them.
 //!
 //! ```text
 //! command = 1 connection last_zxid timeout_ms session password:16
@@ -6,10 +6,10 @@
 //!         | 3                                                        expire
 //!         | 4 mzxid data time_ms
 //!         | 5 count session…                                         renew
-//! write   = op | 16 count op… | 17 (barrier) | 18 (close) | 19 last_zxid | 20 count record… | 21 timeout_ms
-//!         | 22 count (session timeout_ms)…
-//! op      = 1 path data acl kind is_sequential:1 | 2 path version | 3 path data version | 4 path acl version
-//!         | 5 path version | 6 code
+//! write   = op | 16 count op… | 17 (barrier) | 18 (close) | 19 last_zxid | 20 count record…
+//!         | 21 timeout_ms | 22 count (session timeout_ms)…
+//! op      = 1 path data acl kind is_sequential:1 | 2 path version | 3 path data version
+//!         | 4 path acl version | 5 path version | 6 code
 //! record  = path data acl kind czxid mzxid pzxid ctime mtime version aversion created_children
 //! data    = 0 (null) | 1 bytes          kind = tag:1 argument
 //! ```
@@ -141,13 +141,13 @@ fn take_write(reader: &mut Reader<'_>) -> Result<Write, DecodeError> {
     })
 }
 
-/// A session and its timeout.
+/// Decodes a session id and its timeout in milliseconds.
 pub(super) fn take_timeout(reader: &mut Reader<'_>) -> Result<(i64, u32), DecodeError> {
     take_numbers(reader).map(|[id, timeout_ms]| (id, timeout_ms as u32))
 }
 
 impl ImportStep {
-    /// Appends its bytes. The importer sends it to a member in this form.
+    /// Appends the step's encoding to `out`. The importer sends the step to a member in this form.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             ImportStep::Begin { last_zxid } => {
@@ -173,7 +173,7 @@ impl ImportStep {
         }
     }
 
-    /// The step in these bytes, if they are one.
+    /// Decodes a step that [`ImportStep::encode`] wrote; `None` if the bytes are not a valid step.
     pub fn decode(bytes: &Bytes) -> Option<ImportStep> {
         let Ok(Write::Import(step)) = take_write(&mut Reader::sharing(bytes)) else { return None };
         Some(step)

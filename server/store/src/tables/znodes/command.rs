@@ -1,5 +1,5 @@
-//! The commands on the tree. Everything that differs between members is inside them: the time of
-//! day, identities, passwords.
+//! The commands on the tree of znodes. A command contains every input that could differ between
+//! members: the wall-clock time, identities and passwords.
 
 use bytes::Bytes;
 
@@ -8,73 +8,74 @@ use super::node::{Kind, Record};
 use super::outcome::Code;
 use super::tree::Password;
 
-/// An entry of the log.
+/// A command on znodes or ZooKeeper sessions, as stored in a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TreeCommand {
     /// Begins or resumes a session.
     Connect(Connect),
-    /// Requests of a session.
+    /// Executes a batch of requests of one session.
     Batch(Batch),
-    /// Renews those of these sessions that exist. For a member whose batches wait for a stalled
-    /// disk.
+    /// Renews the listed sessions, and ignores those that do not exist. A member sends this command
+    /// while its batches wait for a stalled disk.
     Renew(Vec<i64>),
     /// Ends the sessions, containers and TTL nodes that have expired by the entry's time.
     Expire,
     /// Sets the data of `/zookeeper/config`, unless it has changed since it was read.
     Configure {
-        /// The `mzxid` that was read.
+        /// The `mzxid` that the znode had when it was read.
         mzxid: i64,
-        /// The list of servers.
+        /// The new data: the list of servers.
         data: Bytes,
-        /// The time of day, in milliseconds since 1970.
+        /// The wall-clock time, in milliseconds since 1970.
         time_ms: i64,
     },
 }
 
-/// The handshake of a connection.
+/// The handshake of a connection, which begins or resumes a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Connect {
-    /// The number of the connection at the proposer.
+    /// The id of the connection at the member that proposes the command.
     pub connection: u64,
     /// The latest zxid that the client has seen.
     pub last_zxid: i64,
-    /// The session timeout.
+    /// The session timeout, in milliseconds.
     pub timeout_ms: u32,
-    /// The session to resume, or 0 for a new one.
+    /// The id of the session to resume, or 0 for a new session.
     pub session: i64,
-    /// The password of that session; random for a new one.
+    /// The password of the session to resume, or a random password for a new session.
     pub password: Password,
 }
 
-/// Consecutive requests of one connection. They are executed in order, and renew the session, also
-/// if there are none.
+/// A batch of consecutive requests of one connection, which are executed in order. Every batch
+/// renews its session, even an empty batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
-    /// The number of the connection at the proposer.
+    /// The id of the connection at the member that proposes the command.
     pub connection: u64,
-    /// Its session.
+    /// The id of the connection's session.
     pub session: i64,
-    /// The [generation](super::Session::generation) that the connection got. With an older one,
-    /// nothing is executed.
+    /// The [generation](super::Session::generation) that the connection got in its handshake. If
+    /// the session has moved to another connection since, the batch is not executed.
     pub generation: i64,
-    /// The time of day, in milliseconds since 1970.
+    /// The wall-clock time, in milliseconds since 1970.
     pub time_ms: i64,
-    /// What the connection has proved.
+    /// The authenticated identities of the connection's client.
     pub identities: Vec<Identity>,
-    /// The requests.
+    /// The requests, in order.
     pub writes: Vec<Write>,
 }
 
-/// A request in a batch. Each but a barrier takes a zxid.
+/// A request in a batch. Every request except a barrier consumes a zxid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Write {
-    /// One operation.
+    /// A single operation.
     One(Op),
-    /// Operations of which all or none take effect.
+    /// A multi: a list of operations that take effect atomically.
     Multi(Vec<Op>),
-    /// The place of reads between the writes: the proposer gets the tree as it is here.
+    /// A placeholder for reads between two writes. The proposing member gets a copy of the tree at
+    /// this point, from which it serves the reads.
     Barrier,
-    /// Ends the session, and the batch.
+    /// A request to close the session. Later requests of the batch are not executed.
     Close,
     /// A step of a migration from ZooKeeper.
     Import(ImportStep),
@@ -84,38 +85,40 @@ pub enum Write {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are ZooKeeper's")]
 pub enum Op {
-    /// Creates a znode. An ephemeral one belongs to the batch's session, whichever its kind names.
+    /// Creates a znode. An ephemeral znode belongs to the batch's session, whatever session id
+    /// `kind` has.
     Create { path: Bytes, data: Option<Bytes>, acl: Acl, kind: Kind, is_sequential: bool },
     /// Deletes a znode without children.
     Delete { path: Bytes, version: i32 },
-    /// Replaces the data.
+    /// Replaces a znode's data.
     SetData { path: Bytes, data: Option<Bytes>, version: i32 },
-    /// Replaces the ACL.
+    /// Replaces a znode's ACL.
     SetAcl { path: Bytes, acl: Acl, version: i32 },
-    /// Only checks the version.
+    /// Checks a znode's version, and changes nothing.
     Check { path: Bytes, version: i32 },
-    /// Fails for a reason that the proposer has found. It keeps its place: an earlier operation of
-    /// a multi may fail first.
+    /// Fails with an error that the proposing member has found. The error is reported in its turn,
+    /// because an earlier operation of a multi may fail first.
     Fail(Code),
 }
 
-/// A step of an import. Until the last one no other session can begin, and if the importing session
-/// ends, all is undone.
+/// A step of an import from ZooKeeper. No other session can begin until the last step. If the
+/// importing session ends before that step, the import is undone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ImportStep {
-    /// Needs a tree without other sessions and with only its built-in znodes.
+    /// Begins the import. The tree must have no other sessions, and only its built-in znodes.
     Begin {
-        /// Later zxids are above this one.
+        /// The last zxid of the imported data. All later zxids are above it.
         last_zxid: i64,
     },
     /// Adds znodes, parents first.
     Nodes(Vec<Record>),
-    /// Adds the owners of ephemeral znodes: their ids, and their timeouts in milliseconds, which
-    /// begin with the last step.
+    /// Adds the sessions that own ephemeral znodes, as ids with timeouts in milliseconds. The
+    /// timeouts start when the import ends.
     Sessions(Vec<(i64, u32)>),
     /// Completes the import.
     End {
-        /// The timeout of the owners that were not added.
+        /// The timeout, in milliseconds, for the owners of ephemeral znodes that no `Sessions` step
+        /// has added.
         timeout_ms: u32,
     },
 }
@@ -127,7 +130,7 @@ impl Op {
 }
 
 impl Write {
-    /// Its operations.
+    /// The request's operations; empty for a barrier, a close or an import step.
     pub fn ops(&self) -> &[Op] {
         match self {
             Write::One(op) => std::slice::from_ref(op),
@@ -156,12 +159,14 @@ impl Write {
 }
 
 impl TreeCommand {
-    /// Sessions do not count: a client needs one to delete anything.
+    /// Whether the command can make the tree larger. A new session does not count, because a client
+    /// needs one to delete anything.
     pub(crate) fn needs_space(&self) -> bool {
         matches!(self, TreeCommand::Batch(batch) if batch.writes.iter().any(Write::needs_space))
     }
 
-    /// The same batch, in which the operations that need space fail.
+    /// Returns a copy of the batch in which the operations that need space fail; `None` for other
+    /// commands.
     pub(crate) fn without_space(&self) -> Option<TreeCommand> {
         let TreeCommand::Batch(batch) = self else { return None };
         let writes = batch.writes.iter().map(Write::without_space).collect();

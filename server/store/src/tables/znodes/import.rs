@@ -1,8 +1,8 @@
 //! Fills a tree with znodes that keep their metadata: from ZooKeeper, or from a backup.
 //!
-//! Their sessions cannot be resumed. A client would not notice that a restored tree lacks what it
-//! has seen, and ZooKeeper's files have no passwords. But ephemeral znodes remain for one more
-//! timeout, since their owners may still act on them until then.
+//! Imported sessions cannot be resumed: a client would not notice that a restored tree lacks
+//! changes that it has seen, and ZooKeeper's files have no passwords. But ephemeral znodes remain
+//! for one more timeout, since their owners may still rely on them until then.
 
 use bytes::Bytes;
 
@@ -17,8 +17,8 @@ use super::tree::{FIRST_ZXID, MAX_ZXID, Session, Tree};
 use super::writes::{Execution, due_us};
 use crate::wire::Reader;
 
-/// The first zxid of the epoch that comes so many after that of `zxid`; none if there is no room
-/// for it.
+/// Returns the first zxid of the epoch that is `epochs` after the epoch of `zxid`; `None` if `zxid`
+/// is out of range.
 fn later_epoch(zxid: i64, epochs: i64) -> Option<i64> {
     (0..MAX_ZXID).contains(&zxid).then(|| ((zxid >> 32) + epochs) << 32)
 }
@@ -61,20 +61,21 @@ impl Execution<'_> {
 }
 
 impl Tree {
-    /// Raises the zxid without a transaction.
+    /// Advances the tree's zxid to `zxid`, without a transaction.
     pub(crate) fn skip_to(&mut self, zxid: i64) {
         assert!(zxid > self.zxid, "zxids only rise");
         self.zxid = zxid;
     }
 
-    /// Lets no client resume its session, whose ephemeral znodes may be among lost writes.
+    /// Prevents all existing sessions from being resumed, since their ephemeral znodes may be among
+    /// lost writes.
     pub(crate) fn fence_sessions(&mut self) {
         for &session in self.sessions.clone().values() {
             self.put_session(Session { password: None, ..session });
         }
     }
 
-    /// How many znodes clients have created.
+    /// The number of znodes, not counting the built-in znodes.
     pub fn own_node_count(&self) -> usize {
         self.node_count().saturating_sub(BUILT_IN.len())
     }
@@ -90,8 +91,8 @@ impl Tree {
             return Err(Code::BadArguments);
         }
         let num_children = match self.get(path) {
-            // Its data lists the members of this cluster. An ACL that the operator has set here
-            // stays.
+            // The data of this znode lists the members of this cluster, so it is not imported. Its
+            // ACL is imported, unless the operator has already set one.
             Some(node) if path == CONFIG_PATH => {
                 let own = node.fields();
                 if own.meta.aversion == -1 {
@@ -134,7 +135,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Adds a session that can only expire, unless it exists. Its timeout does not run yet.
+    /// Adds a session that cannot be resumed, unless the id exists. Its timeout does not start
+    /// until [`Self::start_sessions`].
     fn add_session(&mut self, id: i64, timeout_ms: u32) -> Result<(), Code> {
         if id == 0 {
             return Err(Code::BadArguments);
@@ -154,8 +156,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Adds the missing owners of ephemeral znodes, with this timeout, and starts the timeouts of
-    /// all added sessions.
+    /// Adds the missing owners of ephemeral znodes with `timeout_ms`, and starts the timeouts of
+    /// all imported sessions.
     fn start_sessions(&mut self, timeout_ms: u32, now_us: u64) -> Result<(), Code> {
         self.ephemerals.clone().iter().try_for_each(|&(id, _)| self.add_session(id, timeout_ms))?;
         for session in self.sessions.clone().values().filter(|session| session.password.is_none()) {
@@ -164,7 +166,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Leaves only the built-in znodes, with the ACLs that they have, and no session.
+    /// Rolls back an import: removes all sessions, and all znodes except the built-in ones, which
+    /// keep their ACLs.
     pub(super) fn undo_import(&mut self) {
         let before = std::mem::replace(self, Tree::without_root(self.zxid));
         (self.term, self.restarted_us) = (before.term, before.restarted_us);
@@ -176,8 +179,9 @@ impl Tree {
         }
     }
 
-    /// The records of a backup: a header with the timeouts of the sessions, and each znode. There
-    /// are none if the tree was never used.
+    /// Returns the records of a backup: a header with the zxid and the sessions' timeouts, then
+    /// each znode. An import in progress is left out. There are no records if the tree was never
+    /// used.
     pub fn backup(&self) -> impl Iterator<Item = Bytes> + Send + use<> {
         let mut tree = self.clone();
         if tree.importer != 0 {
@@ -204,11 +208,12 @@ impl Tree {
             .map(Bytes::from)
     }
 
-    /// The tree in the records of a [backup](Tree::backup); none if they are invalid.
+    /// Restores a tree from the records of a [backup](Tree::backup); `None` if they are invalid.
     ///
-    /// Clients may have seen later zxids than the backup has, so those of the restored tree are at
-    /// least 2^32 higher, unless it [`begins_timeline`](crate::Store::begin_timeline), which raises
-    /// them itself. The clock of the restored cluster begins at 0.
+    /// Clients may have seen later zxids than the backup has, so the restored zxid is at least 2^32
+    /// higher. With `begins_timeline` the zxid of a used tree is kept, because
+    /// [`Store::begin_timeline`](crate::Store::begin_timeline) raises it. Timeouts run from cluster
+    /// time 0, at which the restored cluster begins.
     pub fn restored(
         records: impl IntoIterator<Item = Bytes>,
         begins_timeline: bool,

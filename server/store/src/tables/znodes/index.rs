@@ -1,9 +1,9 @@
-//! The znodes by path.
+//! The index of the znodes by path.
 //!
 //! A search in a map that is ordered by path follows two pointers for each comparison, and
-//! replacing an entry of a shared map counts a reference for each key on the way. So the znodes are
-//! ordered by the hash of their path, and the order of the paths is kept apart, where only a create
-//! or a delete changes it.
+//! replacing an entry of a shared map increments a reference count for each key in the copied
+//! nodes. So the znodes are ordered by the hash of their path. A separate set keeps the order of
+//! the paths, and only a create or a delete changes that set.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -15,20 +15,21 @@ use super::path;
 use crate::hash::Hasher;
 
 const PATH_DOMAIN: u64 = 23;
-/// How many znodes a scan takes from the map at a time.
+/// The number of znodes that a scan takes from the map at a time.
 const RUN: usize = 256;
 
 fn hash(path: &[u8]) -> u32 {
     Hasher::new(PATH_DOMAIN).bytes(path).finish() as u32
 }
 
-/// A persistent map: a clone only costs a few counters.
+/// A persistent map from paths to znodes. A clone only increments a few reference counts.
 #[derive(Clone, Default)]
 pub(super) struct Index {
-    /// Each znode with the zxid of its last change, so that a scan touches only the changed ones.
+    /// The znodes by the hash of their path, each with the zxid of its last change, so that a scan
+    /// dereferences only the changed znodes.
     by_hash: OrdMap<u32, (i64, Node)>,
-    /// The znodes whose hash another one had first. Deliberate collisions make a lookup no slower
-    /// than in an ordered map.
+    /// The znodes whose hash was already taken by another path. Even with deliberate collisions, a
+    /// lookup is no slower than in an ordered map.
     collided: OrdMap<Key, Node>,
     keys: OrdSet<Key>,
 }
@@ -45,7 +46,7 @@ impl Index {
         }
     }
 
-    /// Returns the znode that this one replaces.
+    /// Inserts a znode, and returns the znode with the same path that it replaces, if any.
     pub(super) fn insert(&mut self, node: &Node) -> Option<Node> {
         let hash = hash(node.path());
         let entry = (node.fields().changed, node.clone());
@@ -70,8 +71,8 @@ impl Index {
             .or_else(|| self.by_hash.remove(&hash(path)).map(|(_, node)| node))
     }
 
-    /// The znodes at these paths, which must exist, in their order; and all others. It searches for
-    /// none of them.
+    /// Returns the znodes at `paths`, in that order, and all other znodes. The paths must exist.
+    /// This takes one scan of the map instead of a lookup per path.
     pub(super) fn partition<'a>(
         &self,
         paths: impl Iterator<Item = &'a [u8]>,
@@ -107,8 +108,8 @@ impl Index {
         (found.into_iter().map(|node| node.expect("the paths exist")).collect(), others)
     }
 
-    /// The paths at `depth` below `ancestor`, ascending, from the one that is `first` relative to
-    /// it.
+    /// Returns the paths of the descendants of `ancestor` that have the absolute `depth`, in
+    /// ascending order, starting at the relative path `first`.
     pub(super) fn paths_below(
         &self,
         ancestor: &[u8],
@@ -121,7 +122,7 @@ impl Index {
         rest.take_while(move |key| key.bytes().starts_with(&prefix)).map(Key::path)
     }
 
-    /// All znodes, parents before their children.
+    /// Returns all znodes, parents before their children.
     pub(super) fn top_down(&self) -> impl Iterator<Item = Node> + use<> {
         let index = self.clone();
         self.keys
@@ -130,11 +131,11 @@ impl Index {
             .map(move |key| index.get(key.path()).expect("a key has a znode").clone())
     }
 
-    /// The znodes that have changed after a zxid, in no particular order.
+    /// Returns the znodes that have changed after `zxid`, in no particular order.
     pub(super) fn changed_after(&self, zxid: i64) -> impl Iterator<Item = Node> + use<> {
         let by_hash = self.by_hash.clone();
         let mut rest = Bound::Unbounded;
-        // The owning iterator of the map would copy it.
+        // The map is read in runs, because its owning iterator would copy its nodes.
         let runs = std::iter::from_fn(move || {
             let changed =
                 by_hash.range((rest, Bound::Unbounded)).filter(|(_, (changed, _))| *changed > zxid);

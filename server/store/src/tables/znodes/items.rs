@@ -1,8 +1,8 @@
 //! The tree as one of the tables of the state.
 //!
-//! A part has a header, all sessions, and the deletions and znodes after the header's `since`. If
-//! the deletions are no longer known, `since` is 0 and the part has the whole tree, whatever it has
-//! of the keys.
+//! In a checkpoint part, the tree has a header, all sessions, and the deletions and changed znodes
+//! after the header's `since`. If the deletions are no longer known, `since` is 0 and the part has
+//! the whole tree, even if it is incremental for the keys.
 //!
 //! ```text
 //! item = 1 since zxid term importer
@@ -112,8 +112,10 @@ impl Items for TreeItems {
 }
 
 impl Tree {
-    /// Finding the changed znodes takes a pass over all of them, on the checkpoint worker. An index
-    /// would slow down every write.
+    /// Returns the tree's items for a checkpoint part after the cursor.
+    ///
+    /// Finding the changed znodes takes a pass over all znodes, on the checkpoint worker. An index
+    /// of changes would slow down every write.
     fn items_after(
         &self,
         Cursor { zxid: since, .. }: Cursor,
@@ -172,7 +174,7 @@ impl Table for Tree {
         (!self.is_used()).then_some(0)
     }
 
-    /// The header item says what the part builds on.
+    /// Does nothing: the tree's own header item says which state the part builds on.
     fn begin_part(&mut self, _header: &Header) {}
 
     fn restore(

@@ -1,9 +1,9 @@
 //! ZooKeeper's data model: a tree of znodes, and the sessions that own ephemeral ones.
 //!
-//! The table shares nothing with the keys. It counts its own transactions, the *zxid*: as in
-//! ZooKeeper every write takes one, also a failed one, and one entry of the log may have many.
-//! Applying a [`TreeCommand`] yields an [`Outcome`], from which a member makes responses and watch
-//! events (ADR 42).
+//! The table shares nothing with the keys. It numbers its own transactions with *zxids*: as in
+//! ZooKeeper, every write consumes a zxid, even a failed write, and one entry of the log may have
+//! many. Applying a [`TreeCommand`] yields an [`Outcome`], from which a member makes responses and
+//! watch events (ADR 42).
 //!
 //! Reading order: `node`, `acl` and `access` (the data), `command` and `outcome` (the interface),
 //! `tree` and `index` (the table), `writes` and `sessions` (how commands are applied), `import`

@@ -1,4 +1,4 @@
-//! A znode.
+//! A znode: its path, data, ACL and metadata.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -11,10 +11,10 @@ use super::acl::{self, Acl, AclEntry, Identity};
 use super::path::{self, DEPTH_BYTES};
 use crate::hash::Hasher;
 
-/// The longest TTL, as in ZooKeeper.
+/// The maximum TTL of a znode, in milliseconds, as in ZooKeeper.
 pub const MAX_TTL_MS: i64 = (1 << 40) - 1;
 
-/// The memory of a znode besides its path, ACL and data.
+/// The approximate memory of a znode besides its path, ACL and data, in bytes.
 const OVERHEAD_BYTES: u64 = 232;
 
 const CONTENT_DOMAIN: u64 = 20;
@@ -22,18 +22,20 @@ const CONTENT_DOMAIN: u64 = 20;
 /// The kind of a znode, which determines when it is deleted automatically.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Kind {
-    /// Nothing.
+    /// A znode that is never deleted automatically.
     #[default]
     Persistent,
-    /// The end of this session. It cannot have children.
+    /// A znode that is deleted when the session with this id ends. It cannot have children.
     Ephemeral(i64),
-    /// Having been without children for a while.
+    /// A znode that is deleted after it has had no children for some time.
     Container,
-    /// Having no children, and data that is older than this many milliseconds.
+    /// A znode that is deleted when it has no children and its data is older than this TTL, in
+    /// milliseconds.
     Ttl(i64),
 }
 
-/// What ZooKeeper stores about a znode. [`Stat`] explains the fields that it shares.
+/// The metadata that ZooKeeper stores for a znode. [`Stat`] documents the fields that both types
+/// have.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "see Stat")]
 pub struct Meta {
@@ -45,63 +47,65 @@ pub struct Meta {
     pub mtime: i64,
     pub version: i32,
     pub aversion: i32,
-    /// How many children were ever created: the suffix of the next sequential one.
+    /// The number of children that were ever created, which is the suffix of the next sequential
+    /// child.
     pub created_children: i32,
 }
 
-/// What clients see of it.
+/// The metadata of a znode as clients see it: ZooKeeper's `Stat`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stat {
-    /// The zxid of its creation.
+    /// The zxid of the znode's creation.
     pub czxid: i64,
-    /// The zxid of the last change of its data.
+    /// The zxid of the last change of the znode's data.
     pub mzxid: i64,
-    /// The time of its creation, in milliseconds since 1970.
+    /// The time of the znode's creation, in milliseconds since 1970.
     pub ctime: i64,
-    /// The time of the last change of its data.
+    /// The time of the last change of the znode's data, in milliseconds since 1970.
     pub mtime: i64,
-    /// How often its data was set.
+    /// The number of times that the znode's data was set.
     pub version: i32,
-    /// How often a child was created or deleted.
+    /// The number of times that a child of the znode was created or deleted.
     pub cversion: i32,
-    /// How often its ACL was set.
+    /// The number of times that the znode's ACL was set.
     pub aversion: i32,
-    /// The session of an ephemeral znode, or 0.
+    /// The id of the session that owns the znode if it is ephemeral; otherwise 0.
     pub ephemeral_owner: i64,
-    /// The length of its data.
+    /// The length of the znode's data, in bytes.
     pub data_length: i32,
-    /// How many children it has.
+    /// The number of the znode's children.
     pub num_children: i32,
     /// The zxid of the last creation or deletion of a child.
     pub pzxid: i64,
 }
 
-/// A znode outside a tree, as it is imported.
+/// A znode outside a tree, in the form in which it is imported.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Record {
-    /// Its path.
+    /// The znode's path.
     pub path: Bytes,
-    /// Its data. ZooKeeper distinguishes null from empty.
+    /// The znode's data; `None` for null, which ZooKeeper distinguishes from empty data.
     pub data: Option<Bytes>,
-    /// Its ACL.
+    /// The znode's ACL.
     pub acl: Acl,
-    /// The rest.
+    /// The znode's kind, zxids, times and versions.
     pub meta: Meta,
 }
 
-/// The fields of fixed size.
+/// The fixed-size fields of a znode.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Fields {
     pub(super) meta: Meta,
     pub(super) num_children: u32,
-    /// When a container or a TTL node is deleted if it has no children, by the cluster's clock.
+    /// The cluster time at which a container or a TTL node is deleted if it has no children, in
+    /// microseconds.
     pub(super) due_us: u64,
-    /// The zxid of its last change of any kind, for incremental checkpoints.
+    /// The zxid of the znode's last change of any kind, for incremental checkpoints.
     pub(super) changed: i64,
 }
 
-/// The part of a znode that rarely changes: its [sort key](path::key) and its ACL, with their hash
-/// and the length of the key. Keys are ordered, and equal, by the sort key.
+/// The part of a znode that rarely changes: its [sort key](path::key) and its ACL. The header has
+/// their hash and the length of the sort key. Order and equality depend only on the sort key.
 #[derive(Clone)]
 pub(super) struct Key(ThinArc<(u64, usize), u8>);
 
@@ -120,8 +124,8 @@ impl Key {
         &self.bytes()[DEPTH_BYTES..]
     }
 
-    /// The same key for an index. The branches of a B-tree keep keys that were removed, so it must
-    /// not hold a large ACL.
+    /// Returns an equal key for use in an index, without the ACL if that is large. The inner nodes
+    /// of a B-tree retain removed keys, which must not keep a large ACL alive.
     pub(super) fn for_index(&self) -> Key {
         const MAX_SHARED_ACL_BYTES: usize = 128;
         if self.0.slice.len() - self.bytes().len() > MAX_SHARED_ACL_BYTES {
@@ -132,13 +136,12 @@ impl Key {
     }
 }
 
-/// Has the processor fetch these znodes and their paths from memory all at once. Otherwise it would
-/// wait for one after another.
+/// Prefetches the znodes and their paths into the CPU cache, so that their cache misses overlap.
 pub fn read_ahead<'a>(nodes: impl Iterator<Item = &'a Node>) {
     std::hint::black_box(nodes.fold(0, |sum, node| sum ^ node.path().len()));
 }
 
-/// The data with its hash; none for null.
+/// A znode's data with its hash; `None` for null.
 type Data = Option<ThinArc<u64, u8>>;
 
 fn hashed(data: Option<&[u8]>) -> Data {
@@ -147,10 +150,10 @@ fn hashed(data: Option<&[u8]>) -> Data {
     })
 }
 
-/// A znode at one moment. A clone only costs a counter.
+/// An immutable version of a znode. A clone only increments a reference count.
 ///
-/// Its versions share the parts that have not changed, so no write copies more than its request
-/// contains.
+/// The versions of a znode share the parts that have not changed, so no write copies more than its
+/// request contains.
 #[derive(Clone)]
 pub struct Node(Arc<(Fields, Key, Data)>);
 
@@ -164,7 +167,7 @@ impl Node {
         Node(Arc::new((fields, Key::new(path, acl), hashed(data))))
     }
 
-    /// The same path, data and ACL with other fields.
+    /// Returns a version of this znode with other `fields`, which shares its path, data and ACL.
     pub(super) fn with(&self, fields: Fields) -> Node {
         Node(Arc::new((fields, self.0.1.clone(), self.0.2.clone())))
     }
@@ -189,22 +192,23 @@ impl Node {
         &self.key().0.slice[self.key().bytes().len()..]
     }
 
-    /// Its path.
+    /// The znode's path.
     pub fn path(&self) -> &[u8] {
         self.key().path()
     }
 
-    /// Its data; none for null.
+    /// The znode's data; `None` for null.
     pub fn data(&self) -> Option<&[u8]> {
         self.0.2.as_ref().map(|data| &data.slice)
     }
 
-    /// Its ACL.
+    /// The entries of the znode's ACL.
     pub fn acl(&self) -> impl Iterator<Item = AclEntry<'_>> {
         acl::entries(self.encoded_acl())
     }
 
-    /// The size of its ACL, to which the time of [`Node::permits`] is proportional.
+    /// The encoded size of the znode's ACL, in bytes. [`Node::permits`] takes time in proportion to
+    /// it.
     pub fn acl_bytes(&self) -> usize {
         self.encoded_acl().len()
     }
@@ -215,12 +219,12 @@ impl Node {
         self.encoded_acl().is_empty() || acl::granted(self.encoded_acl(), identities, wanted) != 0
     }
 
-    /// Its kind, which determines when it is deleted automatically.
+    /// The znode's kind, which determines when it is deleted automatically.
     pub fn kind(&self) -> Kind {
         self.0.0.meta.kind
     }
 
-    /// Its metadata, as clients see it.
+    /// The znode's metadata, as clients see it.
     pub fn stat(&self) -> Stat {
         let Fields { meta, num_children, .. } = self.fields();
         let Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children } =
@@ -231,7 +235,8 @@ impl Node {
             ctime,
             mtime,
             version,
-            // Each child that is gone was created and deleted.
+            // An existing child counts once; a deleted child counts twice, for its creation and its
+            // deletion.
             cversion: created_children.wrapping_mul(2).wrapping_sub(num_children as i32),
             aversion,
             ephemeral_owner: if let Kind::Ephemeral(session) = kind { session } else { 0 },
@@ -241,9 +246,9 @@ impl Node {
         }
     }
 
-    /// Its approximate size in memory.
+    /// The approximate size of the znode in memory, in bytes.
     pub fn size_bytes(&self) -> u64 {
-        // The index of a session's znodes has the path again.
+        // The index of ephemeral znodes has another copy of the path.
         let index_bytes =
             if let Kind::Ephemeral(_) = self.kind() { 64 + self.path().len() } else { 0 };
         OVERHEAD_BYTES
@@ -251,7 +256,8 @@ impl Node {
                 as u64
     }
 
-    /// When the leader deletes it, if it does.
+    /// The cluster time at which the znode expires; `None` unless it is a container or a TTL node
+    /// without children.
     pub(super) fn due_us(&self) -> Option<u64> {
         let Fields { meta, num_children, due_us, .. } = &self.0.0;
         (*num_children == 0 && matches!(meta.kind, Kind::Container | Kind::Ttl(_)))

@@ -1,4 +1,4 @@
-//! What a command on the tree has done.
+//! The results and effects of a command on the tree.
 
 use std::sync::Arc;
 
@@ -7,14 +7,14 @@ use super::tree::{Session, Tree};
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $number:literal,)*) => {
-        /// Why a request fails: ZooKeeper's error codes, with its names and numbers.
+        /// The error code of a failed request, with ZooKeeper's names and numbers.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Code {
             $($(#[$doc])* $name = $number,)*
         }
 
         impl Code {
-            /// The code with this number.
+            /// Returns the code with this number, if there is one.
             pub fn from_number(number: i32) -> Option<Code> {
                 [$(Code::$name),*].into_iter().find(|code| *code as i32 == number)
             }
@@ -35,11 +35,11 @@ codes! {
     BadArguments = -8,
     /// The znode, or the parent of a new one, does not exist.
     NoNode = -101,
-    /// The ACL does not permit it.
+    /// The ACL does not permit the operation.
     NoAuth = -102,
-    /// The znode has another version.
+    /// The znode's version differs from the expected version.
     BadVersion = -103,
-    /// The parent is ephemeral.
+    /// The parent is ephemeral, and so cannot have children.
     NoChildrenForEphemerals = -108,
     /// The znode exists already.
     NodeExists = -110,
@@ -47,11 +47,11 @@ codes! {
     NotEmpty = -111,
     /// The ACL is invalid.
     InvalidAcl = -114,
-    /// The credentials are refused.
+    /// Authentication has failed.
     AuthFailed = -115,
     /// The connection has no such watch.
     NoWatcher = -121,
-    /// Members are changed through etcd's API.
+    /// Reconfiguration is disabled: the membership is changed through etcd's API.
     ReconfigDisabled = -123,
     /// The connection has not authenticated with a required scheme.
     SessionClosedRequireAuth = -124,
@@ -64,35 +64,37 @@ codes! {
 pub enum EventType {
     /// The znode was created.
     Created = 1,
-    /// It was deleted.
+    /// The znode was deleted.
     Deleted = 2,
-    /// Its data was set.
+    /// The znode's data was set.
     DataChanged = 3,
-    /// A child was created or deleted.
+    /// A child of the znode was created or deleted.
     ChildrenChanged = 4,
 }
 
-/// A change that may trigger watches.
+/// A change of a znode, which may trigger watches.
 #[derive(Debug, Clone)]
 pub struct Change {
-    /// Its transaction.
+    /// The zxid of the transaction that made the change.
     pub zxid: i64,
-    /// What has happened.
+    /// The type of the change.
     pub event: EventType,
-    /// The znode afterwards, or before its deletion.
+    /// The znode after the change or, for a deletion, before it.
     pub node: Node,
 }
 
-/// The result of a write. Creating or changing a znode yields that znode.
+/// The result of a write. An operation that creates or changes a znode returns the znode's new
+/// version.
 #[derive(Debug, Clone)]
 pub enum WriteResult {
-    /// Of anything but a multi.
+    /// The result of any request other than a multi.
     One(Result<Option<Node>, Code>),
-    /// Of a multi: of each operation, or the position and the error of the first that failed.
+    /// The result of a multi: the result of each operation, or the index and the error of the first
+    /// operation that failed.
     Multi(Result<Vec<Option<Node>>, (usize, Code)>),
 }
 
-/// Why a connection gets no session, or has lost it.
+/// The reason why a connection gets no session, or has lost its session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
     /// The session has ended, or the password is wrong.
@@ -105,39 +107,41 @@ pub enum Refusal {
     Busy,
 }
 
-/// One thing that a command has done.
+/// One effect of a command on the tree.
 #[derive(Debug, Clone)]
 pub enum Effect {
     /// A znode has changed.
     Changed(Change),
-    /// The session belongs to the command's connection from now on.
+    /// The session was created or resumed, and now belongs to the command's connection.
     Attached(Session),
     /// The session with this id has ended.
     Ended(i64),
-    /// The command was not executed.
+    /// The command was rejected, and not executed.
     Refused(Refusal),
-    /// The next write of the batch is done. Only the proposer gets this.
+    /// The next write of the batch was executed. Only the member that proposed the batch gets this
+    /// effect.
     Done {
-        /// Its transaction.
+        /// The zxid of the write.
         zxid: i64,
-        /// Its result.
+        /// The result of the write.
         result: WriteResult,
     },
-    /// The next barrier of the batch is reached. Only the proposer gets this.
+    /// The batch has reached its next barrier, with the tree in this state. Only the member that
+    /// proposed the batch gets this effect.
     Barrier(Arc<Tree>),
 }
 
-/// Everything that a command has done, in order.
+/// The outcome of a command on the tree: all its effects, in order.
 #[derive(Debug, Clone)]
 pub struct Outcome {
-    /// The tree's zxid before and after it. A reader that finds a gap between two outcomes has
-    /// missed changes.
+    /// The tree's zxid before and after the command. A consumer that finds a gap between two
+    /// outcomes has missed changes.
     pub zxids: (i64, i64),
-    /// The connection that waits for it, if that is one of this member.
+    /// The id of the connection that waits for the outcome, if the connection is at this member.
     pub connection: Option<u64>,
-    /// The time of day in the command, or 0. It tells a batch from an earlier one of that
-    /// connection.
+    /// The command's wall-clock time in milliseconds, or 0 if it has none. It distinguishes a batch
+    /// from an earlier batch of the same connection.
     pub time_ms: i64,
-    /// The effects.
+    /// The command's effects, in order.
     pub effects: Vec<Effect>,
 }

@@ -1,14 +1,14 @@
 //! The paths of znodes, and their order in the tree.
 
-/// The znode that lists the servers.
+/// The path of the znode that lists the servers.
 pub const CONFIG_PATH: &[u8] = b"/zookeeper/config";
-/// The znode below which ZooKeeper keeps quotas.
+/// The path of the znode below which ZooKeeper keeps quotas.
 pub const QUOTA_PATH: &[u8] = b"/zookeeper/quota";
 
-/// The znodes of a new tree, which cannot be deleted.
+/// The paths of the built-in znodes, which every tree has and which cannot be deleted.
 pub(super) const BUILT_IN: [&[u8]; 4] = [b"/", b"/zookeeper", CONFIG_PATH, QUOTA_PATH];
 
-/// The length of the depth that precedes the path in a key.
+/// The size of the depth field that precedes the path in a sort key, in bytes.
 pub(super) const DEPTH_BYTES: usize = 4;
 
 /// Whether a znode may have this path, by ZooKeeper's rules.
@@ -24,23 +24,24 @@ pub fn is_valid_path(path: &[u8]) -> bool {
             && names.split('/').all(|name| !["", ".", ".."].contains(&name))
 }
 
-/// What precedes the last slash, or the root; none if there is no slash.
+/// Returns the parent's path: the part before the last slash, or `/`. Returns `None` if there is no
+/// slash.
 pub fn parent_path(path: &[u8]) -> Option<&[u8]> {
     path.iter().rposition(|&byte| byte == b'/').map(|at| &path[..at.max(1)])
 }
 
-/// The number of names in a path.
+/// Returns the number of components in a path; 0 for the root.
 pub(super) fn depth(path: &[u8]) -> u32 {
     if path == b"/" { 0 } else { path.split(|&byte| byte == b'/').count() as u32 - 1 }
 }
 
-/// The sort key of a path. With the depth first, parents precede their children, and siblings are
-/// adjacent.
+/// Returns the sort key of a path: its depth, then the path. In this order parents precede their
+/// children, and siblings are adjacent.
 pub(super) fn key(path: &[u8]) -> Vec<u8> {
     [&depth(path).to_be_bytes(), path].concat()
 }
 
-/// What the keys of all descendants at `depth` begin with.
+/// Returns the common prefix of the sort keys of all descendants of `path` at `depth`.
 pub(super) fn prefix_below(path: &[u8], depth: u32) -> Vec<u8> {
     [&depth.to_be_bytes()[..], path, if path == b"/" { b"" } else { b"/" }].concat()
 }

@@ -1,4 +1,4 @@
-//! Applies commands: the life of sessions, and the batches of their requests.
+//! Applies commands on the tree: the life cycle of sessions, and the batches of their requests.
 //!
 //! Sessions are renewed and ended by entries, at the time at which the leader created them, as
 //! leases are. Unlike a lease, a session gets its whole timeout again with each new leader: its
@@ -18,15 +18,17 @@ use crate::table::{Applying, Responses};
 /// The maximum number of sessions. Sessions outlive their connections, and are admitted even when
 /// space is exhausted.
 pub const MAX_SESSIONS: usize = 1 << 18;
-/// How many sessions, and how many znodes, one entry looks at to expire them.
+/// The maximum number of sessions, and of znodes, that one `Expire` command examines.
 const MAX_EXPIRED: usize = 1024;
-/// So many znodes fit into the processor's first cache.
+/// The number of deleted znodes that are prefetched together; they fit into the L1 cache.
 const DELETED_TOGETHER: usize = 128;
-/// The top byte of a session id. ZooKeeper has the number of a server there.
+/// The top byte of a session id, where ZooKeeper has the id of the server.
 const SESSION_ID_PREFIX: i64 = 0x7e << 56;
-/// How many operations take as long as one on a key.
+/// The number of znode operations that take as long as one operation on a key, for estimates of
+/// work.
 const OPS_PER_KEY: usize = 4;
-/// How many bytes of an ACL are checked in the time of an operation.
+/// The number of ACL bytes that take as long to check as one znode operation, for estimates of
+/// work.
 const ACL_BYTES_PER_OP: usize = 2 << 10;
 
 impl Tree {
@@ -82,16 +84,19 @@ impl Tree {
         }
     }
 
-    /// An entry of `term` is applied. The first one restarts the timeouts of all sessions. That is
-    /// only noted: renewing each would hold up the event loop for long enough to lose the new term
-    /// again.
+    /// Notes that an entry of `term` is applied. The first entry of a new term restarts the
+    /// timeouts of all sessions.
+    ///
+    /// Only the time of the restart is recorded: renewing each session would block the event loop
+    /// for long enough to lose the leadership again.
     pub(crate) fn on_term(&mut self, term: u64, now_us: u64) {
         if self.is_used() && std::mem::replace(&mut self.term, term) != term {
             self.restarted_us = now_us;
         }
     }
 
-    /// Whether a command may take more work than `keys` small keys do.
+    /// Whether applying the command may take more work than changing `keys` small keys of the
+    /// key-value store.
     pub(crate) fn is_heavy(&self, command: &TreeCommand, keys: usize) -> bool {
         let most = keys.saturating_mul(OPS_PER_KEY);
         let batch = match command {
@@ -126,7 +131,8 @@ impl Execution<'_> {
             if self.tree.importer != 0 || self.tree.sessions.len() >= MAX_SESSIONS {
                 return Err(Refusal::Busy);
             }
-            // Zxids never repeat, also not after a restore. An imported session may have any id.
+            // Zxids never repeat, even after a restore, so they make unique ids. But an imported
+            // session may have any id.
             id = SESSION_ID_PREFIX | (self.tree.zxid + 1) & ((1 << 56) - 1);
             while self.tree.sessions.contains_key(&id) {
                 id += 1;
@@ -149,8 +155,8 @@ impl Execution<'_> {
 
     fn batch(&mut self, batch: &Batch, is_awaited: bool) -> Result<(), Refusal> {
         let session = *self.tree.session(batch.session).ok_or(Refusal::Expired)?;
-        // The batch of a broken connection may arrive after the client has read the tree through
-        // its next one.
+        // A batch from a broken connection may arrive after the client has read the tree through
+        // its next connection, and must not be executed then.
         if session.generation != batch.generation {
             return Err(Refusal::Moved);
         }
@@ -189,7 +195,8 @@ impl Execution<'_> {
         }
     }
 
-    /// Whatever was renewed since the leader proposed this stays.
+    /// Ends the sessions, and deletes the containers and TTL nodes, that have expired by the
+    /// entry's time. A session that was renewed since the leader proposed the command stays.
     fn expire(&mut self) {
         for _ in 0..MAX_EXPIRED {
             let Some(&(end_us, id)) =
@@ -207,7 +214,7 @@ impl Execution<'_> {
             self.effects.push(Effect::Ended(id));
         }
         for _ in 0..MAX_EXPIRED {
-            // During an import, the children may still be to come.
+            // Nothing is due during an import, since the children may not have been imported yet.
             let is_due =
                 |(due_us, _): &&(u64, _)| *due_us <= self.now_us && self.tree.importer == 0;
             let Some((_, key)) = self.tree.due.get_min().filter(is_due) else { break };
@@ -240,7 +247,7 @@ impl Execution<'_> {
             self.tree.get(CONFIG_PATH).filter(|node| node.stat().mzxid == mzxid).cloned()
         {
             self.tree.zxid += 1;
-            // ZooKeeper never counts its versions.
+            // ZooKeeper keeps the version of this znode at -1.
             self.set_data(&node, Some(data), -1);
         }
     }

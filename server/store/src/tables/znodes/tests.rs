@@ -1,5 +1,5 @@
-//! What the simulator and the comparison with ZooKeeper do not reach: long timers, imports, quotas,
-//! the size of checkpoints.
+//! Tests of the cases that the simulator and the comparison with ZooKeeper do not reach: long
+//! timers, imports, quotas, and the size of checkpoints.
 
 use bytes::Bytes;
 
@@ -7,7 +7,7 @@ use super::*;
 use crate::checkpoint::{Reader, Writer};
 use crate::{ClusterCommand, Command, Store};
 
-/// A store with one session.
+/// A test fixture: a store with one session.
 struct Client {
     store: Store,
     session: Session,
@@ -89,7 +89,8 @@ impl Client {
         );
     }
 
-    /// The children of the root that are left at a time.
+    /// Applies `Expire` at the given cluster time, and returns the concatenated one-letter names of
+    /// the root's remaining children.
     fn at(&mut self, seconds: u64) -> String {
         self.store.set_time(seconds * 1_000_000);
         apply(&mut self.store, TreeCommand::Expire);
@@ -208,7 +209,8 @@ fn imported_and_restored_sessions_keep_their_own_timeouts() {
 fn an_import_observes_the_limit_of_sessions() {
     let mut client = Client::new();
     let meta = Meta { kind: Kind::Ephemeral(-1), ..Meta::default() };
-    // With the importer's own, there is no room for the owner of the znode.
+    // These sessions and the importer's own fill the limit, which leaves no room for the owner of
+    // the znode.
     for step in [
         ImportStep::Begin { last_zxid: 0 },
         ImportStep::Nodes(vec![Record { path: "/e".into(), meta, ..Record::default() }]),
@@ -429,7 +431,8 @@ fn the_index_of_a_long_acl_agrees_with_reading_it() {
     }
 }
 
-/// Many are removed differently from a few.
+/// Covers the bulk removal of many ephemeral znodes, which takes a different code path than the
+/// removal of a few.
 #[test]
 fn a_session_with_most_of_the_znodes_ends_as_if_each_were_deleted() {
     let mut client = Client::new();

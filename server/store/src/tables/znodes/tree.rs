@@ -1,4 +1,4 @@
-//! The znodes and sessions, with their indexes and sums.
+//! The table of znodes and sessions, with its indexes and running totals.
 
 use std::fmt;
 
@@ -13,42 +13,50 @@ use crate::hash::Hasher;
 
 /// The zxid of a new tree: the beginning of epoch 1.
 pub(super) const FIRST_ZXID: i64 = 1 << 32;
-/// No zxid is set above this, so counting never overflows.
+/// The bound on the zxid of an import or a restore, which leaves enough room that incrementing
+/// never overflows.
 pub(super) const MAX_ZXID: i64 = 1 << 62;
 
-/// The memory of a session, and of a remembered deletion besides its path.
+/// The approximate memory of a session, in bytes.
 pub(super) const SESSION_BYTES: u64 = 160;
+/// The approximate memory of a remembered deletion besides its path, in bytes.
 const DELETION_BYTES: u64 = 64;
-/// Deletions are remembered up to this size, or a quarter of the tree's.
+/// The minimum budget for remembered deletions, in bytes. The budget is a quarter of the znodes'
+/// size if that is more.
 const MIN_DELETIONS_BYTES: u64 = 4 << 10;
 
-/// A session with at least so many ephemeral znodes may end by building new indexes.
+/// The minimum number of ephemeral znodes for which the end of a session may rebuild the indexes
+/// instead of removing each znode.
 const MANY_EPHEMERALS: usize = 64;
 
 const SESSION_DOMAIN: u64 = 21;
 
-/// What a client needs to resume its session.
+/// The password with which a client resumes its session.
 pub type Password = [u8; 16];
 
-/// How much longer than its timeout a session lasts after a renewal. For this long a member may
-/// serve its reads without another one.
+/// Returns the grace period of a session, in microseconds: a quarter of its timeout, and at most
+/// one second.
+///
+/// After a renewal, a session lasts for its timeout plus this period. During the period, a member
+/// may serve the session's reads without another renewal.
 pub fn grace_us(timeout_ms: u32) -> u64 {
     (u64::from(timeout_ms) * 1000 / 4).min(1_000_000)
 }
 
-/// A session.
+/// A ZooKeeper session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Session {
-    /// Its id: not 0.
+    /// The session's id, which is never 0.
     pub id: i64,
-    /// How long it lasts without a request.
+    /// The session timeout in milliseconds: how long the session lasts without a request.
     pub timeout_ms: u32,
-    /// None after an import, a restore or a forced new cluster: then it can only expire.
+    /// The password for resuming the session. `None` after an import, a restore or a forced new
+    /// cluster: the session then cannot be resumed, and will expire.
     pub password: Option<Password>,
-    /// The zxid at which its current connection got it.
+    /// The zxid at which the session was attached to its current connection.
     pub generation: i64,
-    /// When it expires if it is not renewed, by the cluster's clock; or later, if a term has begun
-    /// since its last renewal.
+    /// The cluster time at which the session expires unless it is renewed, in microseconds. It
+    /// expires later if a term has begun since its last renewal.
     pub end_us: u64,
 }
 
@@ -67,13 +75,13 @@ impl Session {
     }
 }
 
-/// The recent deletions, for incremental checkpoints. They are local to a member, and may be
-/// forgotten at any time.
+/// The recent deletions of znodes, for incremental checkpoints. They are local to a member, and may
+/// be discarded at any time.
 #[derive(Clone)]
 pub(super) struct Deletions {
-    /// All deletions after this zxid are known.
+    /// The zxid after which all deletions are in the list.
     pub(super) complete_above: i64,
-    /// Zxids and paths, oldest first.
+    /// The zxid and the path of each deletion, oldest first.
     pub(super) list: Vector<(i64, Bytes)>,
     bytes: u64,
 }
@@ -84,29 +92,32 @@ impl Deletions {
     }
 }
 
-/// The tree at one moment. A clone only costs a few counters, and later changes do not affect it.
+/// The tree of znodes, with its sessions. A clone only increments a few reference counts, and later
+/// changes do not affect it.
 #[derive(Clone)]
 pub struct Tree {
     pub(super) zxid: i64,
     /// The Raft term in which the sessions' timeouts were last restarted.
     pub(super) term: u64,
-    /// When that was, by the cluster's clock. No session ends earlier than its timeout after this.
+    /// The cluster time of that restart, in microseconds. No session expires earlier than its
+    /// timeout after this time.
     pub(super) restarted_us: u64,
-    /// The session of an import in progress, or 0.
+    /// The id of the session that runs an import, or 0 if no import is in progress.
     pub(super) importer: i64,
     pub(super) nodes: Index,
     pub(super) sessions: OrdMap<i64, Session>,
-    /// By session and path.
+    /// The index of ephemeral znodes, by session id and path.
     pub(super) ephemerals: OrdSet<(i64, Bytes)>,
     /// The containers and TTL nodes without children, by the time of their deletion.
     pub(super) due: OrdSet<(u64, Key)>,
-    /// The sessions by the time of their expiry.
+    /// The session ids, ordered by expiry time.
     pub(super) by_end: OrdSet<(u64, i64)>,
     /// The sum of the hashes of all znodes and sessions.
     pub(super) sum: u64,
     pub(super) node_bytes: u64,
     pub(super) deletions: Deletions,
-    /// The size of all versions of znodes that this member has replaced or removed.
+    /// The cumulative size of the znode versions that this member has replaced or removed, in
+    /// bytes.
     replaced_bytes: u64,
     /// The size of the largest ACL that this member has seen since its start.
     pub(super) max_acl_bytes: usize,
@@ -137,19 +148,21 @@ impl fmt::Debug for Tree {
     }
 }
 
-/// Reading.
+/// Methods that read the tree.
 impl Tree {
     /// The zxid of the last transaction.
     pub fn zxid(&self) -> i64 {
         self.zxid
     }
 
-    /// Whether there was any transaction. Until then the tree is in no hash, size or checkpoint.
+    /// Whether the tree has had any transaction. An unused tree is left out of the state's hash,
+    /// size and checkpoints.
     pub fn is_used(&self) -> bool {
         self.zxid != FIRST_ZXID
     }
 
-    /// The znode at a path, which need not be valid. As in ZooKeeper, the empty path is the root.
+    /// Returns the znode at `path`, which need not be a valid path. As in ZooKeeper, the empty path
+    /// is the root.
     pub fn get(&self, path: &[u8]) -> Option<&Node> {
         self.nodes.get(if path.is_empty() { b"/" } else { path })
     }
@@ -171,7 +184,7 @@ impl Tree {
             .map(move |path| &path[name_at..])
     }
 
-    /// How many znodes are below this one. Takes time in proportion to their number.
+    /// Counts the descendants of `node`. Takes time in proportion to their number.
     pub fn descendant_count(&self, node: &Node) -> usize {
         let levels = (path::depth(node.path()) + 1..)
             .map(|depth| self.nodes.paths_below(node.path(), depth, b"").count());
@@ -189,32 +202,32 @@ impl Tree {
         rest.take_while(move |(owner, _)| *owner == session).map(|(_, path)| path)
     }
 
-    /// A session.
+    /// The session with this id, if it exists.
     pub fn session(&self, id: i64) -> Option<&Session> {
         self.sessions.get(&id)
     }
 
-    /// The sessions, by id.
+    /// All sessions, in the order of their ids.
     pub fn sessions(&self) -> impl Iterator<Item = &Session> {
         self.sessions.values()
     }
 
-    /// How many znodes there are.
+    /// The number of znodes, including the built-in znodes.
     pub fn node_count(&self) -> usize {
         self.nodes.len()
     }
 
-    /// How many of them are ephemeral.
+    /// The number of ephemeral znodes.
     pub fn ephemeral_count(&self) -> usize {
         self.ephemerals.len()
     }
 
-    /// How many sessions there are.
+    /// The number of sessions.
     pub fn session_count(&self) -> usize {
         self.sessions.len()
     }
 
-    /// The approximate size in memory, the same on all members.
+    /// The approximate size of the tree in memory, in bytes; the same on all members.
     pub fn size_bytes(&self) -> u64 {
         if self.is_used() {
             self.node_bytes + self.sessions.len() as u64 * SESSION_BYTES
@@ -223,22 +236,23 @@ impl Tree {
         }
     }
 
-    /// A counter of this member. An older clone of the tree keeps at most as much memory alive as
-    /// it has grown since.
+    /// The cumulative size of the znode versions that this member has replaced or removed, in
+    /// bytes. The growth of this counter since a clone was taken bounds the memory that only the
+    /// clone keeps alive.
     pub fn replaced_bytes(&self) -> u64 {
         self.replaced_bytes
     }
 
-    /// When [`TreeCommand::Expire`](super::TreeCommand::Expire) may have something to do, by the
-    /// cluster's clock.
+    /// The earliest cluster time at which [`TreeCommand::Expire`](super::TreeCommand::Expire) may
+    /// have something to do, in microseconds.
     pub fn next_expiry_us(&self) -> Option<u64> {
         let node_us = self.due.get_min().filter(|_| self.importer == 0).map(|(due_us, _)| *due_us);
         self.by_end.get_min().map(|(end_us, _)| *end_us).into_iter().chain(node_us).min()
     }
 }
 
-/// Changing single znodes and sessions. These keep the indexes and sums; the caller keeps the
-/// parents.
+/// Changes of single znodes and sessions. These methods maintain the indexes and totals; the caller
+/// must update the parent znodes.
 impl Tree {
     pub(super) fn without_root(zxid: i64) -> Tree {
         let (nodes, sessions, ephemerals, due, by_end) = Default::default();
@@ -295,8 +309,8 @@ impl Tree {
             }
             return owned;
         }
-        // More goes than stays, with the sessions: indexing those again is less work. The old
-        // indexes are freed with the last copy of the tree.
+        // More znodes are removed than znodes and sessions remain, so indexing the remaining ones
+        // again is less work. The old indexes are freed with the last copy of the tree.
         let (owned, others) = self.nodes.partition(self.ephemerals(session).map(|path| &path[..]));
         let before_bytes = std::mem::take(&mut self.node_bytes);
         (self.nodes, self.ephemerals, self.due) = Default::default();
@@ -305,7 +319,7 @@ impl Tree {
             self.put(node);
         }
         self.replaced_bytes += before_bytes - self.node_bytes;
-        // The next checkpoint writes what has stayed, instead of all deletions.
+        // The next checkpoint writes the remaining znodes, instead of all deletions.
         self.deletions = Deletions::complete_above(self.zxid);
         owned
     }
@@ -342,8 +356,8 @@ impl Tree {
         self.sum = self.sum.wrapping_sub(session.hash());
     }
 
-    /// Remembers a deletion, unless writing the whole tree has become about as cheap as writing all
-    /// deletions.
+    /// Remembers a deletion for the next checkpoint part. Discards all remembered deletions once
+    /// writing the whole tree is about as cheap as writing them.
     pub(super) fn remember_deletion(&mut self, zxid: i64, path: &[u8]) {
         if zxid <= self.deletions.complete_above {
             return;
@@ -355,7 +369,8 @@ impl Tree {
         }
     }
 
-    /// Forgets the deletions up to a zxid: no part of a checkpoint will begin before it.
+    /// Discards the deletions up to the zxid `through`, before which no future checkpoint part will
+    /// begin.
     pub(crate) fn forget_deletions(&mut self, through: i64) {
         let Deletions { complete_above, list, bytes } = &mut self.deletions;
         *complete_above = through.max(*complete_above);

@@ -1,5 +1,5 @@
-//! Executes operations on znodes. The checks of each come in ZooKeeper's order, which decides the
-//! error that a client gets.
+//! Executes operations on znodes. Each operation makes its checks in ZooKeeper's order, which
+//! decides the error that a client gets.
 
 use std::borrow::Cow;
 
@@ -11,28 +11,32 @@ use super::outcome::{Change, Code, Effect, EventType};
 use super::path::{BUILT_IN, QUOTA_PATH, is_valid_path, parent_path};
 use super::tree::Tree;
 
-/// How long a container stays after its last child. ZooKeeper looks for empty ones once a minute.
+/// The time for which a container stays after its last child is deleted, in microseconds. ZooKeeper
+/// looks for empty containers once a minute.
 const EMPTY_CONTAINER_US: u64 = 30_000_000;
-/// How long a container stays that never had a child, as in ZooKeeper 3.10.
+/// The time for which a container stays if it never had a child, in microseconds, as in ZooKeeper
+/// 3.10.
 const UNUSED_CONTAINER_US: u64 = 300_000_000;
 
-/// A command that is being applied.
+/// The context of applying one command to the tree.
 pub(super) struct Execution<'a> {
     pub(super) tree: &'a mut Tree,
-    /// The time of the entry, by the cluster's clock.
+    /// The cluster time of the entry, in microseconds.
     pub(super) now_us: u64,
-    /// The time of day at the proposer.
+    /// The wall-clock time at the proposing member, in milliseconds since 1970.
     pub(super) time_ms: i64,
     pub(super) session: i64,
     pub(super) access: Access<'a>,
-    /// The size beyond which nothing is added to the tree; none if it is beyond it.
+    /// The size of the tree beyond which nothing may be added, in bytes; `None` if there is no
+    /// space left at all.
     pub(super) max_bytes: Option<u64>,
-    /// Whether an alarm forbids all writes.
+    /// Whether a corruption alarm forbids all writes.
     pub(super) is_corrupt: bool,
     pub(super) effects: Vec<Effect>,
 }
 
-/// When a znode that is now without children is deleted. The data of a TTL node has this age.
+/// Returns the cluster time at which a container or a TTL node expires if it has no children from
+/// `now_us` on; 0 for other kinds. `age_ms` is the age of a TTL node's data.
 pub(super) fn due_us(meta: &Meta, now_us: u64, age_ms: i64) -> u64 {
     let lasts_us = match meta.kind {
         Kind::Persistent | Kind::Ephemeral(_) => return 0,
@@ -49,15 +53,16 @@ fn require(holds: bool, code: Code) -> Result<(), Code> {
     if holds { Ok(()) } else { Err(code) }
 }
 
-/// The version after `current`, if that is the expected one. It wraps around, and skips -1, which
-/// matches any.
+/// Returns the version after `current`, or fails if `current` is not the `expected` version.
+/// Versions wrap around and skip -1, which matches any version.
 fn next_version(current: i32, expected: i32) -> Result<i32, Code> {
     require(expected == -1 || expected == current, Code::BadVersion)?;
     Ok(if current == -2 { 0 } else { current.wrapping_add(1) })
 }
 
 impl Execution<'_> {
-    /// Executes all operations, or none.
+    /// Executes the operations atomically. On failure, rolls back and returns the index and the
+    /// error of the failed operation.
     pub(super) fn multi(&mut self, ops: &[Op]) -> Result<Vec<Option<Node>>, (usize, Code)> {
         let before = self.tree.clone();
         let effects = self.effects.len();
@@ -110,7 +115,8 @@ impl Execution<'_> {
         }
     }
 
-    /// As with puts, the last write may cross the quota by its own size.
+    /// Checks that no corruption alarm is active and, if the write `needs_space`, that the quota is
+    /// not exceeded. As with puts, the last accepted write may exceed the quota by its own size.
     pub(super) fn admit(&self, needs_space: bool) -> Result<(), Code> {
         require(!self.is_corrupt, Code::SystemError)?;
         require(!needs_space || Some(self.tree.size_bytes()) <= self.max_bytes, Code::QuotaExceeded)
@@ -121,7 +127,8 @@ impl Execution<'_> {
         self.permitted(path, wanted)
     }
 
-    /// The parent is looked up before the path is validated.
+    /// Returns the parent of `path` if the client has a `wanted` permission on it. As in ZooKeeper,
+    /// the parent is looked up before the path is fully validated.
     fn parent(&mut self, path: &[u8], wanted: i32) -> Result<Node, Code> {
         self.permitted(
             parent_path(path).filter(|_| !path.contains(&0)).ok_or(Code::BadArguments)?,
@@ -153,7 +160,7 @@ impl Execution<'_> {
         require(is_valid_path(&path), Code::BadArguments)?;
         require(self.tree.get(&path).is_none(), Code::NodeExists)?;
         require(!matches!(parent.kind(), Kind::Ephemeral(_)), Code::NoChildrenForEphemerals)?;
-        // Better than accepting a quota that is not enforced.
+        // ZooKeeper's quotas are not enforced, so it is better to reject one than to accept it.
         require(parent.path() != QUOTA_PATH, Code::Unimplemented)?;
 
         let zxid = self.tree.zxid;
@@ -186,7 +193,8 @@ impl Execution<'_> {
         self.on_deleted(std::slice::from_ref(node));
     }
 
-    /// Updates the parent of children that were removed. Each of them is a change of it.
+    /// Updates the parent of the removed `siblings`, and records each deletion with its watch
+    /// events.
     pub(super) fn on_deleted(&mut self, siblings: &[Node]) {
         let parent = parent_path(siblings[0].path()).and_then(|path| self.tree.get(path)).cloned();
         let parent = parent.map(|parent| {
@@ -216,7 +224,8 @@ impl Execution<'_> {
         node
     }
 
-    /// Replaces a znode whose children have changed.
+    /// Stores a new version of a znode whose children have changed, with the current zxid as its
+    /// `pzxid`.
     fn put_parent(&mut self, parent: &Node, mut fields: Fields) -> Node {
         (fields.meta.pzxid, fields.changed) = (self.tree.zxid, self.tree.zxid);
         let parent = parent.with(fields);
