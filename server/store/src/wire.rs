@@ -1,28 +1,28 @@
-//! The elements of our encodings: variable-length numbers, byte strings, and a reader that does not
-//! trust its input.
+//! The building blocks of this crate's encodings: variable-length numbers, byte strings, and a
+//! reader that does not trust its input.
 
 use bytes::Bytes;
 use thiserror::Error;
 
-/// Why bytes cannot be decoded.
+/// An error from decoding a command or a checkpoint item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum DecodeError {
-    /// The bytes end in the middle.
+    /// The input ends within the named element.
     #[error("unexpected end of input while reading {0}")]
     Truncated(&'static str),
-    /// Bytes are left after the end.
+    /// This many bytes are left after the end of the encoded value.
     #[error("{0} trailing bytes")]
     TrailingBytes(usize),
-    /// A number is longer than ten bytes or above 64 bits.
+    /// A varint is longer than ten bytes, or its value is too large for its field.
     #[error("a number does not fit in 64 bits")]
     NumberTooLarge,
-    /// The format has a later version than this program knows.
+    /// The format has a version that this program cannot read.
     #[error("format version {0} is not known to this version of Tenure")]
     UnknownVersion(u8),
-    /// A tag or a flag is undefined.
+    /// The named tag or set of flags has an undefined value.
     #[error("invalid {0}: {1}")]
     UnknownTag(&'static str, u8),
-    /// Transactions are nested too deep.
+    /// Transactions are nested more deeply than [`MAX_TXN_DEPTH`](crate::MAX_TXN_DEPTH).
     #[error("transactions are nested too deeply")]
     TooDeep,
     /// A name is not UTF-8.
@@ -30,7 +30,8 @@ pub enum DecodeError {
     NotText,
 }
 
-/// Seven bits per byte, lowest first; the top bit says that more bytes follow.
+/// Appends an unsigned varint: seven bits per byte, lowest first; the top bit says that more bytes
+/// follow.
 pub(crate) fn put_varint(mut value: u64, out: &mut Vec<u8>) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -39,7 +40,8 @@ pub(crate) fn put_varint(mut value: u64, out: &mut Vec<u8>) {
     out.push(value as u8);
 }
 
-/// Signed numbers near zero are short in either direction: 0, -1, 1, -2 become 0, 1, 2, 3.
+/// Appends a signed varint in zigzag encoding, in which numbers near zero are short: 0, -1, 1, -2
+/// become 0, 1, 2, 3.
 pub(crate) fn put_signed(value: i64, out: &mut Vec<u8>) {
     put_varint(((value << 1) ^ (value >> 63)) as u64, out);
 }
@@ -49,20 +51,20 @@ pub(crate) fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(bytes);
 }
 
-/// Reads elements from the front of some bytes.
+/// A decoder that reads elements from the front of a byte slice.
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
-    /// The memory that contains `rest`, if byte strings may share it.
+    /// The buffer that contains `rest`, if decoded byte strings may share its memory.
     source: Option<&'a Bytes>,
 }
 
 impl<'a> Reader<'a> {
-    /// Byte strings share the memory of `source`.
+    /// Creates a reader whose decoded byte strings share the memory of `source`.
     pub(crate) fn sharing(source: &'a Bytes) -> Self {
         Self { rest: source, source: Some(source) }
     }
 
-    /// Byte strings are copied.
+    /// Creates a reader whose decoded byte strings are copies.
     pub(crate) fn copying(rest: &'a [u8]) -> Self {
         Self { rest, source: None }
     }
@@ -108,7 +110,7 @@ impl<'a> Reader<'a> {
         Ok((value >> 1) as i64 ^ -((value & 1) as i64))
     }
 
-    /// A byte string where it is.
+    /// Reads a length-prefixed byte string, and borrows it from the input.
     pub(crate) fn slice(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = self.varint()?;
         let split =
@@ -118,7 +120,8 @@ impl<'a> Reader<'a> {
         Ok(slice)
     }
 
-    /// A byte string. A length beyond the end allocates nothing.
+    /// Reads a length-prefixed byte string. A length beyond the end of the input fails without
+    /// allocating.
     pub(crate) fn bytes(&mut self) -> Result<Bytes, DecodeError> {
         let slice = self.slice()?;
         Ok(self
@@ -126,7 +129,7 @@ impl<'a> Reader<'a> {
             .map_or_else(|| Bytes::copy_from_slice(slice), |source| source.slice_ref(slice)))
     }
 
-    /// A string of UTF-8.
+    /// Reads a length-prefixed UTF-8 string.
     pub(crate) fn text(&mut self) -> Result<String, DecodeError> {
         std::str::from_utf8(self.slice()?).map(str::to_owned).map_err(|_| DecodeError::NotText)
     }
@@ -139,13 +142,13 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Packs booleans into a byte, the first one lowest.
+/// Packs booleans into a byte, the first in the lowest bit.
 pub(crate) fn flags<const N: usize>(set: [bool; N]) -> u8 {
     const { assert!(N <= 8) };
     set.iter().rev().fold(0, |bits, &flag| bits << 1 | u8::from(flag))
 }
 
-/// The booleans of a byte; no other bit may be set.
+/// Reads `N` booleans from one byte, the first from the lowest bit. Fails if any other bit is set.
 pub(crate) fn take_flags<const N: usize>(
     reader: &mut Reader<'_>,
 ) -> Result<[bool; N], DecodeError> {
@@ -156,7 +159,7 @@ pub(crate) fn take_flags<const N: usize>(
     Ok(std::array::from_fn(|at| bits >> at & 1 == 1))
 }
 
-/// A count and that many elements.
+/// Appends the length of `list`, then each element as `put` encodes it.
 pub(crate) fn put_list<T>(list: &[T], out: &mut Vec<u8>, put: impl Fn(&T, &mut Vec<u8>)) {
     put_varint(list.len() as u64, out);
     for element in list {

@@ -1,36 +1,43 @@
 //! The limits of the watches' queues.
 
-/// The limits of the queues.
+/// The limits on the queues and the work of watches.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WatchBounds {
-    /// While this many bytes are queued for a stream, its watches continue as cursors.
+    /// The limit on one stream's queue, in bytes. Beyond it, the stream's watches become cursors,
+    /// which read the history later.
     pub queue_bytes: usize,
-    /// Watches also continue as cursors while this many bytes are queued for all streams together…
+    /// The limit on the queues of all streams together, in bytes. Beyond it, watches become
+    /// cursors.
     pub all_queues_bytes: usize,
-    /// …except for a stream with less than this, so that stalled clients do not hold up those that
-    /// read.
+    /// The queue size, in bytes, below which a stream is exempt from `all_queues_bytes`, so that
+    /// stalled clients do not hold up clients that read.
     pub own_queue_bytes: usize,
-    /// The limit of a stream's queue in responses; or one for each watch, if there are more of
-    /// them.
+    /// The limit on one stream's queue, in responses. A stream with more watches than this may
+    /// queue one response per watch.
     pub queue_responses: usize,
-    /// A response of this size is only extended to complete a revision.
+    /// The target size of a response, in bytes. A larger response is extended only to complete a
+    /// revision.
     pub response_bytes: usize,
-    /// If a watch allows fragments, each has at most this many bytes, or one event.
+    /// The maximum size of a fragment, in bytes, for watches that allow fragments. A fragment has
+    /// at least one event.
     pub fragment_bytes: usize,
-    /// A pass over the history ends after this many changes, at the end of a revision.
+    /// The number of changes after which a cursor's pass over the history ends, at the end of a
+    /// revision.
     pub pass_records: usize,
-    /// Cursors continue when the queue is empty, or after this many responses of other watches.
+    /// The number of responses that a stream sends before its cursors get their next pass, even if
+    /// its queue is not empty.
     pub pass_interval: usize,
-    /// A revision with more changes than this is large: watches share it instead of having lists of
-    /// its events.
+    /// The number of changes above which a revision is large. Watches share a large revision
+    /// instead of each having a list of its events.
     pub revision_changes: usize,
-    /// So is one with further changes after this many pairs of a watch and a change.
+    /// The number of matches between a watch and a change after which a revision with further
+    /// changes is large too.
     pub revision_pairs: usize,
 }
 
 impl Default for WatchBounds {
-    /// A megabyte per stream, 64 for all, and etcd's limits of 128 responses and 2 MiB per
-    /// fragment.
+    /// Returns limits of 1 MiB per stream and 64 MiB for all streams, with etcd's limits of 128
+    /// responses and 2 MiB per fragment.
     fn default() -> WatchBounds {
         WatchBounds {
             queue_bytes: 1 << 20,

@@ -6,13 +6,15 @@ use crate::tables::keys::bases::Bases;
 use crate::tables::keys::history::History;
 use crate::tables::keys::record::Record;
 
-/// The changes of keys in a state. A clone only costs a few counters. It keeps records that are
-/// compacted later, but does not make writes more expensive: the map of the present keys is not
-/// part of it.
+/// An immutable view of the store's history of changes, for watches.
+///
+/// A clone only increments a few reference counts. The view keeps alive records that are compacted
+/// later. It does not make writes more expensive, because it does not share the tree of present
+/// keys.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     history: History,
-    /// The records before the oldest change of each key.
+    /// The superseded puts from before the compact revision, for events with the previous pair.
     bases: Bases,
     pub(super) values: Values,
     revision: i64,
@@ -30,17 +32,17 @@ impl Changes {
         Changes { history, bases, values, revision, compact_revision }
     }
 
-    /// Discards it; the garbage can be dropped in the background.
+    /// Discards the view. The caller can drop the garbage in the background.
     pub fn into_garbage(self) -> Garbage {
         Garbage::new(vec![Box::new(self)])
     }
 
-    /// Whether both read values from the same files.
+    /// Whether `self` and `other` read values from the same set of files.
     pub fn has_same_files(&self, other: &Changes) -> bool {
         self.values.has_same_files(&other.values)
     }
 
-    /// Where its events find their values.
+    /// Mutable access to the storage from which events get their values.
     pub fn values_mut(&mut self) -> &mut Values {
         &mut self.values
     }
@@ -55,12 +57,14 @@ impl Changes {
         self.compact_revision
     }
 
-    /// Every change from `main` on, in order. Compacted changes are not included.
+    /// Returns every change from the revision `main` on, in order. Compacted changes are not
+    /// included.
     pub(super) fn from(&self, main: i64) -> impl Iterator<Item = &Record> {
         self.history.iter_from(main.max(self.compact_revision))
     }
 
-    /// The pair that a change has replaced; none if there was none, or if it has been compacted.
+    /// Returns the put that `record` superseded; `None` if the key did not exist, or if that put
+    /// has been compacted.
     pub(super) fn previous(&self, record: &Record) -> Option<Record> {
         let revision = record.previous()?.revision;
         let found = if revision.main >= self.compact_revision {

@@ -1,16 +1,16 @@
-//! What watches report of a change.
+//! The event with which a watch reports a change.
 
 use std::sync::Arc;
 
 use crate::tables::keys::record::Record;
 use crate::{HasValues, KeyValue, KeyValueRef, Value, Values};
 
-/// One change of a key.
+/// A watch event: one change of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WatchEvent {
-    /// The pair after a put; after a delete only its key and the revision.
+    /// The pair after a put. For a delete, only the key and `mod_revision` are set.
     pub kv: KeyValue,
-    /// Whether it was deleted.
+    /// Whether the key was deleted.
     pub is_delete: bool,
     /// The previous pair, if it was requested, existed, and has not been compacted.
     pub prev_kv: Option<KeyValue>,
@@ -22,7 +22,7 @@ impl WatchEvent {
         WatchEvent { kv: record.changed_pair(values), is_delete: record.is_tombstone(), prev_kv }
     }
 
-    /// The approximate size.
+    /// The approximate size of the event, in bytes.
     pub(super) fn bytes(&self) -> usize {
         EventRef::from(self).bytes()
     }
@@ -58,7 +58,7 @@ impl<'a> EventRef<'a> {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        /// What an event needs besides keys and values.
+        /// The approximate size of an event besides its keys and values.
         const OVERHEAD_BYTES: usize = 64;
         let pairs = std::iter::once(&self.kv).chain(&self.prev_kv);
         OVERHEAD_BYTES + pairs.map(|pair| pair.key.len() + pair.value.len()).sum::<usize>()
@@ -71,12 +71,13 @@ impl<'a> From<&'a WatchEvent> for EventRef<'a> {
     }
 }
 
-/// A change, in the two forms in which watches report it. The responses of all watches share them.
+/// A change that matches some watch, as events without and with the previous pair. The responses of
+/// all watches share these events.
 #[derive(Clone, Debug)]
 pub(super) struct Found {
     pub(super) record: Record,
     plain: Arc<WatchEvent>,
-    /// With the previous pair, if there is one and some watch wants it.
+    /// The event with the previous pair, if there is such a pair and some watch wants it.
     full: Option<Arc<WatchEvent>>,
 }
 

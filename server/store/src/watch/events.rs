@@ -17,7 +17,7 @@ pub(super) enum Source {
 }
 
 impl Events {
-    /// Copies of the events. Keys and values are shared.
+    /// Returns copies of the events, which share their keys and values with the originals.
     pub fn iter(&self) -> impl Iterator<Item = WatchEvent> + Send {
         let (list, view) = self.parts();
         let of_view = view.into_iter().flat_map(|view| {
@@ -35,7 +35,7 @@ impl Events {
         list.iter().map(|event| EventRef::from(&**event)).chain(of_view)
     }
 
-    /// Whether [`Self::iter_borrowed`] has the bytes of all values.
+    /// Whether all values are in memory, so that [`Self::iter_borrowed`] has their bytes.
     pub fn is_loaded(&self) -> bool {
         self.iter_borrowed().all(|event| event.is_loaded())
     }
@@ -47,8 +47,8 @@ impl Events {
         }
     }
 
-    /// Keeps the first events, about `max_bytes` of them but at least one, and returns the others
-    /// if there are any.
+    /// Keeps the first events, up to about `max_bytes` but at least one event, and returns the
+    /// remaining events, if any.
     pub fn split_off(&mut self, max_bytes: usize) -> Option<Events> {
         let mut bytes = 0;
         let fits = |event: &EventRef<'_>| {
@@ -67,7 +67,7 @@ impl Events {
         }))
     }
 
-    /// The approximate size of what they keep in memory, in bytes.
+    /// The approximate size of the memory that the events keep alive, in bytes.
     pub(super) fn bytes(&self) -> usize {
         match &self.0 {
             Source::List(list) => list.iter().map(|event| event.bytes()).sum(),
@@ -75,15 +75,15 @@ impl Events {
         }
     }
 
-    /// If they are part of a large revision, their share of its memory among all responses that
-    /// have it now, in bytes.
+    /// If the events are a view of a large revision, returns that revision's memory in bytes,
+    /// divided by the number of responses that now share it.
     pub fn share_of_large_revision(&self) -> Option<usize> {
         self.parts().1.map(|view| view.kept_bytes() / view.holders())
     }
 }
 
-/// Events with stored values are no longer shared with other watches afterwards.
-/// [Split](Events::split_off) large ones first.
+/// Loading values copies the events that have values in files, which are then no longer shared with
+/// other watches. [Split](Events::split_off) a large response first.
 impl HasValues for Events {
     fn for_each_value(&mut self, visit: &mut dyn FnMut(&mut Value)) {
         if matches!(self.0, Source::Large(_)) && !self.is_loaded() {

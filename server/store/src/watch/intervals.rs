@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-/// The end of an interval (exclusive). The largest value means no end.
+/// The exclusive end of an interval. `Never`, for no upper bound, sorts after all other ends.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum End {
     Before(Bytes),
@@ -27,17 +27,17 @@ impl End {
     }
 }
 
-/// The keys that are watched.
+/// The key or the range of keys that a watch covers.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum KeyRange {
     Point(Bytes),
-    /// Not empty.
+    /// A non-empty range, with its start and its end.
     Span(Bytes, End),
 }
 
 impl KeyRange {
-    /// Reads a key and a range end as etcd does: no end means the key alone, a zero byte means no
-    /// bound. None if it is empty.
+    /// Interprets a key and a range end as etcd does: an empty end means the key alone, and a
+    /// single zero byte means no upper bound. Returns `None` if the range is empty.
     pub(crate) fn parse(key: Bytes, range_end: Bytes) -> Option<KeyRange> {
         match &range_end[..] {
             [] => Some(KeyRange::Point(key)),
@@ -47,7 +47,7 @@ impl KeyRange {
         }
     }
 
-    /// The length of its keys.
+    /// The combined length of the range's start and end, in bytes.
     pub(crate) fn len(&self) -> usize {
         match self {
             KeyRange::Point(key) | KeyRange::Span(key, End::Never) => key.len(),
@@ -55,7 +55,7 @@ impl KeyRange {
         }
     }
 
-    /// Its first key.
+    /// The first key of the range.
     pub(crate) fn start(&self) -> &[u8] {
         let (KeyRange::Point(start) | KeyRange::Span(start, _)) = self;
         start
@@ -84,7 +84,7 @@ struct Node<T> {
     start: Bytes,
     end: End,
     who: BTreeSet<T>,
-    /// The number of nodes on the longest way down, with this one.
+    /// The height of this node's subtree; 1 for a leaf.
     height: u8,
     /// The largest end in this node and below it.
     max_end: End,
@@ -93,12 +93,12 @@ struct Node<T> {
 }
 
 impl<T: Ord + Copy> Intervals<T> {
-    /// An empty set.
+    /// Creates an empty set.
     pub(crate) fn new() -> Intervals<T> {
         Intervals { points: BTreeMap::new(), root: None, len: 0 }
     }
 
-    /// How many pairs there are.
+    /// The number of pairs in the set.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -221,7 +221,8 @@ fn balance<T>(tree: &mut Tree<T>) {
     let left = height(node.left.as_deref());
     let right = height(node.right.as_deref());
     if left > right + 1 {
-        // What is between the two changes sides, so it must not be the higher part.
+        // A rotation moves the inner grandchild to the other side, so if that is the higher
+        // grandchild, a double rotation is needed.
         if node
             .left
             .as_ref()
@@ -269,7 +270,7 @@ fn rotate_left<T>(tree: &mut Tree<T>) {
 }
 
 impl<T> Node<T> {
-    /// Computes what it knows of the nodes below it.
+    /// Recomputes `height` and `max_end` from the node's children.
     fn update(&mut self) {
         self.height = height(self.left.as_deref()).max(height(self.right.as_deref())) + 1;
         let below = [&self.left, &self.right].into_iter().flatten().map(|child| &child.max_end);
@@ -302,7 +303,7 @@ mod tests {
     }
 
     proptest! {
-        /// Compares with a list that is searched linearly.
+        /// Compares the interval tree with a linear search of a list.
         #[test]
         fn interval_lookup_matches_a_linear_search(
             steps in proptest::collection::vec((any::<bool>(), range(), 0..4_u8), 1..80),

@@ -12,17 +12,18 @@ use super::{Changes, WatchFilter};
 use crate::Values;
 use crate::tables::keys::record::Record;
 
-/// The changes of one revision.
+/// The changes of one large revision, indexed by key and shared by all watches.
 #[derive(Debug)]
 pub(super) struct LargeRevision {
     records: Vec<Record>,
-    /// The pair that each change has replaced; empty if no watch has asked for them.
+    /// For each change, the put that it superseded; empty if no watch wants previous pairs.
     previous: Vec<Option<Record>>,
-    /// The positions of the puts, and those of the deletes, in the order of their keys.
+    /// The indexes in `records` of the puts, and of the deletes, each sorted by key.
     by_key: [Vec<u32>; 2],
-    /// Whether that is the order of the changes too, as after a delete of a range.
+    /// Whether `records` itself is sorted by key, as after a range delete.
     is_sorted: bool,
-    /// Empty unless a record needs them: they keep memory and files.
+    /// The storage of the values that records hold by reference. Empty unless a record needs it,
+    /// because it keeps memory and files alive.
     values: Values,
     bytes: usize,
 }
@@ -58,7 +59,8 @@ impl LargeRevision {
         !self.previous.is_empty()
     }
 
-    /// What a watch sees of it; none if that is nothing.
+    /// Returns the view of this revision for a watch with this range and filter; `None` if no
+    /// change matches.
     pub(super) fn view(
         self: &Arc<Self>,
         range: &KeyRange,
@@ -92,7 +94,7 @@ impl LargeRevision {
 #[derive(Clone, Debug)]
 pub(super) struct View {
     revision: Arc<LargeRevision>,
-    /// They are at these positions, perhaps among others.
+    /// The range of indexes that contains the watch's changes, perhaps among other changes.
     span: Range<usize>,
     range: KeyRange,
     filter: WatchFilter,
@@ -100,7 +102,8 @@ pub(super) struct View {
 }
 
 impl View {
-    /// Each change with its position, and the replaced pair if the watch wants it.
+    /// Returns each matching change with its index, and with the superseded put if the watch wants
+    /// it.
     pub(super) fn iter(&self) -> impl Iterator<Item = (usize, &Record, Option<&Record>)> {
         let LargeRevision { records, previous, .. } = &*self.revision;
         let all = self.span.clone().zip(&records[self.span.clone()]);
@@ -125,12 +128,12 @@ impl View {
         rest
     }
 
-    /// The size of the whole revision, which it keeps in memory.
+    /// The size of the whole revision, which the view keeps in memory, in bytes.
     pub(super) fn kept_bytes(&self) -> usize {
         self.revision.bytes
     }
 
-    /// How many views have that revision now.
+    /// The number of views that now share the revision.
     pub(super) fn holders(&self) -> usize {
         Arc::strong_count(&self.revision)
     }

@@ -12,7 +12,8 @@ use crate::tables::keys::record::Record;
 /// The changes of one revision that concern any watch.
 pub(super) struct Matches<'a, T> {
     pub(super) records: Vec<&'a Record>,
-    /// Each watch with the position of a change in `records`, in the order of the changes.
+    /// The matches, each a watch with the index of a change in `records`, in the order of the
+    /// changes.
     pub(super) pairs: Vec<(T, usize)>,
 }
 
@@ -21,8 +22,9 @@ impl<'a, T: Copy + Ord> Matches<'a, T> {
         Matches { records: Vec::new(), pairs: Vec::new() }
     }
 
-    /// Takes the changes of `revision`, which come next in `history`. Returns their number; or
-    /// none, in the middle of them, if the revision is too large to be handled pair by pair.
+    /// Consumes the changes of `revision`, which come next in `history`, and finds the watches for
+    /// each. Returns the number of changes; or stops early and returns `None` if the revision is
+    /// too large to be matched change by change.
     pub(super) fn find(
         &mut self,
         revision: i64,
@@ -49,7 +51,8 @@ impl<'a, T: Copy + Ord> Matches<'a, T> {
     }
 }
 
-/// The large revisions that responses still have, so that a watch that comes later shares them too.
+/// A cache of the large revisions that responses still refer to, so that a watch that reaches one
+/// later shares it too.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LargeRevisions(BTreeMap<i64, Weak<LargeRevision>>);
 

@@ -6,11 +6,14 @@
 //! there is no space, a watch becomes a *cursor*: it remembers only the revision at which it
 //! continues, and reads the history when its stream has space again. So a slow reader costs only a
 //! number. A revision with many changes is not looked up change by change: all watches share it.
+//!
 //! The guarantees for each watch: events come in the order of their revisions, each once and
-//! without gaps. All events of one revision are in one response. Every response names a revision up
-//! to which all events have been sent, except the one that says that some were compacted. This
-//! module does not know sockets, protobuf, when a stream has space, or which client may watch which
-//! keys.
+//! without gaps. All events of one revision are in one response, unless the watch allows fragments.
+//! Every response names a revision up to which all events have been sent, except the response that
+//! reports a compaction.
+//!
+//! This module does not know sockets, protobuf, when a stream has space, or which client may watch
+//! which keys.
 
 mod bounds;
 mod changes;
@@ -35,37 +38,37 @@ pub use event::{EventRef, WatchEvent};
 pub use events::Events;
 pub use watches::Watches;
 
-/// Identifies a stream of watches. The caller assigns the numbers.
+/// The id of a stream of watches, which the caller assigns.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StreamId(pub u64);
 
 /// A request to watch keys.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct WatchRequest {
-    /// The key, or the first key of the range; empty means the first of all keys.
+    /// The key, or the first key of the range. An empty key stands for the lowest possible key.
     pub key: Bytes,
-    /// See [`RangeRequest::range_end`](crate::RangeRequest::range_end).
+    /// The end of the range; see [`RangeRequest::range_end`](crate::RangeRequest::range_end).
     pub range_end: Bytes,
     /// The first revision to report; 0 means only future changes.
     pub start_revision: i64,
-    /// The id of the watch in its stream; 0 means any free one.
+    /// The id of the watch in its stream; 0 lets the store choose a free id.
     pub watch_id: i64,
     /// Whether to report the current revision from time to time if there were no events.
     pub progress_notify: bool,
-    /// Which events to omit.
+    /// The kinds of events to omit.
     pub filter: WatchFilter,
-    /// Include the replaced pair with each change.
+    /// Whether each event includes the previous pair.
     pub prev_kv: bool,
-    /// Split large responses.
+    /// Whether a large response may be split into fragments.
     pub fragment: bool,
 }
 
-/// Which changes a watch omits.
+/// The kinds of changes that a watch omits.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct WatchFilter {
-    /// Omit puts.
+    /// Whether to omit puts.
     pub no_put: bool,
-    /// Omit deletes.
+    /// Whether to omit deletes.
     pub no_delete: bool,
 }
 
@@ -75,26 +78,25 @@ impl WatchFilter {
     }
 }
 
-/// A response on a stream.
+/// A response on a watch stream.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WatchResponse {
-    /// With this response, all changes up to this revision have been sent to the watch (or to all
-    /// watches of the stream). None in the response to a watch whose start was compacted, as in
-    /// etcd.
+    /// The revision up to which, with this response, all changes have been sent to the watch (or to
+    /// all watches of the stream). `None` in a [`WatchBody::Compacted`] response, as in etcd.
     pub revision: Option<i64>,
-    /// The watch; [`ALL_WATCHES`] if the response is not about a single one.
+    /// The id of the watch; [`ALL_WATCHES`] if the response is not about a single watch.
     pub watch_id: i64,
-    /// The content.
+    /// The content of the response.
     pub body: WatchBody,
 }
 
 /// The watch id of a response that is not about a single watch.
 pub const ALL_WATCHES: i64 = -1;
 
-/// The kinds of responses.
+/// The content of a [`WatchResponse`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum WatchBody {
-    /// The watch exists. This is its first response.
+    /// The watch was created. This is its first response.
     Created,
     /// The watch could not be created.
     Refused(WatchRefusal),
@@ -105,24 +107,24 @@ pub enum WatchBody {
         /// The oldest revision that can still be watched from.
         compact_revision: i64,
     },
-    /// Changes, of complete revisions.
+    /// The events of one or more complete revisions, or a fragment of them.
     Events {
-        /// In order.
+        /// The events, in revision order.
         events: Events,
-        /// Whether the next response continues with the same revision.
+        /// Whether this is a fragment that the watch's next response continues.
         is_fragment: bool,
     },
-    /// There were no other events up to the response's revision.
+    /// A progress notification: there are no unreported events up to the response's revision.
     Progress,
 }
 
-/// Why a watch could not be created.
+/// The reason why a watch could not be created.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum WatchRefusal {
     /// Another watch of the stream has this id.
     #[error("the watch id is already in use")]
     DuplicateId,
-    /// The range ends before it begins.
+    /// The range's end is not greater than its key.
     #[error("the range is empty")]
     EmptyRange,
     /// The start revision is negative.

@@ -12,20 +12,20 @@ use super::{
     ALL_WATCHES, Changes, WatchBody, WatchBounds, WatchFilter, WatchRequest, WatchResponse,
 };
 
-/// The state of a watch.
+/// The position of a watch in the history, and its mode of delivery.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Position {
-    /// It receives changes as they are applied, from this revision on.
+    /// The watch receives changes as they are applied, from this revision on.
     Live { from: i64 },
-    /// It continues from this revision when there is space.
+    /// The watch is behind, and reads the history from this revision on when its stream has space.
     Cursor { next: i64 },
 }
 
-/// What a watch takes in addition to its keys, here and in the index of all watches: a measured
-/// average.
+/// The memory of a watch besides its keys, in the stream and in the index of all watches: a
+/// measured average.
 const WATCH_BYTES: usize = 512;
 
-/// One watch.
+/// The state and the options of one watch.
 #[derive(Clone, Debug)]
 pub(super) struct Watch {
     pub(super) range: KeyRange,
@@ -33,7 +33,7 @@ pub(super) struct Watch {
     filter: WatchFilter,
     form: Form,
     pub(super) progress_notify: bool,
-    /// Whether it had a response since progress was last due.
+    /// Whether events were queued for the watch since progress notifications were last due.
     pub(super) has_spoken: bool,
 }
 
@@ -52,77 +52,79 @@ impl Watch {
         self.form.prev_kv
     }
 
-    /// What it reports of a large revision, if anything.
+    /// Returns the watch's events in a large revision; `None` if no change matches.
     fn view(&self, large: &Arc<LargeRevision>) -> Option<Events> {
         let view = large.view(&self.range, self.filter, self.form.prev_kv)?;
         Some(Events(Source::Large(Box::new(view))))
     }
 }
 
-/// How a watch wants its changes to be reported.
+/// The options of a watch that determine the form of its responses.
 #[derive(Clone, Copy, Debug)]
 struct Form {
     prev_kv: bool,
     fragment: bool,
 }
 
-/// What is queued.
+/// An element of a stream's queue: a response without events, or a batch of responses with events.
 #[derive(Clone, Debug)]
 enum Queued {
     Said(WatchResponse),
-    /// One response for each of these watches. As long as none of them is sent, later changes are
-    /// added: a client that is behind gets few large responses, and those of one revision stay in
-    /// the order of the watches.
+    /// A batch with one response for each of these watches, by watch id. Until the first of them is
+    /// sent, later changes are added to the batch. So a client that is behind gets few large
+    /// responses, and the responses for one revision stay in the order of the watches.
     Changes(BTreeMap<i64, Pending>),
 }
 
-/// A response with changes.
+/// A queued response with events.
 #[derive(Clone, Debug)]
 struct Pending {
-    /// The last revision in it.
+    /// The revision up to which the response covers the watch's changes.
     revision: i64,
     events: Events,
     bytes: usize,
     fragment: bool,
 }
 
-/// Whether the caller knows that a stream is ready.
+/// The scheduling state of a stream: whether the caller knows that it has responses to send.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) enum Turn {
-    /// It has nothing to send.
+    /// The stream has nothing to send.
     #[default]
     Idle,
-    /// It will be told.
+    /// The stream is in the ready queue, and `next_ready` will return it.
     InLine,
-    /// It was told, and takes the responses until there are none.
+    /// `next_ready` has returned the stream, and the caller takes its responses until there are
+    /// none.
     Served,
 }
 
-/// One stream.
+/// The watches and the response queue of one stream.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stream {
     pub(super) watches: BTreeMap<i64, Watch>,
-    /// The size of the watches.
+    /// The approximate memory of the watches, in bytes.
     watch_bytes: usize,
     next_id: i64,
     queue: VecDeque<Queued>,
-    /// Whether changes may be added to the last of the queue.
+    /// Whether changes of later revisions may still be added to the last batch in the queue.
     is_open: bool,
     /// The number of queued responses.
     queued_responses: usize,
-    /// The size of the queued changes.
+    /// The size of the queued events, in bytes.
     queued_bytes: usize,
-    /// The number of queued responses without changes.
+    /// The number of queued responses without events.
     queued_words: usize,
     pub(super) cursors: usize,
     pub(super) wants_progress: bool,
-    /// Responses that were sent since the last pass over the history.
+    /// The number of responses sent since the last pass over the history.
     sent_since_pass: usize,
     pub(super) turn: Turn,
 }
 
 impl Stream {
-    /// An id for a watch: the requested one, if it is free.
+    /// Returns the id for a new watch: `wanted`, or the next free id if `wanted` is 0. Returns
+    /// `None` if `wanted` is in use.
     pub(super) fn name(&mut self, wanted: i64) -> Option<i64> {
         if wanted != 0 {
             return (!self.watches.contains_key(&wanted)).then_some(wanted);
@@ -135,9 +137,11 @@ impl Stream {
         Some(id)
     }
 
-    /// Appends a response to the queue. The number of these responses depends on the client's
-    /// requests, which the caller limits; notifications of progress only go to clients that have
-    /// nothing else to read.
+    /// Appends a response without events to the queue.
+    ///
+    /// No limit applies here: the number of these responses depends on the client's requests, which
+    /// the caller limits, and periodic progress notifications go only to streams with an empty
+    /// queue.
     pub(super) fn say(&mut self, revision: Option<i64>, watch_id: i64, body: WatchBody) {
         self.queued_words += 1;
         self.queued_responses += 1;
@@ -149,17 +153,17 @@ impl Stream {
         self.watches.insert(id, watch);
     }
 
-    /// The size of the watches.
+    /// The approximate memory of the watches, in bytes.
     pub(super) fn watch_bytes(&self) -> usize {
         self.watch_bytes
     }
 
-    /// The size of the queued changes.
+    /// The size of the queued events, in bytes.
     pub(super) fn queued_bytes(&self) -> usize {
         self.queued_bytes
     }
 
-    /// The number of queued responses without changes.
+    /// The number of queued responses without events.
     pub(super) fn words(&self) -> usize {
         self.queued_words
     }
@@ -173,8 +177,9 @@ impl Stream {
         self.queue.is_empty()
     }
 
-    /// The last response of a watch, if changes up to the revision `until` can be added to it. A
-    /// revision is never split.
+    /// Returns the watch's response in the last batch, if changes up to the revision `until` can be
+    /// added to it. Changes of the response's own revision always can, so that a revision is never
+    /// split.
     fn extendable(
         &mut self,
         watch_id: i64,
@@ -190,8 +195,9 @@ impl Stream {
         batch.get_mut(&watch_id).filter(|last| fits(last))
     }
 
-    /// Queues a change for a live watch. Without space, here or in general, the watch becomes a
-    /// cursor; but a revision is never reported partially.
+    /// Queues a change for a live watch. If this stream's queue or the total budget (`has_space`)
+    /// is exhausted, the watch becomes a cursor instead; but a revision is never reported
+    /// partially.
     pub(super) fn push_live(
         &mut self,
         watch_id: i64,
@@ -222,13 +228,13 @@ impl Stream {
         self.add((watch_id, form), revision, Events(event), bounds);
     }
 
-    /// Whether any watch wants the pairs that changes have replaced.
+    /// Whether any watch of the stream wants previous pairs in its events.
     pub(super) fn wants_previous(&self) -> bool {
         self.watches.values().any(Watch::wants_previous)
     }
 
-    /// Queues a large revision for the live watches that it concerns; without space they become
-    /// cursors.
+    /// Queues a large revision for the live watches that it concerns. If there is no space, those
+    /// watches become cursors instead.
     pub(super) fn push_large(
         &mut self,
         revision: i64,
@@ -256,7 +262,8 @@ impl Stream {
         }
     }
 
-    /// Adds changes to the last response of the watch, if it has space, or creates another.
+    /// Adds events to the watch's last response if that can be extended, or else queues a new
+    /// response.
     fn add(
         &mut self,
         (watch_id, form): (i64, Form),
@@ -289,13 +296,13 @@ impl Stream {
         }
     }
 
-    /// Whether the cursors continue now. They do not wait forever behind watches whose keys change
-    /// all the time.
+    /// Whether the cursors should get a pass over the history now: when the queue is empty, or else
+    /// at intervals, so that busy live watches cannot starve them.
     pub(super) fn is_pass_due(&self, bounds: &WatchBounds) -> bool {
         self.cursors > 0 && (self.queue.is_empty() || self.sent_since_pass >= bounds.pass_interval)
     }
 
-    /// The next response.
+    /// Removes and returns the next queued response, or its next fragment.
     pub(super) fn pop(&mut self, bounds: &WatchBounds) -> Option<WatchResponse> {
         let next = self.queue.pop_front()?;
         self.sent_since_pass += 1;
@@ -330,8 +337,8 @@ impl Stream {
         }
     }
 
-    /// Removes a watch. Its queued responses are still sent, because later progress responses
-    /// include them.
+    /// Removes a watch. Its queued responses are still sent, because later progress responses claim
+    /// that they were.
     pub(super) fn remove(&mut self, watch_id: i64) -> Option<Watch> {
         let watch = self.watches.remove(&watch_id)?;
         self.watch_bytes -= watch.bytes();
@@ -341,13 +348,14 @@ impl Stream {
         Some(watch)
     }
 
-    /// Whether every watch has received all changes up to `revision`, and there is at least one.
+    /// Whether the stream has at least one watch, and all its watches are live and start no later
+    /// than just after `revision`.
     pub(super) fn is_caught_up(&self, revision: i64) -> bool {
         let is_there = |watch: &Watch| matches!(watch.position, Position::Live { from } if from <= revision + 1);
         self.cursors == 0 && !self.watches.is_empty() && self.watches.values().all(is_there)
     }
 
-    /// Responds to a request for progress, if that is possible now.
+    /// Queues the response to a pending progress request, if all watches have caught up.
     pub(super) fn respond_progress(&mut self, revision: i64) {
         if self.wants_progress && self.is_caught_up(revision) {
             self.wants_progress = false;
@@ -394,8 +402,9 @@ impl Stream {
         over
     }
 
-    /// The changes from `next` on are not available one by one: live watches become cursors and
-    /// read the history.
+    /// Turns the live watches that start at or before `revision` into cursors at `next`, or at
+    /// their start if that is later. Used when the changes from `next` on were compacted before
+    /// they could be matched.
     pub(super) fn make_cursors(&mut self, next: i64, revision: i64) {
         for watch in self.watches.values_mut() {
             if let Position::Live { from } = watch.position
@@ -414,8 +423,9 @@ impl Stream {
         })
     }
 
-    /// The changes for the cursors from `from` on, and the last revision that was searched
-    /// (completely). A large revision has a pass of its own.
+    /// Searches the history from the revision `from` on. Returns the events for each cursor, by
+    /// watch id, and the last revision that was searched completely. A large revision has a pass of
+    /// its own.
     fn search(
         &self,
         from: i64,

@@ -8,22 +8,22 @@ use proptest::prelude::*;
 use super::*;
 use crate::{Command, DeleteRangeRequest, KeyCommand, PutRequest, RequestOp, Store, TxnRequest};
 
-/// A step of a run.
+/// A step of a randomized test run.
 #[derive(Clone, Debug)]
 enum Step {
-    /// Puts and deletes of keys in one revision.
+    /// Puts and deletes keys in one revision.
     Write(Vec<(u8, bool)>),
     /// Compacts all but this many revisions.
     Compact {
         kept: i64,
     },
-    /// The watches receive the changes.
+    /// Passes the store's changes to the watches.
     Apply,
     Create {
         stream: u64,
         request: WatchRequest,
     },
-    /// One of the stream's watches.
+    /// Cancels one of the stream's watches.
     Cancel {
         stream: u64,
         which: usize,
@@ -32,7 +32,7 @@ enum Step {
         stream: u64,
     },
     NotifyProgress,
-    /// The client reads this many responses.
+    /// Reads up to `count` responses from the stream.
     Read {
         stream: u64,
         count: usize,
@@ -95,7 +95,7 @@ fn step() -> impl Strategy<Value = Step> {
 #[derive(Clone, Debug)]
 struct Client {
     request: WatchRequest,
-    /// The last reported revision.
+    /// The last revision that was reported to the client.
     told: i64,
     in_fragment: bool,
 }
@@ -104,9 +104,9 @@ struct Run {
     store: Store,
     index: u64,
     watches: Watches,
-    /// All changes so far, with the previous pair.
+    /// All changes so far, each as an event with the previous pair, and with its revision.
     changes: Vec<(WatchEvent, i64)>,
-    /// Requests that are not answered yet, by stream.
+    /// The create requests that have no response yet, by stream.
     created: [Vec<WatchRequest>; 2],
     clients: [BTreeMap<i64, Client>; 2],
     /// The largest compact revision that the watches have received.
@@ -285,7 +285,7 @@ impl Run {
         }
         assert_eq!((self.watches.cursors(), &self.created), (0, &Default::default()));
         for client in self.clients.iter_mut().flat_map(|clients| clients.values_mut()) {
-            // A missing event would never come.
+            // No more responses will come, so no event may be outstanding.
             check_events(client, &[], self.store.revision(), false, &self.changes, self.compacted);
         }
     }
@@ -299,8 +299,8 @@ fn concerns(request: &WatchRequest, event: &WatchEvent) -> bool {
     is_wanted && range.contains(&event.kv.key)
 }
 
-/// Ordered, unique, reliable, atomic, bookmarkable: the received events are exactly those up to the
-/// response's revision.
+/// Checks that the received events are exactly the expected events up to the response's revision.
+/// This covers etcd's watch guarantees: ordered, unique, reliable, atomic and bookmarkable.
 fn check_events(
     client: &mut Client,
     events: &[WatchEvent],
@@ -360,7 +360,7 @@ proptest! {
     }
 }
 
-/// A store with this many puts of one key.
+/// Returns a store with this many puts of one key.
 fn store_of(puts: u64) -> Store {
     let mut store = Store::new();
     for index in 1..=puts {
@@ -423,7 +423,7 @@ fn slow_readers_share_a_queue_limit_and_miss_no_events() {
         };
         let _ = store.apply(index, &Command::Keys(KeyCommand::Put(put)));
         watches.on_applied(store.changes());
-        // Each stream has space for one event in any case. Those of one revision share their
+        // Each stream has space for one event in any case. The events of one revision share their
         // memory.
         assert!(watches.queued_bytes() <= MAX_BYTES + streams.len() * 100_100);
     }
@@ -477,7 +477,7 @@ fn a_lagging_stream_gets_one_response_per_watch_and_revision_in_order() {
     put(&mut watches, 1);
     put(&mut watches, 2);
     assert_eq!(read(&mut watches), (0, vec![2, 3]));
-    // The others have not been sent this one when the first is sent the next.
+    // Watches 1 and 2 must get the first batch before watch 0 gets the next.
     put(&mut watches, 3);
     put(&mut watches, 4);
     assert_eq!([1, 2].map(|_| read(&mut watches)), [(1, vec![2, 3]), (2, vec![2, 3])]);

@@ -12,25 +12,25 @@ use super::{
 };
 use crate::UserRejection;
 
-/// A watch of a stream.
+/// The stream id and the watch id that identify a watch.
 type WatchRef = (StreamId, i64);
 
-/// All watches of one member, and their responses.
+/// All watches of one member, with the queued responses of their streams.
 #[derive(Clone, Debug)]
 pub struct Watches {
     bounds: WatchBounds,
     changes: Changes,
     streams: BTreeMap<StreamId, Stream>,
-    /// The approximate size of all queued changes.
+    /// The approximate size of all queued events, in bytes.
     queued_bytes: usize,
     interested: Intervals<WatchRef>,
     large: LargeRevisions,
-    /// Streams that have something to send, each once.
+    /// The queue of streams that have something to send; each appears at most once.
     ready: VecDeque<StreamId>,
 }
 
 impl Watches {
-    /// An empty set of watches, starting at the revision of `changes`.
+    /// Creates an empty set of watches, starting at the revision of `changes`.
     pub fn new(bounds: WatchBounds, changes: Changes) -> Watches {
         Watches {
             bounds,
@@ -43,22 +43,22 @@ impl Watches {
         }
     }
 
-    /// How many watches there are.
+    /// The number of watches.
     pub fn len(&self) -> usize {
         self.interested.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no watches.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// How many watches are cursors.
+    /// The number of watches that are behind, and read the history as cursors.
     pub fn cursors(&self) -> usize {
         self.streams.values().map(|stream| stream.cursors).sum()
     }
 
-    /// The approximate size of all queued changes, in bytes.
+    /// The approximate size of all queued events, in bytes.
     pub fn queued_bytes(&self) -> usize {
         self.queued_bytes
     }
@@ -68,19 +68,20 @@ impl Watches {
         self.streams.get(&stream).map_or(0, Stream::watch_bytes)
     }
 
-    /// How many streams there are.
+    /// The number of open streams.
     pub fn streams(&self) -> usize {
         self.streams.len()
     }
 
-    /// Changes up to here have been queued or belong to a cursor.
+    /// The latest revision that the watches have received. All changes up to it are queued, sent,
+    /// or left for a cursor to read.
     pub fn revision(&self) -> i64 {
         self.changes.revision()
     }
 
     // ---- Streams --------------------------------------------------------------------------------
 
-    /// Opens a stream.
+    /// Opens a stream. Panics if the id is already open.
     pub fn open(&mut self, stream: StreamId) {
         let before = self.streams.insert(stream, Stream::default());
         assert!(before.is_none(), "a stream begins once");
@@ -95,13 +96,13 @@ impl Watches {
         }
     }
 
-    /// How many queued responses of the stream have no changes. Nearly all of them answer requests:
-    /// if there are too many, the caller should read no more requests.
+    /// The number of the stream's queued responses without events. Nearly all of them respond to
+    /// requests, so if there are too many, the caller should stop reading requests.
     pub fn waiting_responses(&self, stream: StreamId) -> usize {
         self.streams.get(&stream).map_or(0, Stream::words)
     }
 
-    /// Creates a watch.
+    /// Creates a watch, and queues the response that confirms or refuses it.
     pub fn create(&mut self, stream: StreamId, request: &WatchRequest) {
         let revision = Some(self.revision());
         let Some(it) = self.streams.get_mut(&stream) else { return };
@@ -125,7 +126,7 @@ impl Watches {
         self.announce(stream);
     }
 
-    /// Responds to a request for a watch that the client may not have.
+    /// Queues the refusal of a watch for which the client is not authorized.
     pub fn refuse(&mut self, stream: StreamId, why: UserRejection) {
         let revision = Some(self.revision());
         let Some(it) = self.streams.get_mut(&stream) else { return };
@@ -159,8 +160,8 @@ impl Watches {
         self.announce(stream);
     }
 
-    /// Requests a progress response for all watches of the stream: it comes when they have received
-    /// all changes. Without watches there is no response.
+    /// Requests a progress response for all watches of the stream, which is queued once they have
+    /// all caught up. If the stream has no watches, there is no response.
     pub fn request_progress(&mut self, stream: StreamId) {
         let Some(it) = self.streams.get_mut(&stream) else { return };
         it.wants_progress = !it.watches.is_empty();
@@ -168,13 +169,13 @@ impl Watches {
         self.announce(stream);
     }
 
-    /// To be called at intervals: reports the current revision to watches that requested it and had
-    /// no response since the last call.
+    /// Reports the current revision to the watches with `progress_notify` that had no events since
+    /// the last call. The caller must call this periodically.
     pub fn notify_progress(&mut self) {
         let revision = self.revision();
         let mut spoken = Vec::new();
-        // A client that has responses to read is not quiet. Nor may they pile up for one that reads
-        // nothing.
+        // Skip streams with queued responses: they are not idle, and notifications must not pile up
+        // for a client that reads nothing.
         for (&id, stream) in self.streams.iter_mut().filter(|(_, stream)| stream.queue_is_empty()) {
             let mut quiet = Vec::new();
             for (&watch_id, watch) in
@@ -200,9 +201,12 @@ impl Watches {
 
     // ---- Changes --------------------------------------------------------------------------------
 
-    /// Entries have been applied, or the state was replaced by another one. If changes were
-    /// compacted since the last call, those from before the compaction come first, or else the
-    /// watches that need them end.
+    /// Delivers the new changes to the watches, after entries were applied or the state was
+    /// replaced.
+    ///
+    /// If a compaction has dropped changes that the watches have not yet received, the watches that
+    /// need them end. To avoid that, first call this method with the changes from before the
+    /// compaction.
     pub fn on_applied(&mut self, changes: Changes) {
         let seen = self.revision();
         assert!(changes.revision() >= seen, "the state never goes back");
@@ -225,8 +229,8 @@ impl Watches {
         }
     }
 
-    /// Reports the changes from `from` on to the watches, revision by revision, the watches of a
-    /// stream in order.
+    /// Reports the changes from the revision `from` on to the live watches, revision by revision.
+    /// Within a revision, the watches of a stream are served in the order of their ids.
     fn match_from(&mut self, from: i64) {
         if self.is_empty() {
             return;
@@ -246,7 +250,7 @@ impl Watches {
                     let watch = self.streams.get(stream).and_then(|stream| stream.watches.get(id));
                     watch.is_some_and(Watch::wants_previous)
                 });
-                // Looked up once, however many watches need it.
+                // The previous pair is looked up once, however many watches need it.
                 let record = matches.records[pairs[0].1];
                 Found::new(
                     record,
@@ -273,8 +277,8 @@ impl Watches {
         of_revision.clear();
     }
 
-    /// Reports a large revision. It takes its memory once, so either all streams have space for it
-    /// in general, or none.
+    /// Reports a large revision to all streams. They share its memory, so the total budget is
+    /// checked once for all of them.
     fn tell_large(&mut self, revision: i64) {
         let with_previous = self.streams.values().any(Stream::wants_previous);
         let large = self.large.get(&self.changes, revision, with_previous);
@@ -301,8 +305,8 @@ impl Watches {
 
     // ---- Responses ------------------------------------------------------------------------------
 
-    /// A stream that has something to send. Each is returned once, until [`Watches::next_response`]
-    /// has returned none for it.
+    /// Returns the next stream that has something to send. A stream is not returned again until
+    /// [`Watches::next_response`] has returned `None` for it.
     pub fn next_ready(&mut self) -> Option<StreamId> {
         let stream = self.ready.pop_front()?;
         if let Some(it) = self.streams.get_mut(&stream) {
@@ -311,14 +315,17 @@ impl Watches {
         Some(stream)
     }
 
-    /// Whether a stream has something to send, or history to read first.
+    /// Whether the stream has a queued response, or a cursor with history to read.
     pub fn has_more(&self, stream: StreamId) -> bool {
         self.streams.get(&stream).is_some_and(Stream::has_something)
     }
 
-    /// The next response on a stream that has space. None if there is nothing to send now; if a
-    /// pass over the history has found nothing and another one is needed, it is the stream's turn
-    /// again after the others.
+    /// Returns the next response of a stream; call it when the stream can send. Returns `None` if
+    /// there is nothing to send now.
+    ///
+    /// If a pass over the history has found no events and another pass is needed, the result is
+    /// `None` too, and [`Watches::next_ready`] returns the stream again after the other ready
+    /// streams.
     pub fn next_response(&mut self, stream: StreamId) -> Option<WatchResponse> {
         let it = self.streams.get_mut(&stream)?;
         self.queued_bytes -= it.queued_bytes();

@@ -1,4 +1,4 @@
-//! A checkpoint is read back completely or not at all.
+//! Tests that a checkpoint is restored completely or not at all.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -15,8 +15,8 @@ fn put(key: &str, value: Vec<u8>) -> Command {
     })
 }
 
-/// A little of everything: removed members, history, records left by a compaction, a tombstone at
-/// its revision.
+/// Returns a store with a little of everything: a quota, history, records retained by a compaction,
+/// and a tombstone at the compact revision.
 fn small_store() -> Store {
     let commands = [
         "put k=a v=1",
@@ -38,7 +38,7 @@ fn small_store() -> Store {
     store
 }
 
-/// Many pairs, and values that each fill several blocks.
+/// Returns a store with many pairs, and with some values that each fill several blocks.
 fn large_store() -> Store {
     let mut store = Store::new();
     for at in 0..3000_u64 {
@@ -130,7 +130,7 @@ fn a_block_of_another_checkpoint_is_noticed() {
     }
 }
 
-/// Only this comparison would notice it: the state is the same, and so is its hash.
+/// Only the part's checksum can detect a swapped header: the state is the same, and so is its hash.
 #[test]
 fn a_header_with_another_applied_index_is_noticed() {
     let mut store = small_store();
@@ -161,7 +161,7 @@ fn a_length_beyond_the_bound_is_refused_at_once() {
     assert!(reader.finish().is_err());
 }
 
-/// A block with a correct checksum.
+/// Encodes a block with a correct checksum.
 fn block(kind: u8, number: u64, payload: &[u8]) -> Vec<u8> {
     let length = (payload.len() as u32).to_le_bytes();
     let covered = [&number.to_le_bytes()[..], &[kind], &length, payload].concat();
@@ -213,8 +213,8 @@ fn counters_that_would_overflow_are_rejected() {
     reader.push(&block(2, 1, &[b"\x02\x01", &sound[..]].concat())).expect("a put as it should be");
 }
 
-/// This applies to the first part: a later one may supersede records of an earlier one, and must
-/// contain deletes.
+/// Checks that a first part may contain neither superseded records nor deletes below the compact
+/// revision. A later part may supersede records of an earlier part, and must contain deletes.
 #[test]
 fn what_a_compaction_drops_is_not_in_the_first_part() {
     // Index 9, revision 5, compacted there; as a signed, revision 2 is 4. A put: table, kind, main,
@@ -236,7 +236,8 @@ fn what_a_compaction_drops_is_not_in_the_first_part() {
     }
 }
 
-/// The reader rejects items of wrong tables before any table sees them.
+/// Checks that the reader rejects the items of unknown or misordered tables before any table sees
+/// them.
 #[test]
 fn items_of_tables_out_of_order_or_unknown_are_refused() {
     let header = block(1, 0, &[&b"TENURECP\x07\x00"[..], &[9, 4, 1]].concat());

@@ -1,5 +1,5 @@
-//! What one entry may cost: its effect on the size of the state, the memory to apply it, and the
-//! work done inline.
+//! Tests of the bounds on one entry's cost: its effect on the size of the state, the memory to
+//! apply it, and the work done inline.
 
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -11,11 +11,12 @@ use tenure_store::{
 };
 
 const KEYS: usize = 3_000;
-/// The first keys have large values.
+/// The number of keys, from the first on, that have large values.
 const LARGE_KEYS: usize = 16;
 const LARGE_BYTES: usize = 256 << 10;
 const LEASE: i64 = 7;
-/// What the state counts for a record besides its key and value, and a little more for the key.
+/// The size that the state counts for a record besides its key and value, plus an allowance for the
+/// key.
 const RECORD_BYTES: u64 = 200;
 
 fn key(number: usize) -> Bytes {
@@ -58,8 +59,8 @@ fn in_session(command: Command) -> Command {
     Command::Sessions(SessionCommand { session: LEASE, serial: 1, command: Box::new(command) })
 }
 
-/// Small entries with large effects: runs of copies, of reads between writes, and of deletes, on
-/// different keys.
+/// Generates small entries with large effects: runs of copies, of reads between writes, and of
+/// deletes, on different keys.
 fn amplifying() -> impl Strategy<Value = Command> {
     let run = (0..4_u8, prop_oneof![0..4_usize, 0..KEYS / 4]);
     (vec(run, 1..4), any::<bool>()).prop_map(|(runs, has_session)| {

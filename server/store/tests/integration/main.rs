@@ -1,7 +1,7 @@
 //! The store, tested through its public interface.
 //!
-//! All of it is one test binary: each further one would compile the helpers again, and be linked by
-//! itself.
+//! All tests are in one binary: each further binary would compile the helpers again, and be linked
+//! separately.
 
 mod checkpoints;
 mod common;

@@ -11,7 +11,7 @@ use tenure_store::{Command, Store};
 use crate::common::arbitrary::{command, spoiled_command};
 use crate::common::{assert_notices_every_flipped_bit, checkpoint, restore};
 
-/// A part as stored in a file.
+/// A checkpoint part as stored in a file, with the revision and the applied index at its end.
 #[derive(Debug, Clone)]
 struct Part {
     revision: i64,
@@ -52,8 +52,8 @@ impl Machine {
         self.commands.push(command);
     }
 
-    /// Writes the changes since the first `kept` parts, and replaces all later parts by it. `None`
-    /// if that is impossible.
+    /// Writes a part with the changes since the first `kept` parts, which replaces all later parts.
+    /// Returns `None` if such a part cannot be written.
     fn write_part(&mut self, kept: usize) -> Option<()> {
         let snapshot = self.store.snapshot();
         let since = kept.checked_sub(1).map_or(0, |last| self.parts[last].revision);
@@ -89,7 +89,8 @@ impl Machine {
         restore(&bytes.concat()).expect("parts that follow each other")
     }
 
-    /// Receives what it lacks of another member's checkpoint, and stores it after its own parts.
+    /// Receives the parts of another member's checkpoint that this member lacks, and stores them
+    /// after its own parts.
     fn receive_from(&mut self, other: &Machine) {
         let Some(last) = other.parts.last() else { return };
         if last.applied_index <= self.store.applied_index() {
@@ -116,7 +117,8 @@ impl Machine {
         assert_eq!(self.store.state_hash(), other.read().state_hash());
     }
 
-    /// Compares everything that is visible of a state, between the checkpoint and memory.
+    /// Asserts that the state restored from the parts equals the store in everything that is
+    /// visible.
     fn compare(&self) {
         let read = self.read();
         read.check_invariants();
@@ -148,12 +150,13 @@ enum Step {
     Command(Command),
     /// A compaction this many revisions before the latest.
     Compact(i64),
-    /// A part that replaces a random number of others.
+    /// A part that replaces a random number of the latest parts.
     Part(Index),
-    /// A part that replaces no other.
+    /// A part that is appended without replacing any.
     ShortPart,
     Restart,
-    /// Records below the first part are discarded, as when that part is durable.
+    /// Discarding the compacted tombstones up to the end of the first part, as when that part is
+    /// durable.
     Forget,
 }
 
@@ -201,8 +204,8 @@ proptest! {
         }
     }
 
-    /// One member leads. The other applies the same commands later, takes parts at other times, and
-    /// receives what it lacks of the leader's checkpoint.
+    /// Simulates a leader and a follower. The follower applies the same commands later, writes
+    /// parts at other times, and receives the parts of the leader's checkpoint that it lacks.
     #[test]
     fn p3_missing_parts_bring_a_follower_to_the_leaders_state(
         steps in vec((any::<bool>(), step(), 0..9_u8), 1..150),
@@ -248,7 +251,7 @@ proptest! {
         Machine::new().receive_from(&leader);
     }
 
-    /// Invented bytes with correct checksums.
+    /// Corrupts a byte of a part, and recomputes the checksums so that the reader parses it.
     #[test]
     fn no_part_makes_the_reader_panic(
         part in any::<Index>(), block in any::<Index>(), at in any::<Index>(), flip in 1..=u8::MAX,
@@ -266,7 +269,7 @@ proptest! {
     }
 }
 
-/// The difficult case: a key is in an older part, is deleted after that, and the delete is
+/// Covers the difficult case: a key is in an older part, is deleted after that, and the delete is
 /// compacted before the next part.
 #[test]
 fn p3_a_delete_that_was_compacted_away_stays_deleted() {
@@ -344,7 +347,7 @@ fn p3_discarded_tombstones_prevent_an_incremental_part() {
     machine.compare();
 }
 
-/// With a delete that is compacted between any two parts.
+/// Returns a checkpoint of three parts, with a compacted delete between any two of them.
 fn three_parts() -> [Vec<u8>; 3] {
     let mut machine = Machine::new();
     machine.run_all(&["put k=a v=1", "put k=b v=1", "quota gib=1"]);
@@ -376,8 +379,8 @@ fn every_flipped_bit_of_any_part_is_noticed() {
     assert_notices_every_flipped_bit(three_parts().concat());
 }
 
-/// At the end of each part the result is a valid state; its applied index shows that it is an older
-/// one.
+/// Checks that a truncation is detected, unless it is at the end of a part. There the result is a
+/// valid state, whose applied index shows that it is older.
 #[test]
 fn truncation_is_detected_or_yields_an_older_state() {
     let parts = three_parts();
@@ -409,7 +412,8 @@ fn parts_that_do_not_follow_each_other_are_refused() {
     }
 }
 
-/// Another member's parts may begin with what ours hold already.
+/// Checks that repeated parts are skipped: another member's parts may begin with changes that this
+/// member already has.
 #[test]
 fn already_applied_parts_are_skipped() {
     let [first, second, third] = &three_parts();
@@ -425,7 +429,7 @@ fn already_applied_parts_are_skipped() {
     }
 }
 
-/// Two parts that do not change the revision differ only in the applied index.
+/// Covers two parts with the same revision, which differ only in the applied index.
 #[test]
 fn a_duplicate_part_without_records_is_skipped() {
     let mut machine = Machine::new();
@@ -471,7 +475,7 @@ fn writing_a_part_based_on_a_future_revision_panics() {
     let _ = Writer::part(Store::new().snapshot(), 2);
 }
 
-/// The kinds and payloads of the blocks of a part.
+/// Splits a part into the kinds and payloads of its blocks.
 fn blocks_of(mut bytes: &[u8]) -> Vec<(u8, Vec<u8>)> {
     let mut blocks = Vec::new();
     while let [kind, a, b, c, d, rest @ ..] = bytes {
@@ -482,7 +486,7 @@ fn blocks_of(mut bytes: &[u8]) -> Vec<(u8, Vec<u8>)> {
     blocks
 }
 
-/// A part of these blocks, with all checksums right.
+/// Encodes these blocks as a part, with all checksums recomputed.
 fn sealed(blocks: Vec<(u8, Vec<u8>)>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (number, (kind, mut payload)) in blocks.into_iter().enumerate() {

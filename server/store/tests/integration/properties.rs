@@ -1,5 +1,5 @@
-//! Random commands on the store and on a simple model, which must agree; and arbitrary bytes, which
-//! must do no harm.
+//! Property tests: random commands must give the same results in the store and in a simple model,
+//! and arbitrary bytes must do no harm.
 
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -13,7 +13,7 @@ use crate::common::arbitrary::{command, range, usual_command};
 use crate::common::model::Model;
 use crate::common::{checkpoint, restore};
 
-/// Applies a command to both, and compares the responses.
+/// Applies a command to the store and to the model, and compares the responses.
 fn apply_to_both(store: &mut Store, model: &mut Model, command: &Command) {
     model.now_s += 1;
     store.set_time(model.now_s as u64 * 1_000_000);
@@ -60,7 +60,7 @@ fn compare_all(store: &Store, model: &Model) {
 }
 
 proptest! {
-    /// The state is the same whether the response is needed or not.
+    /// Checks that the state is the same whether responses are built, deferred or omitted.
     #[test]
     fn state_is_the_same_whether_or_not_responses_are_built(commands in vec(command(), 0..60)) {
         let [mut all, mut lazy, mut silent] = [Store::new(), Store::new(), Store::new()];
@@ -92,7 +92,7 @@ proptest! {
         }
     }
 
-    /// Behaviour M1, and P2 for the store that is restored from a checkpoint.
+    /// Checks behaviour M1, and P2 for the store that is restored from a checkpoint.
     #[test]
     fn a_replica_restored_from_any_checkpoint_stays_equal(
         commands in vec(command(), 1..60),

@@ -1,4 +1,4 @@
-//! What callers of the store can rely on, and what they must not do.
+//! Tests of the store's contract: its guarantees to callers, and the misuses that it detects.
 
 use bytes::Bytes;
 use tenure_store::{
@@ -44,7 +44,8 @@ fn an_entry_without_a_command_moves_only_the_index() {
     assert_eq!((store.applied_index(), store.revision(), store.state_hash()), (1, 1, before));
 }
 
-/// A slice of the entry would keep the whole buffer in which it arrived.
+/// The store must copy keys and values: a slice of the entry would keep alive the whole buffer in
+/// which the entry arrived.
 #[test]
 fn keys_and_values_are_copied_out_of_the_entry() {
     let entry = Bytes::from(vec![7_u8; 1000]);
@@ -83,7 +84,7 @@ fn a_million_nested_transactions_are_rejected() {
     assert_eq!(Command::decode(&bytes.into()), Err(DecodeError::TooDeep));
 }
 
-/// The count says four billion operations, but the entry has none.
+/// Decodes a transaction that claims four billion comparisons, but has none.
 #[test]
 fn an_oversized_list_length_is_rejected_without_allocating() {
     let bytes = Bytes::from_static(&[2, 2, 3, 0xff, 0xff, 0xff, 0xff, 0x0f]);
@@ -95,7 +96,8 @@ fn a_command_of_a_later_format_reports_an_unknown_version() {
     assert_eq!(Command::decode(&Bytes::from_static(&[3, 1])), Err(DecodeError::UnknownVersion(3)));
 }
 
-/// etcd answers such a transaction from local state, which the client did not request.
+/// etcd serves a transaction with only comparisons from local state, although the client did not
+/// ask for that; Tenure does not.
 #[test]
 fn a_comparison_only_transaction_is_not_a_serializable_read() {
     assert!(TxnRequest::default().is_read_only());
@@ -138,8 +140,8 @@ fn the_state_hash_is_the_same_in_every_version() {
     assert_eq!(machine.store.state_hash().to_string(), "46bf72485090048c");
 }
 
-/// Members of etcd 3.4.16 have hashed one password with different salts, and must still find their
-/// states equal.
+/// Members of etcd 3.4.16 hash one password with different salts. After a migration their states
+/// must still be equal.
 #[test]
 fn the_state_hash_does_not_depend_on_the_salt_of_a_password() {
     let hash = |password: Option<&'static str>| {
@@ -152,8 +154,8 @@ fn the_state_hash_does_not_depend_on_the_salt_of_a_password() {
     assert_ne!(hash(Some("$2a$04$one")), hash(None));
 }
 
-/// Enough changes to go from milestone to milestone, with deletes in between, and across a
-/// compaction.
+/// Reads the history of a key with enough changes to skip from milestone to milestone, with deletes
+/// in between, and across a compaction.
 #[test]
 fn every_value_of_a_key_that_changed_a_thousand_times_is_found() {
     let mut store = Store::new();
@@ -191,7 +193,7 @@ fn every_value_of_a_key_that_changed_a_thousand_times_is_found() {
     );
 }
 
-/// This many keys, each in its own revision.
+/// Returns a store with this many keys, each put in its own revision.
 fn with_keys(keys: u64) -> Store {
     let mut store = Store::new();
     for index in 1..=keys {
@@ -209,8 +211,8 @@ fn all() -> RangeRequest {
     RangeRequest { key: "0".into(), range_end: "1".into(), ..RangeRequest::default() }
 }
 
-/// A large read sees the earlier writes of its transaction, but none that came after it, neither
-/// there nor in a later entry.
+/// A large read sees the earlier writes of its transaction, but no later write of that transaction
+/// or of a later entry.
 #[test]
 fn a_deferred_read_sees_the_state_at_its_position_in_the_transaction() {
     let [mut at_once, mut lazy] = [with_keys(3_000), with_keys(3_000)];
@@ -256,8 +258,8 @@ fn a_deferred_read_sees_the_state_at_its_position_in_the_transaction() {
     assert_eq!(reads, 3);
 }
 
-/// Five kilobytes that request 25 million pairs cost nothing if no client waits for the response,
-/// and very little otherwise.
+/// A transaction that requests a billion pairs must not create them: no response is built if no
+/// client waits, and otherwise the reads are deferred.
 #[test]
 fn a_transaction_with_many_large_ranges_does_not_materialize_them() {
     let mut store = with_keys(10_000);
@@ -300,14 +302,15 @@ fn a_writing_transaction_compares_a_limited_number_of_keys() {
     let one_more = [vec![holds_for_all.clone(); COMPARES], vec![holds_for_all.clone()]].concat();
     assert_eq!(succeeded(&mut store, &txn(one_more)), Err(Rejection::TooManyOps));
     assert_eq!(store.state_hash(), before, "what is refused changes nothing");
-    // A read that is aborted costs what it has looked at.
+    // The comparisons stop at the first that fails, and only the examined keys count.
     assert_eq!(
         succeeded(&mut store, &txn([vec![fails_at_once; 1], vec![holds_for_all; 1_000]].concat())),
         Ok(false)
     );
 }
 
-/// Many keys are deleted differently from a few; the remaining keys and the history are the same.
+/// Covers the bulk delete of many keys, which takes a different code path than a delete of a few.
+/// The remaining keys and the history must be the same.
 #[test]
 fn a_delete_of_many_keys_does_what_deletes_of_each_do() {
     const KEYS: u64 = 3_000;
@@ -337,7 +340,8 @@ fn a_delete_of_many_keys_does_what_deletes_of_each_do() {
     }
 }
 
-/// What etcd 3.7.3 returned while it remembered its compactions, after the same commands.
+/// Compares with the hashes that etcd 3.7.3 returned after the same commands, while it still cached
+/// the hashes of its compactions.
 #[test]
 fn compaction_hash_matches_etcd() {
     let delete = |key: &'static str| {
@@ -379,7 +383,8 @@ fn compaction_hash_matches_etcd() {
     assert_eq!(compact(&mut apply, 15), (3_473_955_865, 14));
 }
 
-/// A member that has imported the database of an older etcd lacks that tombstone.
+/// A member that has imported the database of an older etcd lacks the tombstones at the compact
+/// revision, so they must not affect the state hash.
 #[test]
 fn members_do_not_compare_a_tombstone_at_the_compact_revision() {
     let hashes = ["a", "b"].map(|key| {

@@ -4,10 +4,9 @@
 //! Operations are written as in `tests/etcd/record/op.go`, a transaction in quotes as one argument.
 //! In addition:
 //!
-//! - `changes from=N`: the changes that a watch from there would report;
+//! - `changes from=N`: the changes that a watch from revision N would report;
 //! - `snapshot NAME`, and `on=NAME` with a read: the state at that moment;
-//! - `member`, `members`, `state`: the members, and revision, compact revision, index, number of
-//!   keys and size;
+//! - `state`: the revision, compact revision, applied index, number of keys and size;
 //! - `replica`: a second store applies all commands so far, with a checkpoint and restart in the
 //!   middle, and must be equal.
 //!
@@ -113,7 +112,7 @@ fn words(line: &Line) -> String {
     let arguments = line.args.iter().map(|argument| match argument {
         Argument::KeyValue(key, value) => format!(" {key}={value}"),
         Argument::Positional(value) => format!(" {value}"),
-        // This enumeration is not ours, and may grow.
+        // This enum belongs to another crate, and may get more variants.
         other => panic!("{other} is no argument of a transcript"),
     });
     arguments.fold(line.name.clone(), |all, argument| all + &argument)

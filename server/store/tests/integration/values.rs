@@ -1,4 +1,5 @@
-//! Where a store keeps its values changes nothing that members compare or clients see.
+//! Tests that the location of values, in memory or in files, affects nothing that members compare
+//! or clients see.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,7 +19,8 @@ use tenure_store::{
 use crate::common::arbitrary::{range, usual_command};
 use crate::common::{checkpoint, restore};
 
-/// One file with all values. While it `is_damaged`, each has an extra byte.
+/// A fake value file that has all values. While `is_damaged` is set, each value that it returns has
+/// an extra byte.
 #[derive(Clone, Debug, Default)]
 struct File {
     values: BTreeMap<Revision, Bytes>,
@@ -97,7 +99,7 @@ proptest! {
             }
             let before = store.state_hash();
             let expected = plain.apply_lazily(index, command);
-            // It panics if a command that is not heavy reads the file.
+            // `apply_lazily` panics if a command that is not heavy reads the file.
             let applied = if store.is_heavy(command, 256) {
                 let needed = store.snapshot().needed_values(command);
                 file.is_damaged.store(true, Ordering::Relaxed);

@@ -1,5 +1,5 @@
-//! Every response is the one that etcd 3.7.3 gave: files recorded by `tests/etcd/record`, replayed
-//! here.
+//! Replays the requests that `tests/etcd/record` recorded from etcd 3.7.3, and checks that every
+//! response is the same.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use tenure_store::Limits;
 
 use crate::common::{Machine, parse};
 
-/// `maxTxnOps` in `tests/etcd/record/main.go`.
+/// The limits with which etcd was recorded: `maxTxnOps` in `tests/etcd/record/main.go`.
 const LIMITS: Limits = Limits { max_txn_ops: 8 };
 
 /// Replays a file and counts the responses that were compared.

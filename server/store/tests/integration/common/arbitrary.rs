@@ -125,7 +125,7 @@ fn lease_command() -> impl Strategy<Value = LeaseCommand> {
     ]
 }
 
-/// Changes of few users and roles, so that they often concern the same ones.
+/// Generates changes of a few users and roles, so that commands often concern the same names.
 fn user_command() -> impl Strategy<Value = UserCommand> {
     let name = || prop_oneof![2 => Just(ROOT.to_owned()), 1 => Just("a".to_owned()), 1 => Just("b".to_owned())];
     let password = || Just(Bytes::from_static(b"hash"));
@@ -162,8 +162,8 @@ fn caller() -> impl Strategy<Value = Caller> {
     ]
 }
 
-/// Any command that is not about users, including those that the checks reject: the result of
-/// applying must not depend on the checks.
+/// Generates any command that is not about users or znodes, including commands that validation
+/// rejects: the result of applying must not depend on prior validation.
 pub(crate) fn usual_command() -> impl Strategy<Value = Command> {
     let plain = || {
         prop_oneof![
@@ -176,7 +176,7 @@ pub(crate) fn usual_command() -> impl Strategy<Value = Command> {
                 let target = target.map(|(major, minor)| ApiVersion { major, minor });
                 Command::Cluster(ClusterCommand::Downgrade(target))
             }),
-            // The other alarms would refuse whatever follows.
+            // The other kinds of alarms would reject most of the following commands.
             1 => (any::<bool>(), 1..4_u64).prop_map(|(is_raised, member)| {
                 let change = if is_raised { ClusterCommand::Raise } else { ClusterCommand::Disarm };
                 Command::Cluster(change(Alarm { kind: AlarmKind::Diverged, member }))
@@ -191,7 +191,7 @@ pub(crate) fn usual_command() -> impl Strategy<Value = Command> {
     prop_oneof![4 => plain(), 1 => once]
 }
 
-/// Any command.
+/// Generates any command that is not about znodes, sometimes with a caller.
 pub(crate) fn command() -> impl Strategy<Value = Command> {
     let anybodys = prop_oneof![6 => usual_command(), 1 => user_command().prop_map(Command::Users)];
     (option::weighted(0.3, caller()), anybodys).prop_map(|(caller, command)| match caller {
@@ -200,8 +200,8 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
     })
 }
 
-/// A command that only a member with a bug could send: with an empty key, or with a key that a
-/// transaction changes twice.
+/// Generates commands that only a member with a bug could propose: with an empty key, or with a key
+/// that a transaction changes twice. Commands of other kinds are left valid.
 pub(crate) fn spoiled_command() -> impl Strategy<Value = Command> {
     (command(), any::<bool>()).prop_map(|(command, doubles)| match command {
         Command::Keys(KeyCommand::Put(put)) => {

@@ -1,4 +1,4 @@
-//! One notation for requests and answers, shared by the vectors recorded from etcd
+//! One notation for requests and responses, shared by the vectors recorded from etcd
 //! (`tests/etcd/record` has the same in Go) and by the transcripts.
 
 pub(crate) mod arbitrary;
@@ -13,7 +13,7 @@ use tenure_store::{
     check_txn,
 };
 
-/// A line of a vector or a transcript.
+/// The operation on one line of a vector or a transcript.
 #[derive(Debug, Clone)]
 pub(crate) enum Operation {
     Command(Command),
@@ -22,8 +22,8 @@ pub(crate) enum Operation {
     Restart,
 }
 
-/// A store as a server would use it: checks first, commands through their bytes, reads on
-/// snapshots.
+/// A driver that uses a store as a server would: it validates requests, encodes and decodes
+/// commands, and reads from snapshots.
 pub(crate) struct Machine {
     pub(crate) store: Store,
     pub(crate) limits: Limits,
@@ -34,7 +34,7 @@ impl Machine {
         Self { store: Store::new(), limits }
     }
 
-    /// Executes an operation and returns the response in the notation.
+    /// Executes an operation, and returns the response in the tests' notation.
     pub(crate) fn run(&mut self, operation: &Operation) -> String {
         let response = match operation {
             Operation::Command(Command::Keys(KeyCommand::Txn(txn))) if txn.is_read_only() => {
@@ -78,7 +78,7 @@ impl Machine {
         Ok(render::txn(&self.store.snapshot().read_txn(request)?))
     }
 
-    /// Continues with the store as restored from a checkpoint.
+    /// Replaces the store by a copy that is restored from its checkpoint.
     pub(crate) fn restart(&mut self) {
         let restored = restore(&checkpoint(&self.store)).expect("a checkpoint can be read");
         restored.check_invariants();
@@ -89,7 +89,7 @@ impl Machine {
     }
 }
 
-/// The bytes of a checkpoint.
+/// Returns a complete checkpoint of `store`, as bytes.
 pub(crate) fn checkpoint(store: &Store) -> Vec<u8> {
     Writer::new(store.snapshot()).flatten().collect()
 }
@@ -100,7 +100,7 @@ pub(crate) fn restore(bytes: &[u8]) -> Result<Store, tenure_store::checkpoint::C
     reader.finish()
 }
 
-/// A checkpoint with any single flipped bit is rejected.
+/// Asserts that the checkpoint is rejected if any single bit of it is flipped.
 pub(crate) fn assert_notices_every_flipped_bit(mut bytes: Vec<u8>) {
     for at in 0..bytes.len() {
         for bit in 0..8 {

@@ -14,17 +14,18 @@ use tenure_store::{
 
 #[derive(Clone)]
 pub(crate) struct Model {
-    /// Every pair put, and for every delete a pair of version 0.
+    /// Every change in order: the pair of each put, and a pair of version 0 for each delete.
     pub(crate) changes: Vec<KeyValue>,
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
-    /// Id, duration and expiry, in seconds.
+    /// The id, TTL and expiry time of each lease; times are in seconds.
     pub(crate) leases: Vec<(i64, i64, i64)>,
-    /// What came of the writes of sessions: session, serial number, revision, answer.
+    /// The kept results of the sessions' writes: session, serial number, revision and response.
     pub(crate) responses: Vec<(i64, u64, i64, Result<Response, Rejection>)>,
-    /// The revision after the last command, or after the first time that it was applied.
+    /// The revision that the last command reports: for a session's retry, that of the first
+    /// execution.
     pub(crate) answered_revision: i64,
-    /// When the next command is applied, in seconds.
+    /// The time at which the next command is applied, in seconds.
     pub(crate) now_s: i64,
 }
 
@@ -260,7 +261,8 @@ impl Model {
         })
     }
 
-    /// An unset operation is found while the path is chosen, before any other error.
+    /// Checks the branch that a transaction takes. An unset operation is found while the branch is
+    /// chosen, and so is reported before any other error.
     fn check_txn(&self, request: &TxnRequest) -> Result<(), Rejection> {
         if self.has_unset(request) {
             return Err(Rejection::KeyNotFound);
@@ -302,7 +304,7 @@ impl Model {
         }
     }
 
-    /// `before` determines the branches; `self` is changed.
+    /// Executes a transaction on `self`. Its comparisons are evaluated on the state `before` it.
     fn run(&mut self, before: &Self, request: &TxnRequest) -> Vec<ResponseOp> {
         let run_op = |op: &RequestOp| match op {
             RequestOp::Range(range) => ResponseOp::Range(self.range(range).expect("checked")),

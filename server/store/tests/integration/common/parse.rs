@@ -13,7 +13,7 @@ use super::Operation;
 /// The remaining words of a line.
 struct Words<'a>(std::iter::Peekable<std::str::SplitWhitespace<'a>>);
 
-/// Reads a line.
+/// Parses one line into an operation.
 pub(crate) fn operation(line: &str) -> Operation {
     let mut words = Words(line.split_whitespace().peekable());
     let operation = match words.next() {
@@ -52,7 +52,8 @@ impl<'a> Words<'a> {
         self.0.next_if_eq(&word).is_some()
     }
 
-    /// `name=value` and `name` words up to the next bracket or the end.
+    /// Consumes the `name=value` and `name` words up to the next parenthesis or the end of the
+    /// line.
     fn arguments(&mut self) -> Arguments<'a> {
         let mut arguments = Arguments::new();
         while let Some(word) = self.0.next_if(|word| !["(", ")"].contains(word)) {
@@ -63,7 +64,7 @@ impl<'a> Words<'a> {
     }
 }
 
-/// `\xNN` is a byte.
+/// Converts text to bytes, in which `\xNN` stands for one byte.
 fn unescape(text: Option<&&str>) -> Bytes {
     let mut bytes = Vec::new();
     let mut rest = text.copied().unwrap_or_default();
@@ -171,7 +172,7 @@ fn ops(words: &mut Words<'_>) -> Vec<RequestOp> {
     ops
 }
 
-/// `target key relation operand`; a range goes into the key as `key..end`.
+/// Parses a comparison, `target key relation operand`. A range is written as `key..end`.
 fn compare(words: &mut Words<'_>) -> Compare {
     let target = words.next();
     let keys = words.next();

@@ -7,7 +7,7 @@ use tenure_store::{
     PutResponse, RangeResponse, Rejection, Response, ResponseOp, TxnResponse,
 };
 
-/// The text that etcd's clients see.
+/// Formats a rejection, with etcd's error text where the recorded vectors need it.
 pub(crate) fn rejection(rejection: Rejection) -> String {
     let message = match rejection {
         Rejection::EmptyKey => "key is not provided",
@@ -63,7 +63,7 @@ pub(crate) fn escape(bytes: &[u8]) -> String {
     })
 }
 
-/// Key, value, and the create revision, mod revision, version and lease.
+/// Formats a pair: key, value, create revision, mod revision, version and lease.
 fn kv(kv: &KeyValue) -> String {
     let KeyValue { key, create_revision, mod_revision, version, value, lease } = kv;
     format!(
@@ -73,7 +73,7 @@ fn kv(kv: &KeyValue) -> String {
     )
 }
 
-/// Puts a space before each.
+/// Concatenates the texts, with a space before each.
 fn spaced(texts: impl Iterator<Item = String>) -> String {
     texts.fold(String::new(), |all, text| all + " " + &text)
 }
