@@ -1,4 +1,5 @@
-//! The messages between members: Raft's messages, and what a follower forwards to the leader.
+//! The messages between members: Raft's messages, forwarded requests, and the replica's own
+//! reports.
 
 use bytes::Bytes;
 use tenure_raft::{ClusterTime, EntryId, Envelope, Index, Message, NodeId, Term};
@@ -12,118 +13,126 @@ use crate::settlement::StateReport;
 pub enum PeerMessage {
     /// A Raft message.
     Raft(Envelope),
-    /// Writes for the leader.
+    /// Writes that a follower forwards to the leader.
     Forward(Forward),
     /// Forwarded writes that the leader rejected.
     ForwardRefused(ForwardRefused),
-    /// Asks whether the leader has received certain writes.
+    /// A follower's query whether the leader has received certain forwarded writes.
     ForwardProbe(ForwardProbe),
-    /// The writes that the leader did not receive.
+    /// The leader's response to a probe: the forwarded writes that it has not received.
     ForwardMissing(ForwardMissing),
     /// A membership change request, for the leader.
     ChangeMembers(ChangeMembers),
-    /// The result of such a change.
+    /// The leader's response to a membership change request.
     MembersChanged(MembersChanged),
-    /// Whether the sender's disk is low on space. Sent when that changes, and repeatedly while the
-    /// disk is short.
+    /// A report of whether the sender lacks disk space. It is sent when that changes, and
+    /// periodically while space is lacking.
     DiskSpace {
-        /// Whether the disk is low on space.
+        /// Whether the sender's disk is low on space, or its state exceeds the quota.
         is_short: bool,
     },
-    /// The last durable log index of each member.
+    /// The leader's periodic broadcast of the last durable log index of each member.
     Acknowledged(Acknowledged),
-    /// What a follower has applied, for the leader. The leader returns it if its own log
-    /// contradicts it.
+    /// A follower's report to the leader of the entries that it has applied. The leader sends the
+    /// report back if it contradicts the leader's log.
     LogHash(LogHash),
-    /// The sender's state after an entry, for the leader.
+    /// A follower's report to the leader of its state hash after an entry.
     StateHash {
-        /// The index of the entry.
+        /// The index of the last entry that the state includes.
         index: u64,
         /// The hash of the state.
         hash: u64,
     },
-    /// The state that the sender has inherited, for the leader; none if it is asked, and has no
-    /// such state to compare.
+    /// A member's report to the leader of its inherited state. `None` is the response to a query if
+    /// the member has no such state to compare.
     StateReport(Option<StateReport>),
-    /// Asks for that report before a snapshot is sent.
+    /// The leader's request for a `StateReport`, before it sends the member a snapshot.
     StateQuery(StateQuery),
-    /// Help for a member with damaged or obsolete files.
+    /// A request or response for repairing damaged files, or replacing obsolete files.
     Repair(Repair),
-    /// A command that extends timers, for whichever voter leads.
+    /// A command that extends timers. It is sent to all voters, and the leader among them appends
+    /// it.
     ExtendTimers(ExtendTimers),
-    /// The response of a voter that has appended that command, or does not lead.
+    /// A voter's response to `ExtendTimers`. A leader responds only after it has appended the
+    /// command.
     ExtendTimersReply(ExtendTimersReply),
 }
 
-/// See [`Replica::extend_timers`](crate::Replica::extend_timers).
+/// A request to all voters to extend timers: see
+/// [`Replica::extend_timers`](crate::Replica::extend_timers).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExtendTimers {
     /// The sender's boot number.
     pub boot: u64,
-    /// The sender's number for the request.
+    /// The sender's id for the request.
     pub number: RequestId,
-    /// The command with its header.
+    /// The encoded command, with its header.
     pub command: Bytes,
 }
 
 /// The response to [`ExtendTimers`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ExtendTimersReply {
-    /// The receiver's boot number.
+    /// The boot number of the member that sent the request.
     pub boot: u64,
-    /// The receiver's number for the request.
+    /// The id of the request, as assigned by the member that sent it.
     pub number: RequestId,
-    /// The sender has voted in no later term, and has no entry of one.
+    /// An upper bound on the terms in which the responder has voted, and on the terms of its log
+    /// entries.
     pub voted_term: Term,
-    /// The last term that it has led since its start, or 0.
+    /// The last term that the responder has led since its start, or 0.
     pub led_term: Term,
-    /// The time of the last entry that it has applied.
+    /// The cluster time of the last entry that the responder has applied.
     pub applied_time: ClusterTime,
-    /// A checksum of the voters in its latest configuration.
+    /// A checksum of the voters in the responder's latest configuration.
     pub voters_hash: u32,
 }
 
-/// The leader's question to a member whose inherited state it has not seen.
+/// The leader's request for the report of a member whose inherited state it has not compared yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StateQuery {
     /// The leader's term.
     pub term: Term,
-    /// The last inherited entry.
+    /// The last entry that the cluster inherited from the predecessor.
     pub last: EntryId,
-    /// The [hash of the data](crate::Digest::data_hash) that the leader had after it.
+    /// The [data hash](crate::Digest::data_hash) of the chosen state after the entry `last`.
     pub data_hash: u64,
 }
 
-/// Help for a member with damaged or obsolete files. Each request is repeated as long as it is
-/// needed.
+/// A message for repairing a member's damaged files, or replacing its obsolete files. Each request
+/// is resent for as long as it is needed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Repair {
-    /// From [`Repair::repair_request`](crate::capability::Repair::repair_request), for all other
-    /// members.
+    /// A request for damaged data, from
+    /// [`Repair::repair_request`](crate::capability::Repair::repair_request). It is sent to all
+    /// other members.
     Request(Bytes),
-    /// From [`Repair::serve_repair`](crate::capability::Repair::serve_repair); empty if the sender
-    /// has none of the data.
+    /// The response to a request, from
+    /// [`Repair::serve_repair`](crate::capability::Repair::serve_repair). Empty if the sender has
+    /// none of the data.
     Response(Bytes),
-    /// For the leader: the sender cannot apply the entry at this index, and needs a snapshot that
-    /// covers it.
+    /// A request to the leader for a snapshot that covers this index, whose entry the sender cannot
+    /// apply.
     NeedsSnapshot(Index),
-    /// For the leader: the sender needs an entry after this index, to take a checkpoint at.
+    /// A request to the leader to append an entry after this index, because the sender needs a new
+    /// entry to take another checkpoint.
     NeedsEntry(Index),
 }
 
-/// The entries that a follower has applied.
+/// A follower's report of the entries that it has applied, which the leader checks against its own
+/// log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogHash {
     /// The follower's term.
     pub term: Term,
-    /// The last of them.
+    /// The last entry that the follower has applied.
     pub applied: EntryId,
-    /// A hash of all of them.
+    /// The hash of the follower's log up to and including `applied`.
     pub hash: u64,
 }
 
-/// Sent by a leader to all members from time to time. A member that comes back with less was
-/// restored from an older copy.
+/// The leader's periodic report to all members of how much of the log each member has acknowledged.
+/// A member that later has a shorter log was rolled back to an older copy of its data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Acknowledged {
     /// The leader's term.
@@ -137,120 +146,123 @@ pub struct Acknowledged {
 /// The progress of a continuous backup. Times are in microseconds since 1970, and 0 if unknown.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Archived {
-    /// The backup no longer needs the entries up to this index.
+    /// The index up to which the backup no longer needs the log's entries.
     pub index: Index,
-    /// The name of the object that ends at that index.
+    /// The name of the backup object that ends at `index`.
     pub object: String,
     /// The time of the newest state that was uploaded.
     pub uploaded_us: u64,
-    /// The time of the newest state whose objects were all read back, beginning with a snapshot.
+    /// The time of the newest state whose objects, from a snapshot on, were all verified by reading
+    /// them back.
     pub verified_us: u64,
     /// The time of the last successful replay of the whole backup.
     pub replayed_us: u64,
 }
 
-/// Writes that a follower received from clients, on their way to the leader.
+/// A batch of client writes that a follower forwards to the leader.
 ///
-/// They are meant only for the leader *of `term`*. So once the sender has applied an entry of a
-/// later term, it knows that the writes not applied by then never will be, and may try again.
+/// Only the leader *of `term`* may append the writes. Once the sender has applied an entry of a
+/// later term, any write that is not applied by then never will be, and can safely be retried.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Forward {
-    /// The term of the leader that they are for.
+    /// The term whose leader may append the writes.
     pub term: Term,
     /// The sender's boot number.
     pub boot: u64,
-    /// All attempts below this one are finished: the leader need not remember them, and does not
-    /// take them again.
+    /// The sender's oldest unfinished attempt. The leader may forget all earlier attempts, and
+    /// ignores duplicates of them.
     pub oldest_attempt: u64,
-    /// The commands with their headers, ascending by attempt.
+    /// The encoded commands with their headers, ascending by attempt.
     pub commands: Vec<Bytes>,
 }
 
-/// Attempts that the receiver rejected, and will never accept in that term.
+/// The response to forwarded writes that the responder has rejected. It will never accept these
+/// attempts in that term.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ForwardRefused {
-    /// The term they were for.
+    /// The term that the attempts were forwarded for.
     pub term: Term,
-    /// The original sender's boot number.
+    /// The boot number of the member that forwarded the writes.
     pub boot: u64,
-    /// The attempts.
+    /// The numbers of the rejected attempts.
     pub attempts: Vec<u64>,
-    /// The reason.
+    /// The reason for the rejection.
     pub why: ForwardRefusal,
 }
 
-/// Why a forwarded write was rejected.
+/// The reason why a forwarded write was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ForwardRefusal {
-    /// The receiver does not lead that term (any longer), or is transferring its leadership.
+    /// The receiver no longer leads the write's term, or is transferring its leadership.
     NotLeader,
-    /// The leader has too many uncommitted entries.
+    /// The leader has too many uncommitted entries, or the command exceeds the leader's size limit.
     Overloaded,
-    /// Too few members have space for the write on their disks.
+    /// No quorum of members has disk space for the write.
     NoSpace,
-    /// The leader cannot read the command, or the command breaks a rule that the sender does not
-    /// know: the two have different versions.
+    /// The leader cannot decode the command, or finds it invalid. This happens when the sender runs
+    /// a different release.
     Unsupported,
 }
 
-/// Asks the leader of a term which of these attempts did not arrive. It is sent behind them.
+/// A follower's query to the leader of a term, to find out which of its forwarded attempts were
+/// lost. The probe is sent in the same lane as the attempts, so it cannot overtake them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ForwardProbe {
-    /// The term that they were for.
+    /// The term that the attempts were forwarded for.
     pub term: Term,
     /// The sender's boot number.
     pub boot: u64,
-    /// All attempts before this one are finished.
+    /// The sender's oldest unfinished attempt. All earlier attempts are finished.
     pub oldest_attempt: u64,
-    /// The attempts, ascending.
+    /// The numbers of the attempts to check, ascending.
     pub attempts: Vec<u64>,
 }
 
-/// The response to a [`ForwardProbe`], if an attempt did not arrive.
+/// The leader's response to a [`ForwardProbe`], sent only if an attempt has not arrived.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ForwardMissing {
-    /// The term that they were for.
+    /// The term that the attempts were forwarded for.
     pub term: Term,
-    /// The receiver's boot number.
+    /// The boot number of the member that sent the probe.
     pub boot: u64,
-    /// The attempts to send again.
+    /// The numbers of the attempts that did not arrive, and must be resent.
     pub attempts: Vec<u64>,
 }
 
-/// A membership change that a client requested from the sender. Only the leader responds.
+/// A membership change request that a member forwards to the leader. Any other receiver ignores it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ChangeMembers {
-    /// The term whose leader is asked.
+    /// The term whose leader may carry out the change.
     pub term: Term,
     /// The sender's boot number.
     pub boot: u64,
-    /// The sender's number for it.
+    /// The sender's id for the request.
     pub number: RequestId,
-    /// The change.
+    /// The requested change.
     pub change: MemberChange,
-    /// Make the change even if the reachable members would not be a quorum afterwards.
+    /// Whether to make the change even if the reachable members would not form a quorum afterwards.
     pub force: bool,
-    /// For
+    /// The client's credentials, if any, which the leader passes to
     /// [`ClusterHooks::may_change_members`](crate::capability::ClusterHooks::may_change_members).
-    /// Not empty.
+    /// Never an empty byte string.
     pub caller: Option<Bytes>,
 }
 
 /// The response to a [`ChangeMembers`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MembersChanged {
-    /// The term whose leader answers.
+    /// The term of the leader that responds.
     pub term: Term,
-    /// The receiver's boot number.
+    /// The boot number of the member that sent the request.
     pub boot: u64,
-    /// The receiver's number for the change.
+    /// The id of the request, as assigned by the member that sent it.
     pub number: RequestId,
-    /// The result.
+    /// The result of the change.
     pub response: ChangeResponse,
 }
 
 impl PeerMessage {
-    /// Its approximate size on the wire and in memory.
+    /// The approximate size of the message on the wire and in memory, in bytes.
     pub fn size_bytes(&self) -> usize {
         const FRAME_BYTES: usize = 64;
         let body_bytes = match self {
@@ -295,18 +307,20 @@ impl PeerMessage {
         FRAME_BYTES + body_bytes
     }
 
-    /// Whether it is a response to a message that its receiver sent as a leader. Such a message
-    /// shows that its sender is alive. It must be processed before a leader concludes that no
-    /// quorum answers.
+    /// Whether this is a Raft response to a message from a leader. Such a response shows that its
+    /// sender is alive, so the leader must process it before concluding that it has lost its
+    /// quorum.
     pub fn is_response(&self) -> bool {
         matches!(self, PeerMessage::Raft(envelope) if envelope.message.is_response_to_leader())
     }
 
-    /// Whether it may wait behind other large messages; the others have a lane of their own.
+    /// Whether the message is sent in the bulk lane, where it may wait behind large messages. All
+    /// other messages use the urgent lane.
     pub fn is_bulk(&self) -> bool {
         match self {
             PeerMessage::Raft(envelope) => envelope.message.is_bulk(),
-            // A question that overtook the forward would find the writes missing.
+            // A probe shares the lane of the forwards: if it overtook them, it would find their
+            // writes missing.
             PeerMessage::Forward(_) | PeerMessage::ForwardProbe(_) | PeerMessage::Repair(_) => true,
             PeerMessage::ForwardRefused(_)
             | PeerMessage::ForwardMissing(_)

@@ -1,4 +1,4 @@
-//! The settings.
+//! The settings of a replica.
 
 use crate::FeatureLevel;
 
@@ -7,115 +7,140 @@ use crate::FeatureLevel;
 pub struct Options {
     /// The settings of Raft.
     pub raft: tenure_raft::Options,
-    /// A limit on the feature level of the state machine. Members of a new version with the old
-    /// level can still be downgraded.
+    /// An upper limit on the state machine's feature level. While members of a new release are
+    /// limited to the old level, they can still be downgraded.
     pub feature_level: FeatureLevel,
-    /// How long a new founder waits for the other founders before it takes part in Raft. It learns
-    /// of them by [`Replica::on_hello`](crate::Replica::on_hello). With 0 it does not wait.
-    /// Otherwise an empty member also votes for a candidate with entries only if all founders have
-    /// accepted it, so added members must begin as learners.
+    /// The maximum time that a new founder waits for the other founders before it takes part in
+    /// Raft; 0 disables the wait.
+    ///
+    /// The founder learns of the others through [`Replica::on_hello`](crate::Replica::on_hello).
+    /// With a non-zero value, a member with an empty log also refuses to vote for a candidate with
+    /// entries until it has completed a handshake with all founders. Members that are added later
+    /// must therefore begin as learners.
     pub bootstrap_timeout_us: u64,
-    /// How long it waits in any case, so that members that were added later have time to connect to
-    /// it.
+    /// The time that a new founder waits even if all other founders have responded, so that members
+    /// which were added later have time to connect to it.
     pub bootstrap_listen_us: u64,
-    /// Whether a follower suspects a punctual leader that has fallen silent before the election
-    /// timeout. It then acts as after [`Replica::on_unreachable`](crate::Replica::on_unreachable).
+    /// Whether a follower suspects its leader before the election timeout, when heartbeats that
+    /// were regular stop arriving. A suspicion has the same effect as
+    /// [`Replica::on_unreachable`](crate::Replica::on_unreachable).
     pub suspects_silent_leader: bool,
     /// The request timeout. The outcome of a request that times out may be unknown.
     pub request_timeout_us: u64,
-    /// A read index request is repeated if the leader has not answered it after this time.
+    /// The time after which a read index request is retried if the leader has not responded.
     pub read_retry_us: u64,
-    /// When none of the forwarded writes has finished for this long, the leader is asked which of
-    /// them it lacks; the wait is doubled each time. A change of the members is requested again
-    /// after the same time. Each is still executed only once.
+    /// The time without progress after which a follower probes the leader for lost forwarded
+    /// writes. It doubles with each probe.
+    ///
+    /// Membership changes and repair requests are resent at this interval too. A write or change
+    /// that is resent is still executed at most once.
     pub forward_repeat_us: u64,
-    /// How many bytes of forwarded writes may be pending at the leader (one more write is
-    /// accepted).
+    /// The maximum size of the forwarded writes that a member may have in flight to the leader, in
+    /// bytes. The last write may exceed the limit.
     pub max_forwarded_bytes: usize,
-    /// A write that the leader refused is offered again after this time.
+    /// The delay before a write is retried if it was not sent, or its receiver was not the leader
+    /// or was transferring leadership.
     pub forward_retry_us: u64,
-    /// How many members may be learners that wait to be promoted by hand. (etcd's bound; each costs
-    /// the leader as much as a voter.)
+    /// The maximum number of learners that wait for a manual promotion. As in etcd, the number is
+    /// limited because each learner costs the leader as much as a voter.
     pub max_learners: usize,
-    /// How many requests may wait; more are refused.
+    /// The maximum number of pending writes, and separately of pending reads. Further requests are
+    /// rejected.
     pub max_requests: usize,
-    /// The most bytes of forwarded writes in one message (one write may be larger).
+    /// The maximum size of the forwarded writes in one message, in bytes. A single write may be
+    /// larger.
     pub max_forward_bytes: usize,
-    /// The most bytes of entries in one write to the log (one entry may be larger).
+    /// The approximate maximum size of the entries in one write to the log, in bytes.
     pub max_write_bytes: usize,
-    /// A checkpoint is taken after this many entries…
+    /// The number of applied entries after which a checkpoint is taken, unless `checkpoint_bytes`
+    /// is reached first.
     pub checkpoint_entries: u64,
-    /// …or this many bytes, whichever comes first. An entry counts with its size, or with what it
-    /// adds to the state.
+    /// The number of applied bytes after which a checkpoint is taken, unless `checkpoint_entries`
+    /// is reached first. An entry counts with its size or the growth of the state, whichever is
+    /// larger.
     pub checkpoint_bytes: u64,
-    /// A checkpoint is also taken, without delay, at this many [unsaved
-    /// bytes](crate::capability::Files::unsaved_bytes). At three times as many, apply waits for it.
+    /// The number of [unsaved bytes](crate::capability::Files::unsaved_bytes) at which a checkpoint
+    /// is taken without delay. At three times this number, apply waits for the checkpoint.
     pub max_unsaved_bytes: u64,
     /// The time between two passes of the scrub, which verifies the checksums of the newest
-    /// checkpoint's files; 0 for never. The first pass begins soon after the start.
+    /// checkpoint's files; 0 disables the scrub. The first pass begins soon after the start.
     pub scrub_interval_us: u64,
-    /// A checkpoint is written completely when the files of the last one hold more than twice the
-    /// live data plus this many bytes.
+    /// The allowance for obsolete data in a checkpoint, in bytes. If an incremental checkpoint
+    /// would be larger than twice the live data plus this allowance, the whole state is written
+    /// instead.
     pub max_dead_checkpoint_bytes: u64,
-    /// While a checkpoint is being sent to a follower, the next one waits until the log has grown
-    /// by this many times the usual amount: otherwise they would slow each other down.
+    /// The factor by which `checkpoint_entries` and `checkpoint_bytes` are multiplied while a
+    /// checkpoint is being sent to a follower. Without the delay, the transfer and the next
+    /// checkpoint would slow each other down.
     pub max_checkpoint_delay: u64,
-    /// This much of the space reserved for the next checkpoint is for writes that are accepted
-    /// while clients' puts are refused: deletes, and writes that were already pending.
+    /// The extra disk space that is reserved beyond the size of the next checkpoint, in bytes. It
+    /// is for writes that are still accepted when the disk is short: deletes, and writes that were
+    /// already pending.
     pub reserve_bytes: u64,
-    /// How often a member that is low on space checks its disk again and tells the others.
+    /// The interval at which a member that is low on space retries its reservation, and reports the
+    /// shortage to its peers.
     pub space_retry_us: u64,
-    /// When the state takes more than this, the member counts as one without space: clients' puts
-    /// are refused once such members are too many. Not 0; none for no limit.
+    /// The maximum size of the state in bytes, or `None` for no limit. Must not be 0.
+    ///
+    /// A member whose state is larger counts as lacking space. Commands that need space are
+    /// rejected once the members with space no longer form a quorum.
     pub quota_bytes: Option<u64>,
-    /// How often a leader broadcasts the last durable log index of each member.
+    /// The interval at which a leader broadcasts the last durable log index of each member, and a
+    /// follower reports its log hash.
     pub acknowledged_us: u64,
-    /// After every this many entries the members compare their states. 0 for never.
+    /// The number of entries between two comparisons of the members' state hashes; 0 disables the
+    /// comparison.
     pub compare_entries: u64,
-    /// This many entries before a checkpoint stay in the log, for followers that are a little
-    /// behind…
+    /// The number of entries that stay in the log although a checkpoint covers them, for followers
+    /// that are slightly behind.
     pub catch_up_entries: u64,
-    /// …but no more than this many bytes of them.
+    /// The maximum total size of the entries that `catch_up_entries` keeps, in bytes.
     pub catch_up_bytes: u64,
-    /// The part of the log that a reachable follower needs also stays; if the follower is being
-    /// sent a checkpoint, that is the log after this checkpoint. At most twice the size of the
-    /// state and at most this many bytes stay. (Otherwise a follower would never catch up if
-    /// sending it a checkpoint takes longer than the time between two checkpoints.)
+    /// The maximum size of the log that is kept for a reachable follower that lags further behind,
+    /// in bytes.
+    ///
+    /// The held log is also limited to twice the size of the state, or to `checkpoint_bytes` if
+    /// that is more. A follower that is receiving a checkpoint needs the log after that checkpoint.
+    /// Without holding it, the follower would never catch up if a transfer takes longer than the
+    /// time between two checkpoints.
     pub max_held_log_bytes: u64,
-    /// The entries that are not [archived](crate::Replica::on_archived) yet stay too, up to this
-    /// many bytes. 0 without an archive.
+    /// The maximum size of the entries that stay in the log because the continuous backup has not
+    /// [archived](crate::Replica::on_archived) them yet, in bytes. Use 0 if there is no continuous
+    /// backup.
     pub max_unarchived_bytes: u64,
-    /// The wall clock at this start, since 1970; zero if it is not known. The terms of a restored
-    /// or forced cluster begin above those of all that began earlier.
+    /// The wall-clock time of this start, since the Unix epoch; zero if unknown. A restored or
+    /// forced cluster derives its first term from it, so that its terms are above those of all
+    /// clusters that began earlier.
     pub unix_time: std::time::Duration,
 }
 
 impl Options {
-    /// For how long a member must have been without a leader before it listens to servers that are
-    /// not members as far as it knows. Elections take less time, so this is for a member that is so
-    /// far behind that all members it knows are gone.
+    /// The time that a member must have been without a leader before it accepts messages from
+    /// servers that are not in its configuration. Elections take less time, so this affects only a
+    /// member that is so far behind that all members it knows are gone.
     pub(crate) fn unknown_peer_timeout_us(&self) -> u64 {
         4 * self.raft.election_timeout_us
     }
 }
 
 impl Options {
-    /// The distance between two marks of the log's size.
+    /// The distance between two marks at which `LogSize` samples the size of the log, in bytes.
     pub(crate) fn log_mark_bytes(&self) -> u64 {
         const LEAST_BYTES: u64 = 256;
         (self.max_held_log_bytes / 4_096).min(self.catch_up_bytes / 64).max(LEAST_BYTES)
     }
 
-    /// How much of the log stays for a follower, if the state has this many bytes: sending more log
-    /// than this would take longer than sending the state.
+    /// Returns the maximum size of the log that is held for a lagging follower, given the size of
+    /// the state. Sending more log than this would take longer than sending a snapshot.
     pub(crate) fn held_log_bytes(&self, state_bytes: u64) -> u64 {
         state_bytes.saturating_mul(2).max(self.checkpoint_bytes).min(self.max_held_log_bytes)
     }
 }
 
 impl Default for Options {
-    /// Requests time out after 7 s. A checkpoint every 10,000
-    /// entries, 5,000 entries kept. The log of a follower that needs it may grow to 1 GiB.
+    /// Returns the default options. Requests time out after 7 s, a checkpoint is taken every 10,000
+    /// entries, and 5,000 entries are kept after compaction. Up to 1 GiB of log is held for a
+    /// lagging follower.
     fn default() -> Options {
         Options {
             raft: tenure_raft::Options::default(),

@@ -1,8 +1,8 @@
 //! Tracks clients' linearizable reads.
 //!
-//! Waiting reads share one read index request to the leader; reads that arrive while it is open
-//! share the next one, which overlaps it if it takes long. A read has no effect, so a request that
-//! was lost or refused is simply repeated.
+//! All waiting reads share one read index request to the leader. Reads that arrive while it is in
+//! flight share the next request, which is sent early if the first takes long. A read has no
+//! effect, so a request that was lost or rejected is simply retried.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,7 +10,8 @@ use tenure_raft::{Index, Options, ReadId, Time};
 
 use crate::request::RequestId;
 
-/// Bounds the requests to a leader that does not respond.
+/// The maximum number of read index requests in flight, which limits the requests to a leader that
+/// does not respond.
 const MAX_IN_FLIGHT: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,19 +30,20 @@ struct ReadBatch {
 /// The reads that this member's clients wait for.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct PendingReads {
-    /// Reads for the next request.
+    /// The reads that wait for the next read index request.
     waiting: Vec<Read>,
-    /// The oldest first.
+    /// The read index requests in flight, each with its reads, oldest first.
     in_flight: VecDeque<ReadBatch>,
-    /// Reads whose index is confirmed, but not applied yet.
+    /// The reads whose read index is confirmed but not applied yet, by that index.
     confirmed: BTreeMap<Index, Vec<Read>>,
     count: usize,
-    /// No deadline is earlier than this.
+    /// A lower bound on the deadlines of all pending reads.
     next_deadline: Option<Time>,
 }
 
 impl PendingReads {
-    /// Panics unless each read is counted, and has a timer.
+    /// Panics unless `count` matches the pending reads, and `next_deadline` is no later than any
+    /// read's deadline.
     pub(crate) fn check_invariants(&self) {
         let in_flight = self.in_flight.iter().flat_map(|batch| &batch.reads);
         let reads = self.waiting.iter().chain(in_flight).chain(self.confirmed.values().flatten());
@@ -56,16 +58,17 @@ impl PendingReads {
         self.next_deadline = Some(self.next_deadline.map_or(deadline, |next| next.min(deadline)));
     }
 
-    /// How many wait.
+    /// The number of pending reads, in all stages.
     pub(crate) fn len(&self) -> usize {
         self.count
     }
 
-    /// From when the leader should be asked: at once, or when the latest request has been in flight
-    /// for the time of an overlap.
+    /// The earliest time to send the next read index request: immediately if none is in flight,
+    /// otherwise `read_overlap_us` after the latest request. `Time::NEVER` if no read waits, or too
+    /// many requests are in flight.
     pub(crate) fn next_request_at(&self, options: &Options) -> Time {
-        // With more, the core would give up the oldest request for each new one, and none would
-        // ever complete.
+        // Beyond `max_waiting_reads`, Raft would drop the oldest request for each new request, and
+        // none would ever complete.
         if self.waiting.is_empty()
             || self.in_flight.len() >= MAX_IN_FLIGHT.min(options.max_waiting_reads)
         {
@@ -74,23 +77,24 @@ impl PendingReads {
         self.in_flight.back().map_or(Time(0), |batch| batch.asked_at.after(options.read_overlap_us))
     }
 
-    /// A request for all waiting reads is being sent to the leader.
+    /// Records that the read index request `read` was sent for all waiting reads.
     pub(crate) fn asked(&mut self, now: Time, read: ReadId) {
         let reads = std::mem::take(&mut self.waiting);
         self.in_flight.push_back(ReadBatch { read, asked_at: now, reads });
     }
 
-    /// The leader confirmed: the reads may be served once `index` is applied.
+    /// Records the leader's response to a read index request: its reads may be served once `index`
+    /// is applied.
     pub(crate) fn on_ready(&mut self, read: ReadId, index: Index) {
-        // The reads of earlier requests arrived before this one was sent, so they need not wait for
-        // a response that may be lost.
+        // The reads of earlier requests arrived before this request was sent, so this index is
+        // valid for them too. They need not wait for their own response, which may be lost.
         if let Some(at) = self.position(read) {
             let reads = self.in_flight.drain(..=at).flat_map(|batch| batch.reads);
             self.confirmed.entry(index).or_default().extend(reads);
         }
     }
 
-    /// The request failed; it will be repeated.
+    /// Records that a read index request has failed. Its reads wait for the next request.
     pub(crate) fn on_failed(&mut self, read: ReadId) {
         if let Some(batch) = self.position(read).and_then(|at| self.in_flight.remove(at)) {
             self.ask_again(batch);
@@ -106,7 +110,7 @@ impl PendingReads {
         self.waiting = batch.reads;
     }
 
-    /// Removes and returns the reads that can be served now that `applied` is.
+    /// Removes and returns the reads whose confirmed read index is at most `applied`.
     pub(crate) fn take_ready(&mut self, applied: Index) -> Vec<RequestId> {
         let mut ready = Vec::new();
         while let Some(entry) = self.confirmed.first_entry()
@@ -118,15 +122,15 @@ impl PendingReads {
         ready
     }
 
-    /// When something is to be done next.
+    /// The earliest time at which a read may time out, or a read index request must be retried.
     pub(crate) fn next_deadline(&self, retry_us: u64) -> Time {
         let retry =
             self.in_flight.front().map_or(Time::NEVER, |batch| batch.asked_at.after(retry_us));
         if self.count == 0 { retry } else { self.next_deadline.unwrap_or(Time::NEVER).min(retry) }
     }
 
-    /// Cancels the requests that were open too long. Removes and returns the reads that have timed
-    /// out.
+    /// Cancels the read index requests that have been in flight for `retry_us`, so that their reads
+    /// are retried. Removes and returns the reads that have timed out.
     pub(crate) fn expire(&mut self, now: Time, retry_us: u64) -> Vec<RequestId> {
         while let Some(batch) =
             self.in_flight.pop_front_if(|batch| batch.asked_at.after(retry_us) <= now)

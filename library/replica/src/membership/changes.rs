@@ -1,18 +1,19 @@
-//! Changes of the members: which ones exist, and how the leader carries them out.
+//! The kinds of membership change, and how the leader computes the next configuration for each.
 //!
 //! ```text
 //! client → any member ── ChangeMembers ──▶ leader: appends one configuration entry
-//!                     ◀── MembersChanged ─         when that is committed and applied, or refused
+//!                     ◀── MembersChanged ─         when it is applied, or the change is rejected
 //! ```
 //!
-//! **Adding a member**: the leader appends a configuration with the new member as a learner, its
-//! addresses included, and begins to replicate to it. Once the learner has caught up, the leader
-//! makes it a voter by another configuration. The client is answered after the first of the two.
+//! **Adding a member**: the leader appends a configuration with the new member as a learner,
+//! including its addresses, and begins to replicate to it. Once the learner has caught up, the
+//! leader promotes it with a second configuration, unless it was added to wait for a manual
+//! promotion. The client gets its response after the first configuration.
 //!
-//! A request names the state that is wanted ("7 is a member", "7 is not a member"), so it can be
-//! repeated without harm. The leader compares it with the configuration in force and either has
-//! nothing to do, appends the next configuration, or refuses. It keeps no record of finished
-//! requests: the configuration shows what was done.
+//! A request names the desired state ("7 is a member", "7 is not a member"), so it is idempotent.
+//! The leader compares it with the configuration in force, and either has nothing to do, appends
+//! the next configuration, or rejects the request. The log needs no record of finished requests,
+//! because the configuration shows their result.
 
 use std::collections::BTreeSet;
 
@@ -23,8 +24,8 @@ use crate::MemberInfo;
 use crate::log::record::MAX_MEMBERS;
 use crate::membership::cluster_state::ClusterState;
 
-/// The maximum size of the names and addresses of all members together. They are part of every
-/// configuration, and of the manifest of every checkpoint.
+/// The maximum total size of the names and addresses of all members, in bytes. This data is part of
+/// every configuration, and of the manifest of every checkpoint.
 const MAX_CONTEXT_BYTES: usize = 256 << 10;
 
 /// A membership change, expressed as the desired state.
@@ -32,50 +33,54 @@ const MAX_CONTEXT_BYTES: usize = 256 << 10;
 pub enum MemberChange {
     /// Add a member. It is a learner until it is promoted.
     Add {
-        /// Its id, which no member ever had before.
+        /// The id of the new member, which no earlier member may have had.
         id: NodeId,
-        /// The addresses for other members.
+        /// The URLs at which peers reach the new member.
         peer_urls: Vec<String>,
-        /// Whether the leader promotes it, and with how many votes.
+        /// The kind of learner: whether the leader promotes it automatically, and with how many
+        /// votes.
         learner: Learner,
     },
     /// Remove a member permanently.
     Remove {
-        /// The member.
+        /// The id of the member to remove.
         id: NodeId,
     },
     /// Change a member's peer URLs.
     Update {
-        /// The member.
+        /// The id of the member to update.
         id: NodeId,
-        /// The addresses for other members.
+        /// The new URLs at which peers reach the member.
         peer_urls: Vec<String>,
     },
-    /// Promote a learner that has caught up to a voter.
+    /// Promote a learner to a voter. The learner must have caught up with the leader.
     Promote {
-        /// The learner.
+        /// The id of the learner to promote.
         id: NodeId,
-        /// Its votes. By default it gets those of the voter that it replaces, or one.
+        /// The number of votes of the new voter. The default is the votes of the voter that it
+        /// replaces, or one if it replaces none.
         votes: Option<u32>,
         /// A voter that is removed in the same step, so that the quorum does not grow in between.
         replaces: Option<NodeId>,
     },
-    /// A member has started, and publishes its data. Clients do not send this.
+    /// Publish a member's name, client URLs and other attributes after it has started. Only members
+    /// send this change, not clients.
     Publish {
-        /// The member.
+        /// The id of the member that publishes its attributes.
         id: NodeId,
-        /// Its data. The peer URLs in it are ignored: they change by [`MemberChange::Update`].
+        /// The member's attributes. The peer URLs are ignored: only [`MemberChange::Update`]
+        /// changes them.
         info: MemberInfo,
     },
 }
 
-/// Why the change was refused.
+/// The reason why a membership change was rejected.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ChangeRefusal {
     /// The member does not exist, or was removed.
     #[error("there is no such member")]
     MemberNotFound,
-    /// Another member has the address.
+    /// Another member already has one of the peer URLs.
     #[error("another member has one of the peer URLs")]
     PeerUrlExists,
     /// The member is already a voter.
@@ -84,29 +89,30 @@ pub enum ChangeRefusal {
     /// The learner has not caught up, so as a voter it would delay commits.
     #[error("the learner has not caught up with the leader")]
     NotCaughtUp,
-    /// There are as many learners as the options allow.
+    /// The number of learners that wait for a manual promotion has reached the option
+    /// `max_learners`.
     #[error("there are too many learners")]
     TooManyLearners,
     /// The last voter cannot be removed.
     #[error("no voter would be left")]
     NoVoters,
-    /// The reachable members would not be a quorum.
+    /// The reachable members would not form a quorum of the new configuration.
     #[error("would need {needed} of {of} votes, {reachable} are reachable")]
     WouldLoseQuorum {
-        /// How many votes a quorum would need.
+        /// The number of votes that a quorum would need.
         needed: u64,
         /// The total number of votes.
         of: u64,
-        /// The votes of the members that answered recently.
+        /// The votes of the members that have responded to the leader recently.
         reachable: u64,
     },
-    /// The state machine does not accept the credentials.
+    /// The state machine does not permit the change with the caller's credentials.
     #[error("permission denied")]
     PermissionDenied,
     /// The configuration would not be valid for another reason.
     #[error("{why}")]
     Unsafe {
-        /// The reason.
+        /// A description of the problem with the configuration.
         why: String,
     },
 }
@@ -123,30 +129,32 @@ impl From<InvalidConfiguration> for ChangeRefusal {
     }
 }
 
-/// The leader's response.
+/// The leader's response to a request for a membership change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ChangeResponse {
     /// The change is in effect as of the entry at this index.
     Done(Index),
-    /// The change was refused, and this request will never apply it.
+    /// The change was rejected, and this request will never take effect.
     Refused(ChangeRefusal),
 }
 
-/// What a leader knows once it has applied the configuration in force.
+/// The leader's view of the cluster, from which it computes the next configuration. The leader must
+/// have applied the configuration in force.
 pub(crate) struct LeaderView<'a> {
     pub(crate) configuration: &'a Configuration,
-    /// Knows the removed members.
+    /// The applied cluster state, which lists the removed members.
     pub(crate) cluster: &'a ClusterState,
-    /// Whether the member that the change is about has caught up.
+    /// Whether the member that the change refers to has caught up with the leader.
     pub(crate) is_caught_up: bool,
     pub(crate) max_learners: usize,
 }
 
-/// The next configuration towards the wanted state; none if it is reached.
+/// The next configuration on the way to the desired state, `None` if that state is reached, or the
+/// reason for rejecting the change.
 pub(crate) type NextConfiguration = Result<Option<Configuration>, ChangeRefusal>;
 
 impl MemberChange {
-    /// The member that the change is about.
+    /// The id of the member that the change refers to.
     pub fn id(&self) -> NodeId {
         match *self {
             MemberChange::Add { id, .. }
@@ -172,7 +180,7 @@ impl MemberChange {
                 why: "the addresses of the members are too long".into(),
             });
         }
-        // On the way from one configuration to another both count.
+        // The limit is halved because a joint configuration has the members of both configurations.
         if next.as_ref().is_some_and(|next| next.members().count() > MAX_MEMBERS / 2) {
             return Err(ChangeRefusal::Unsafe {
                 why: format!("more than {} members", MAX_MEMBERS / 2),
@@ -236,8 +244,8 @@ impl LeaderView<'_> {
             return Err(ChangeRefusal::NotCaughtUp);
         }
         let mut next = self.configuration.clone();
-        // Added before the other one is removed: configured quorums would be lost if there were no
-        // voter in between.
+        // The new voter is added before the old voter is removed, because an empty set of voters
+        // would lose the configured quorums.
         next.voters = next.voters.with_voter(id, votes.or(old_votes).unwrap_or(1));
         if let Some(old) = replaces {
             next.voters = next.voters.without_voter(old);
@@ -253,7 +261,8 @@ impl LeaderView<'_> {
         Ok((info != known).then(|| self.with_info(id, &info)))
     }
 
-    /// Whether the member was removed. (An embedder may add one again under its old id.)
+    /// Whether the member was removed, and has not been added again. An embedder may add a member
+    /// again under its old id.
     fn was_removed(&self, id: NodeId) -> bool {
         !self.configuration.is_member(id) && self.cluster.is_removed(id)
     }
@@ -266,7 +275,8 @@ impl LeaderView<'_> {
         self.configuration.voters.iter().find(|&(id, _)| id == voter).map(|(_, votes)| votes)
     }
 
-    /// The configuration with these addresses for a member, unless another member has one of them.
+    /// Returns the configuration with these peer URLs for the member `id`. Fails if another member
+    /// has one of the URLs.
     fn with_peer_urls(
         &self,
         id: NodeId,

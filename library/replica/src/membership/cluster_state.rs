@@ -1,12 +1,20 @@
-//! The replicated state that belongs to the cluster, whatever its state machine, and the commands
-//! that change it.
+//! The cluster state: the part of the replicated state that is independent of the state machine,
+//! and the commands that change it.
 //!
 //! ```text
-//! state    = level:1 flags:1 [number:8 term:8 index:8] history:8 [log:8] [lineage] removed diverged [schema]     ids = count:2 id:8…     little endian
-//! flags    = 1 no quorum agrees; 2 unsettled, with the origin as the number; 4 unconfirmed, with the hash of the data; 8 schema; 16 log;
-//!            32 lineage
-//! command  = 1 level:1 history:8 [schema] | 2 id:8 | 3       raise the level; a member has diverged; no quorum agrees
-//!          | 4 confirmed:1 hash:8 data:8 | 5 | 6    settle; confirm; an unknown entry of the predecessor
+//! state   = level:1 flags:1 [number:8 term:8 index:8] history:8 [log:8] [lineage]
+//!           removed diverged [schema]
+//! removed = diverged = count:2 id:8…            numbers are little endian
+//! flags   =  1                                  no quorum agrees on a state
+//!            2                                  unsettled; the number is the origin
+//!            4                                  unconfirmed; the number is the data hash
+//!            8, 16, 32                          schema, log hash, lineage are present
+//! command = 1 level:1 history:8 [schema]        raise the feature level
+//!         | 2 id:8                              a member has diverged
+//!         | 3                                   no quorum agrees on a state
+//!         | 4 confirmed:1 hash:8 data:8         settle
+//!         | 5                                   confirm
+//!         | 6                                   an unknown entry of the predecessor
 //! ```
 
 use std::sync::Arc;
@@ -19,41 +27,44 @@ use crate::identity::HistoryId;
 use crate::machine::StateMachine;
 use crate::machine::schema::{Schema, Shape};
 
-/// How many removed members are remembered. Ids are random, so they are hardly ever repeated; they
-/// are remembered so that a server that missed its own removal can be told of it.
+/// The maximum length of the lists of removed and of diverged members.
+///
+/// Removed ids are kept so that a server which missed its own removal can be informed of it.
+/// Forgetting old ids is harmless: they are random, and hardly ever reused.
 const MAX_IDS: usize = 1024;
 
-/// What is known about the cluster besides its configuration.
+/// The replicated metadata of the cluster, apart from its configuration.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct ClusterState {
-    /// The feature level that the log may use; 0 until the first leader has set it. It never
-    /// decreases.
+    /// The cluster's feature level, which limits the commands in the log. It is 0 until the first
+    /// leader has set it, and never decreases.
     pub(crate) level: u8,
-    /// What the members of that level can decode.
+    /// The schema of the cluster's feature level: the types that every member can decode.
     pub(crate) schema: Schema,
-    /// Tells apart clusters that began with the same founders, once the first leader has set it.
+    /// The id that distinguishes clusters with the same founders; `None` until the first leader has
+    /// set it.
     pub(crate) history_id: Option<HistoryId>,
     /// A hash of the entries that were applied since the history got its id.
     pub(crate) log_hash: Option<u64>,
     lineage: Lineage,
-    /// The members' states differ, and none is known to be right.
+    /// Whether the members' states were found to differ, with no quorum for any of them.
     pub(crate) disagrees: bool,
     pub(crate) inheritance: Inheritance,
-    /// The most recently removed members, in that order.
+    /// The most recently removed members, oldest first.
     removed: Arc<Vec<NodeId>>,
     /// The members whose state differs from that of a quorum.
     diverged: Vec<NodeId>,
 }
 
-/// What is known of a state that was inherited from a predecessor: see
-/// [`settlement`](crate::settlement). `last` is the predecessor's last entry that was applied.
+/// The progress of the [`settlement`](crate::settlement) of a state that was inherited from a
+/// predecessor. In each variant, `last` is the last applied entry of the predecessor.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum Inheritance {
-    /// No state has been chosen. This one descends from the database of the member `origin`, so it
-    /// differs between members.
+    /// No state has been chosen yet. This member's state descends from the database of the member
+    /// `origin`, so the value differs between members.
     Unsettled { origin: NodeId, last: EntryId },
-    /// The chosen state had data with this hash, and too few witnesses. A member that differs may
-    /// be the one that is right.
+    /// A state with the data hash `data_hash` was chosen, but by too few independent witnesses. A
+    /// member with different data may have the correct state.
     Unconfirmed { data_hash: u64, last: EntryId },
     /// A quorum has confirmed the state, or nothing was inherited.
     #[default]
@@ -67,10 +78,12 @@ const HAS_SCHEMA: u8 = 8;
 const HAS_LOG_HASH: u8 = 16;
 const HAS_LINEAGE: u8 = 32;
 
-/// A command that a leader proposes by itself.
+/// A command that changes the cluster state. Leaders propose these commands themselves, not for
+/// clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ClusterCommand {
-    /// The first of these also gives the history its id.
+    /// Raises the cluster's feature level, and sets its schema. The first such command also sets
+    /// the history id.
     RaiseLevel {
         level: u8,
         history_id: u64,
@@ -78,26 +91,29 @@ pub(crate) enum ClusterCommand {
     },
     Diverged(NodeId),
     Disagreement,
-    /// The first of these names the inherited state that the cluster goes on with.
+    /// Names the inherited state that the cluster continues with. Only the first such command has
+    /// an effect.
     Settle {
         hash: u64,
         data_hash: u64,
         is_confirmed: bool,
     },
-    /// All voters have been seen to have the same state.
+    /// Confirms the chosen inherited state, because all voters have reported the same state hash.
     Confirm,
-    /// Stands for an entry that only the predecessor can execute. A member gets past it by a
-    /// snapshot.
+    /// A placeholder for an entry that only the predecessor can execute. A member needs a snapshot
+    /// to get past it.
     Unknown,
 }
 
 impl ClusterState {
-    /// The shape of the state at the cluster's level, if it is known, and `M` has a higher level.
+    /// Returns the shape of the state at the cluster's feature level, if that shape is known and
+    /// `M` has a higher level.
     pub(crate) fn older_state<M: StateMachine>(&self) -> Option<&Shape> {
         Some(&*self.schema.state).filter(|shape| self.level < M::FEATURE_LEVEL && shape.is_known())
     }
 
-    /// What a cluster keeps that is restored from this one.
+    /// Returns the cluster state for a new cluster that is restored from a backup. Only the feature
+    /// level and the schema are kept.
     pub(crate) fn for_new_cluster(self) -> ClusterState {
         ClusterState { level: self.level, schema: self.schema, ..ClusterState::default() }
     }
@@ -114,7 +130,8 @@ impl ClusterState {
         self.lineage.on_applied(entry.id, before, hash);
     }
 
-    /// Whether this state, at the index `applied`, has entries that the log of `other` has not.
+    /// Whether this state, which is at the index `applied`, contains entries that are not in the
+    /// log that `other` comes from.
     pub(crate) fn has_forked_from(&self, applied: Index, other: &ClusterState) -> bool {
         self.history_id == other.history_id && self.lineage.contradicts(applied, &other.lineage)
     }
@@ -136,7 +153,8 @@ impl ClusterState {
         remember(Arc::make_mut(&mut self.removed), id);
     }
 
-    /// An operator has chosen this member's state, whatever the others had.
+    /// Clears all records of divergence, because an operator has chosen this member's state by
+    /// forcing a new cluster.
     pub(crate) fn accept_state(&mut self) {
         self.disagrees = false;
         self.diverged.clear();
@@ -224,10 +242,12 @@ impl ClusterState {
     }
 }
 
-/// The [hash of the log](crate::Position::log_hash) after one more entry.
+/// Returns the [hash of the log](crate::Position::log_hash) after `entry`, given the hash before
+/// it.
 ///
-/// The payload is left out, since that would cost every write time. Two leaders do not stamp their
-/// entries with the same microseconds.
+/// The hash covers the entry's term, timestamp and size. Hashing the payload would slow down every
+/// write, and is not needed, because two leaders do not stamp their entries with the same
+/// microseconds.
 pub fn next_log_hash(hash: u64, entry: &Entry) -> u64 {
     // Each step is a bijection, so hashes that differ stay different.
     let mix = |hash: u64, number: u64| {
@@ -236,7 +256,7 @@ pub fn next_log_hash(hash: u64, entry: &Entry) -> u64 {
     [entry.id.term.0, entry.time.0, entry.size_bytes() as u64].into_iter().fold(hash, mix)
 }
 
-/// Adds an id. If there are too many, the oldest is forgotten.
+/// Appends `id` unless the list contains it. Evicts the oldest id if the list is full.
 fn remember(ids: &mut Vec<NodeId>, id: NodeId) {
     if !ids.contains(&id) {
         if ids.len() == MAX_IDS {

@@ -1,9 +1,9 @@
-//! What the cluster knows about a member besides its votes: its name, its addresses, its data
-//! directory.
+//! The attributes of a member besides its votes: its name, its addresses, its data directory and
+//! its release.
 //!
-//! Raft carries it in the configuration ([`Configuration::context`]) and does not read it. So it
-//! changes by an entry in the log, like the voters, and is in force as soon as that entry is
-//! appended.
+//! Raft carries the attributes in the configuration ([`Configuration::context`]) without
+//! interpreting them. Like the voters, they change with a log entry, and take effect as soon as
+//! that entry is appended.
 //!
 //! ```text
 //! level:1 has_directory:1 directory:8 name peer_urls client_urls [schema_hash:4] …
@@ -20,25 +20,28 @@ use tenure_raft::{Configuration, NodeId};
 
 use crate::FeatureLevel;
 
-/// What is known of one member.
+/// The attributes of one member, as stored in the cluster's configuration.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct MemberInfo {
-    /// Its name; empty until it is published.
+    /// The member's name; empty until the member has published it.
     pub name: String,
-    /// The addresses for other members.
+    /// The URLs at which peers reach the member.
     pub peer_urls: Vec<String>,
-    /// The addresses for clients; empty until the member has started for the first time.
+    /// The URLs at which clients reach the member; empty until it has started for the first time.
     pub client_urls: Vec<String>,
-    /// The random id of the data directory that it first started from; none until then.
+    /// The random id of the data directory that the member first started from; `None` before its
+    /// first start.
     pub directory_id: Option<u64>,
-    /// The feature level that its release supports; none until it has started for the first time.
+    /// The feature level that the member's release supports; `None` before its first start.
     pub feature_level: Option<FeatureLevel>,
-    /// A checksum of the types of its version; none if they are encoded by hand.
+    /// A checksum of the schema of the member's release; `None` if the schema is empty, as with
+    /// types that are encoded by hand.
     pub schema_hash: Option<NonZeroU32>,
 }
 
 impl MemberInfo {
-    /// What a configuration says about a member: empty if that cannot be read.
+    /// Reads the attributes of the member `id` from a configuration. Returns empty attributes if
+    /// they are missing or malformed.
     pub fn of(configuration: &Configuration, id: NodeId) -> MemberInfo {
         configuration
             .context
@@ -47,16 +50,18 @@ impl MemberInfo {
             .unwrap_or_default()
     }
 
-    /// What is known after the member has published `info`. Its addresses for members stay, because
-    /// its flags may be older than the last change of them. Its directory stays too: a different
-    /// one would belong to an emptied disk.
+    /// Returns the member's attributes after it has published `info`.
+    ///
+    /// The peer URLs are kept, because the member's flags may be older than the last update of
+    /// those URLs. A known directory id is kept too, because a different id would come from a wiped
+    /// disk.
     #[must_use]
     pub(crate) fn published(&self, info: &MemberInfo) -> MemberInfo {
         let directory_id = self.directory_id.or(info.directory_id);
         MemberInfo { peer_urls: self.peer_urls.clone(), directory_id, ..info.clone() }
     }
 
-    /// The bytes for [`Configuration::context`].
+    /// Encodes the attributes for [`Configuration::context`].
     pub fn encode(&self) -> Bytes {
         let MemberInfo { name, peer_urls, client_urls, directory_id, feature_level, schema_hash } =
             self;
@@ -77,7 +82,7 @@ impl MemberInfo {
         out.into()
     }
 
-    /// Reads what [`MemberInfo::encode`] wrote.
+    /// Decodes the output of [`MemberInfo::encode`]. Returns `None` if the bytes are malformed.
     pub fn decode(mut bytes: &[u8]) -> Option<MemberInfo> {
         let input = &mut bytes;
         let level = input.try_get_u8().ok()?;
@@ -106,7 +111,8 @@ fn take_text(input: &mut &[u8]) -> Option<String> {
     String::from_utf8(text.to_vec()).ok()
 }
 
-/// A wrong count cannot allocate much: each text takes at least four bytes.
+/// Decodes a list of strings. A wrong count cannot cause a large allocation, because each string
+/// consumes at least four bytes of input.
 fn take_texts(input: &mut &[u8]) -> Option<Vec<String>> {
     let count = input.try_get_u32_le().ok()?;
     (0..count).map(|_| take_text(input)).collect()

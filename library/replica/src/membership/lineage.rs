@@ -1,9 +1,9 @@
-//! Samples of the log's hash, by which two states show that they come from different logs.
+//! Samples of the log hash, which reveal that two states come from different logs.
 //!
 //! A leader that sends a snapshot no longer has the entries with which it could check the
-//! follower's log. So the state keeps samples: the first and the last entry of each term, and those
-//! between at doubling distances. Logs fork where a term begins, which is where the samples are
-//! dense.
+//! follower's log. The state therefore keeps samples: the first and the last entry of each term,
+//! and entries in between at doubling distances. Logs fork at the start of a term, which is where
+//! the samples are dense.
 //!
 //! ```text
 //! lineage = count:2 (term:8 index:8 hash:8)…        little endian
@@ -17,7 +17,7 @@ use tenure_raft::{EntryId, Index, Term};
 /// The maximum number of samples. A term of a million entries takes 20.
 const MAX_SAMPLES: usize = 256;
 
-/// Entries with the hash of the log up to each, oldest first.
+/// A sample of applied entries, each with the hash of the log up to that entry, oldest first.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Lineage(Arc<Vec<(EntryId, u64)>>);
 
@@ -44,8 +44,8 @@ impl Lineage {
         samples.drain(..samples.len().saturating_sub(MAX_SAMPLES));
     }
 
-    /// Whether this lineage, of a state at `applied`, cannot come from the same log as `other`. In
-    /// one log, an index has one hash, and terms never fall (paper §5.3).
+    /// Whether this lineage, whose state is at the index `applied`, cannot come from the same log
+    /// as `other`. Within one log, each index has one hash, and terms never decrease (paper §5.3).
     pub(crate) fn contradicts(&self, applied: Index, other: &Lineage) -> bool {
         let end = self.0.last().map(|(last, _)| (EntryId::new(applied, last.term), None));
         let mut own = self.0.iter().map(|&(id, hash)| (id, Some(hash))).chain(end);
@@ -82,7 +82,8 @@ impl Lineage {
 mod tests {
     use super::*;
 
-    /// Each run of entries has a term, a length and a content.
+    /// Returns the lineage and the last index after applying runs of entries. Each run is a term, a
+    /// number of entries, and a value that each entry adds to the hash.
     fn apply(runs: &[(u64, u64, u64)]) -> (Lineage, Index) {
         let mut lineage = Lineage::default();
         let mut index = Index(0);

@@ -1,4 +1,5 @@
-//! Membership changes as clients request them, and what the cluster knows about each member.
+//! Membership changes as clients request them, and the replicated metadata of the cluster and its
+//! members.
 
 pub(crate) mod changes;
 pub(crate) mod cluster_state;

@@ -1,14 +1,13 @@
-//! The pending requests to change the members: at the member that a client asked, and at the
-//! leader.
+//! Pending membership changes: at the member that received the client's request, and at the leader.
 //!
-//! The asked member sends a request to the leader, again and again, until the leader answers or the
-//! client's request times out. The leader keeps a task for each request until it can be answered.
-//! If leadership changes, the next leader is asked, and finds in the configuration what was done
-//! before.
+//! The receiving member resends a request to the leader until the leader responds or the request
+//! times out. The leader keeps a task for each request until it can respond. After a change of
+//! leader the request is sent to the new leader, which sees in the configuration what was already
+//! done.
 //!
-//! A copy of a request may arrive after its client was answered, and must have no effect then. So
-//! each copy is for the leader of one term, that leader repeats the response that it gave, and only
-//! the response of the leader that was asked last counts.
+//! A duplicate of a request may arrive after its client got a response, and must then have no
+//! effect. Therefore each copy is addressed to the leader of one term, that leader repeats its
+//! earlier response, and only the response for the term of the last copy counts.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,28 +17,30 @@ use tenure_raft::{Index, NodeId, Term, Time};
 use crate::membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};
 use crate::request::{Failure, RequestId};
 
-/// How many requests may wait at the asked member, and how many tasks at the leader.
+/// The maximum number of pending requests at the receiving member, and of tasks at the leader.
 const MAX_CHANGES: usize = 64;
-/// How many responses a leader remembers: far more than it gives while a message is on its way.
+/// The maximum number of responses that a leader remembers. It sends far fewer during the time that
+/// a duplicate request can be in flight.
 const MAX_RESPONSES: usize = 4_096;
 
-/// A change that this member was asked for.
+/// A membership change that this member has received, and not yet responded to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct PendingChange {
     task: ChangeTask,
     deadline: Time,
-    /// Whether the leader may be asked: see [`ChangeRequests::allow`].
+    /// Whether the request may be sent to the leader: see [`ChangeRequests::allow`].
     is_allowed: bool,
-    /// When the leader was last asked, and in which term.
+    /// The time and the term in which the request was last sent to the leader.
     last_sent: Option<(Time, Term)>,
-    /// The change is done by the entry at this index, which is not applied here yet.
+    /// The index at which the leader has reported the change as done. The response waits until this
+    /// member has applied that index.
     done_at: Option<Index>,
 }
 
-/// Identifies a request at the leader: the asked member, its boot, and its number for the request.
+/// The key of a request at the leader: the requesting member, its boot number, and its request id.
 pub(crate) type Requester = (NodeId, u64, RequestId);
 
-/// A change, as the leader is asked for it.
+/// A membership change with the options of its request, as sent to the leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ChangeTask {
     pub(crate) change: MemberChange,
@@ -47,20 +48,21 @@ pub(crate) struct ChangeTask {
     pub(crate) caller: Option<Bytes>,
 }
 
-/// The pending changes.
+/// The pending membership changes: the requests that this member has received, and its tasks as the
+/// leader.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct ChangeRequests {
     pending: BTreeMap<RequestId, PendingChange>,
     tasks: BTreeMap<Requester, ChangeTask>,
-    /// The responses of finished tasks, the oldest first.
+    /// The responses to finished tasks, oldest first, kept for duplicate requests.
     responses: VecDeque<(Requester, ChangeResponse)>,
     /// The term that the tasks and responses belong to.
     term: Term,
 }
 
-/// At the asked member.
+/// The methods for the member that received the client's request.
 impl ChangeRequests {
-    /// Takes a request; false if too many wait.
+    /// Adds a pending request. Returns false if too many are pending.
     pub(crate) fn insert(&mut self, request: RequestId, deadline: Time, task: ChangeTask) -> bool {
         let has_space = self.pending.len() < MAX_CHANGES;
         if has_space {
@@ -73,24 +75,26 @@ impl ChangeRequests {
         has_space
     }
 
-    /// Whether this is one of the requests.
+    /// Whether `request` is a pending membership change.
     pub(crate) fn contains(&self, request: RequestId) -> bool {
         self.pending.contains_key(&request)
     }
 
-    /// The leader may be asked for this change from now on. Returns the change.
+    /// Allows the request to be sent to the leader. Returns its change, or `None` if `request` is
+    /// not a pending change.
     pub(crate) fn allow(&mut self, request: RequestId) -> Option<&MemberChange> {
         let pending = self.pending.get_mut(&request)?;
         pending.is_allowed = true;
         Some(&pending.task.change)
     }
 
-    /// The request was answered.
+    /// Removes a pending request that the caller has responded to.
     pub(crate) fn remove(&mut self, request: RequestId) {
         self.pending.remove(&request);
     }
 
-    /// The requests to send to the leader of `term` now, for the first time or again.
+    /// Returns the requests that are due to be sent or resent to the leader of `term`, and marks
+    /// them as sent.
     pub(crate) fn take_due(
         &mut self,
         now: Time,
@@ -110,8 +114,8 @@ impl ChangeRequests {
         .collect()
     }
 
-    /// The leader of `term` has answered. Returns the reason if it refuses; then the request is
-    /// finished.
+    /// Handles a response from the leader of `term`. If the leader has rejected the change, removes
+    /// the request and returns the reason.
     pub(crate) fn on_response(
         &mut self,
         request: RequestId,
@@ -134,9 +138,12 @@ impl ChangeRequests {
         }
     }
 
-    /// The requests that are done and can be answered, now that this member has applied the log up
-    /// to `applied`. The last entry that a removed member receives is its own removal:
-    /// `is_own_removal` says that it has applied that.
+    /// Removes and returns the requests whose changes this member has applied, now that it is at
+    /// the index `applied`.
+    ///
+    /// A removed member receives no entries after its own removal, so it may never reach the index
+    /// that the leader reported. `is_own_removal` returns true for a change that has removed this
+    /// member.
     pub(crate) fn take_done(
         &mut self,
         applied: Index,
@@ -153,7 +160,8 @@ impl ChangeRequests {
             .collect()
     }
 
-    /// The requests that have timed out, and what is known of each.
+    /// Removes and returns the requests that have timed out, each with its failure. A request that
+    /// was never sent is certainly not executed.
     pub(crate) fn expire(&mut self, now: Time) -> Vec<(RequestId, Failure)> {
         let expired = self.pending.extract_if(.., |_, pending| pending.deadline <= now);
         let failure = |pending: &PendingChange| match pending.last_sent {
@@ -163,7 +171,8 @@ impl ChangeRequests {
         expired.map(|(request, pending)| (request, failure(&pending))).collect()
     }
 
-    /// When the next request times out, or is to be sent again if there is a leader.
+    /// The earliest time at which a request times out or, if there is a leader, is due to be
+    /// resent.
     pub(crate) fn next_deadline(&self, has_leader: bool, repeat_us: u64) -> Time {
         let deadlines = self.pending.values().flat_map(|pending| {
             let repeated = pending.last_sent.filter(|_| has_leader && pending.done_at.is_none());
@@ -173,10 +182,10 @@ impl ChangeRequests {
     }
 }
 
-/// At the leader.
+/// The methods for the leader.
 impl ChangeRequests {
-    /// A member asks the leader of `term`, this member, for a change. A repeated request is the
-    /// same task.
+    /// Adds a task for a request that this member has received as the leader of `term`. The request
+    /// is ignored if it is a duplicate, or too many tasks are pending.
     pub(crate) fn add_task(&mut self, term: Term, requester: Requester, task: ChangeTask) {
         if self.term != term {
             self.tasks.clear();
@@ -188,7 +197,8 @@ impl ChangeRequests {
         }
     }
 
-    /// A task that was taken out is answered.
+    /// Records the response to a task from `take_tasks`, so that a duplicate request gets the same
+    /// response.
     pub(crate) fn finish_task(&mut self, requester: Requester, response: ChangeResponse) {
         if self.responses.len() == MAX_RESPONSES {
             self.responses.pop_front();
@@ -196,14 +206,15 @@ impl ChangeRequests {
         self.responses.push_back((requester, response));
     }
 
-    /// The response that this request got from the leader of `term`, this member.
+    /// Returns the response that this member has already sent for the request as the leader of
+    /// `term`, if any.
     pub(crate) fn answer_given(&self, term: Term, requester: Requester) -> Option<ChangeResponse> {
         let (_, response) = self.responses.iter().find(|(to, _)| *to == requester)?;
         (self.term == term).then(|| response.clone())
     }
 
-    /// Takes the tasks of this term out, to look at each; those that are not finished must be added
-    /// again.
+    /// Removes and returns the tasks of `term` for processing. The caller must add the unfinished
+    /// tasks again.
     pub(crate) fn take_tasks(&mut self, term: Term) -> BTreeMap<Requester, ChangeTask> {
         if self.term == term { std::mem::take(&mut self.tasks) } else { BTreeMap::new() }
     }

@@ -1,4 +1,5 @@
-//! Every read is answered once, with an index that was requested after the read arrived.
+//! Tests that every read completes once, with a read index that was requested after the read
+//! arrived.
 
 use std::collections::BTreeSet;
 

@@ -1,18 +1,18 @@
-//! A client's write as it is stored in the log: which member waits for it, what is needed to
-//! execute it, and what it does.
+//! The log format of a client's write: a header with the proposal id, the feature level and the
+//! conditions, followed by the command.
 //!
-//! By the proposal's id, the member that took the request recognises it when it is applied,
-//! whichever leader proposed it: the leader need not send a response.
+//! The member that received the request recognises the proposal id when it applies the entry,
+//! regardless of which leader appended it. The leader therefore need not send a response.
 //!
 //! ```text
-//! offset  size  what (integers little endian)
+//! offset  size  field (integers are little endian)
 //!      0     1  version of this header: 1
-//!      1     1  the feature level that a member needs to execute the command; 0 for a command of the cluster itself
+//!      1     1  feature level needed to execute the command; 0 for a cluster command
 //!      2     2  length of the fields
-//!      4     8  the proposal's id: the member that took the request,
-//!     12     8  its boot,
+//!      4     8  proposal id: the member that received the request,
+//!     12     8  its boot number,
 //!     20     8  and the attempt, counted by that member
-//!     28     n  fields, each: its kind (1), the length of its value (1), its value; kinds ascend
+//!     28     n  fields, ascending by kind; each is a kind (1), a length (1) and a value
 //!   28+n     …  the command
 //! ```
 //!
@@ -36,10 +36,10 @@ const ID_OFFSET: usize = 4;
 /// The length of the header before the fields.
 const FIXED_BYTES: usize = 28;
 
-/// Identifies one attempt of a member to have a command executed. Never reused.
+/// The unique id of a proposal: one attempt by a member to have a command executed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ProposalId {
-    /// The member that took the request.
+    /// The member that received the client's request.
     pub member: NodeId,
     /// The member's boot number.
     pub boot: u64,
@@ -48,7 +48,8 @@ pub struct ProposalId {
 }
 
 impl ProposalId {
-    /// The id in the payload of an entry.
+    /// Reads the proposal id from the payload of a command entry. Returns `None` if the header is
+    /// malformed.
     pub fn of(payload: &Bytes) -> Option<ProposalId> {
         decode_id(payload)
     }
@@ -57,9 +58,10 @@ impl ProposalId {
 /// Preconditions of a command. If they do not hold when it is applied, its entry has no effect.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Conditions {
-    /// Its entry has this term.
+    /// The term that the command's entry must have, if any.
     pub term: Option<Term>,
-    /// This session has not had this sequence number, or a later one.
+    /// The command's session and sequence number, if any. The session must not have executed this
+    /// or a later sequence number.
     pub session: Option<(SessionId, u64)>,
 }
 
@@ -67,7 +69,8 @@ const TERM_FIELD: [u8; 2] = [1, 8];
 const SESSION_FIELD: [u8; 2] = [2, 24];
 
 impl Conditions {
-    /// Those of an entry that has been decoded.
+    /// Returns the conditions in the header of an entry. Panics if the header is invalid, so the
+    /// entry must have been decoded before.
     pub(crate) fn of(entry: &Entry) -> Conditions {
         let Payload::Command(bytes) = &entry.payload else { return Conditions::default() };
         Conditions::decode(bytes).expect("its header was read before")
@@ -89,7 +92,8 @@ impl Conditions {
             .map_or(Ok(Conditions { term, session }), |&kind| Err(CommandError::Field(kind)))
     }
 
-    /// Appends them to a header without fields.
+    /// Appends the conditions as fields to `out`, which must hold just the fixed header, and
+    /// updates the header's field length.
     fn encode(self, out: &mut Vec<u8>) {
         if let Some(term) = self.term {
             out.extend(TERM_FIELD);
@@ -104,32 +108,32 @@ impl Conditions {
     }
 }
 
-/// Why a command cannot be executed by this version.
+/// The reason why this release cannot execute an encoded command.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CommandError {
-    /// Its header has a later version.
+    /// The command's header has a format version that this release does not know.
     #[error("its header is of version {0}, this member reads version {HEADER_VERSION}")]
     HeaderVersion(u8),
-    /// It needs a feature that this member lacks.
+    /// The command needs a higher feature level than this member supports.
     #[error("it needs feature level {needed}, this member has {}", has.0)]
     Level {
-        /// The level that the header names.
+        /// The feature level that the command's header requires.
         needed: u8,
-        /// The level that this member understands.
+        /// The feature level that this member supports.
         has: FeatureLevel,
     },
-    /// It has a field that this member does not know.
+    /// The command's header has a field of a kind that this release does not know.
     #[error("it has a field of the unknown kind {0}")]
     Field(u8),
-    /// The bytes are not a command.
+    /// The header is malformed, or the bytes after it are not a valid cluster command.
     #[error("it cannot be decoded")]
     Malformed,
-    /// The state machine cannot decode it.
+    /// The state machine cannot decode the command. The string is the error message.
     #[error("the state machine cannot decode it ({0})")]
     Undecodable(String),
 }
 
-/// What follows the header.
+/// The decoded command that follows the header: a state machine command or a cluster command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Body<C> {
     Machine(C),
@@ -142,13 +146,14 @@ impl<C> Body<C> {
     }
 }
 
-/// The feature level of a command of the state machine.
+/// Returns the feature level that the state machine declares for a command, or 1 if it declares
+/// none.
 pub(crate) fn level_of<M: StateMachine>(command: &M::Command) -> FeatureLevel {
     FeatureLevel(M::command_level(command).unwrap_or(1).max(1))
 }
 
-/// Writes the command with its id. None if it cannot be decoded again: in the log, it would stop
-/// every member.
+/// Encodes a command with its header. Returns `None` if encoding fails, or the result cannot be
+/// decoded: such an entry in the log would stop every member.
 pub(crate) fn encode<M: StateMachine>(
     id: ProposalId,
     command: &M::Command,
@@ -157,7 +162,7 @@ pub(crate) fn encode<M: StateMachine>(
     try_encode::<M>(id, command, conditions).ok()
 }
 
-/// Like [`encode`], with the reason for a failure.
+/// Encodes a command like [`encode`], but returns the reason for a failure.
 pub(crate) fn try_encode<M: StateMachine>(
     id: ProposalId,
     command: &M::Command,
@@ -171,7 +176,8 @@ pub(crate) fn try_encode<M: StateMachine>(
     Ok(bytes)
 }
 
-/// The same command for a release with an older shape. Fails if something would be lost.
+/// Re-encodes a command for an older release, whose command type has the shape `older`. Fails if
+/// any information would be lost.
 pub(crate) fn restrict<M: StateMachine>(bytes: Bytes, older: &Shape) -> io::Result<Bytes> {
     if !older.is_known() {
         return Ok(bytes);
@@ -182,7 +188,7 @@ pub(crate) fn restrict<M: StateMachine>(bytes: Bytes, older: &Shape) -> io::Resu
     Ok([&bytes[..offset], &M::Command::restrict(&body, older, declared_by)?].concat().into())
 }
 
-/// Writes a command of the cluster with its id.
+/// Encodes a cluster command with its header.
 pub(crate) fn encode_for_cluster(id: ProposalId, command: ClusterCommand) -> Bytes {
     let mut out = header(id, 0);
     command.encode(&mut out);
@@ -196,7 +202,8 @@ fn header(id: ProposalId, level: u8) -> Vec<u8> {
     out
 }
 
-/// The same command, as another attempt. Copies it only if the bytes are shared.
+/// Replaces the proposal id in an encoded command, for a new attempt. Copies the bytes only if they
+/// are shared.
 pub(crate) fn with_id(command: Bytes, id: ProposalId) -> Bytes {
     let mut bytes = command.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
     put_id(&mut bytes[ID_OFFSET..FIXED_BYTES], id);
@@ -209,7 +216,7 @@ fn put_id(mut out: impl BufMut, id: ProposalId) {
     out.put_u64_le(id.attempt);
 }
 
-/// Reads a command and its id, as a member that understands `level`.
+/// Decodes a command and its proposal id, for a member that supports the feature level `level`.
 pub(crate) fn decode<M: StateMachine>(
     bytes: &Bytes,
     level: FeatureLevel,
@@ -228,8 +235,8 @@ pub(crate) fn decode<M: StateMachine>(
     Ok((id, body))
 }
 
-/// Reads the header before the command. Fails if a member that understands `level` cannot execute
-/// the command (a malformed command is not noticed here).
+/// Decodes only the header of a command. Fails if the header is invalid, or requires a feature
+/// level above `level`. The command itself is not checked.
 pub(crate) fn decode_header(
     bytes: &Bytes,
     level: FeatureLevel,
@@ -246,21 +253,22 @@ pub(crate) fn decode_header(
     Ok((id, Conditions::decode(bytes)?))
 }
 
-/// Reads only the proposal's id.
+/// Decodes only the proposal id of an encoded command.
 pub(crate) fn decode_id(bytes: &Bytes) -> Option<ProposalId> {
     let mut input = bytes.get(ID_OFFSET..FIXED_BYTES)?;
     let member = NodeId::new(input.get_u64_le())?;
     Some(ProposalId { member, boot: input.get_u64_le(), attempt: input.get_u64_le() })
 }
 
-/// The state machine's command in the payload of an entry. None for a command of the cluster
-/// itself.
+/// Returns the encoded state machine command in the payload of an entry, without the header.
+/// Returns `None` for a cluster command or a malformed payload.
 pub fn command_bytes(bytes: &Bytes) -> Option<Bytes> {
     let offset = (bytes.len() >= FIXED_BYTES && bytes[1] > 0).then(|| command_offset(bytes))?;
     (offset <= bytes.len()).then(|| bytes.slice(offset..))
 }
 
-/// The cluster's command in the payload of an entry. None for a command of the state machine.
+/// Decodes the cluster command in the payload of an entry. Returns `None` for a state machine
+/// command or a malformed payload.
 pub(crate) fn of_cluster(bytes: &Bytes) -> Option<ClusterCommand> {
     ClusterCommand::decode(bytes.get(FIXED_BYTES..).filter(|_| bytes[1] == 0)?)
 }

@@ -1,12 +1,12 @@
-//! A leader's memory of the writes that others forwarded to it in its term, so that a write is
-//! executed once however often its message arrives.
+//! The leader's deduplication of forwarded writes, which ensures that a write is executed at most
+//! once, however often its message arrives.
 //!
-//! A sender never reuses an attempt, and sends it to the leader of one term only. So it is enough
-//! to remember, for the latest term that this member led, which attempts were taken and which
-//! refused, as long as their senders still wait for them. The memory outlives the leadership: after
-//! the leader has stepped down, a second copy must not be refused if the first one is in a log. For
-//! any other term this member does not know what it took, and does not answer; the sender learns
-//! the outcome from the log.
+//! A sender never reuses an attempt number, and sends each attempt to the leader of one term only.
+//! It is therefore enough to remember, for the latest term that this member led, which attempts
+//! were appended and which were rejected, for as long as their senders wait for them. The records
+//! outlive the leadership: after the leader has stepped down, it must not reject a duplicate whose
+//! original is in a log. For any other term this member has no records, and does not respond. The
+//! sender then learns the outcome from the log.
 
 use std::collections::BTreeMap;
 
@@ -14,20 +14,20 @@ use tenure_raft::{NodeId, Term};
 
 use crate::message::ForwardRefusal;
 
-/// What became of an attempt at this member.
+/// The status of a forwarded attempt at the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ForwardStatus {
-    /// It did not arrive before.
+    /// The attempt has not arrived before.
     New,
-    /// It is, or was, in this member's log.
+    /// The attempt was appended to this member's log, though it may have been truncated since.
     Appended,
-    /// It was refused: it entered no log, and must not enter one now.
+    /// The attempt was rejected: it is in no log, and must not be appended now.
     Refused(ForwardRefusal),
-    /// Its sender has given it up.
+    /// The sender no longer waits for the attempt.
     Abandoned,
 }
 
-/// Attempts of one start of one member.
+/// The records of the attempts that one member has forwarded during one boot.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct Window {
     boot: u64,
@@ -36,7 +36,8 @@ struct Window {
     refused: BTreeMap<u64, ForwardRefusal>,
 }
 
-/// What all members forwarded in one term.
+/// The records of the attempts that all members have forwarded in the latest term that this member
+/// led.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct ForwardDedup {
     term: Term,
@@ -44,16 +45,18 @@ pub(crate) struct ForwardDedup {
 }
 
 impl ForwardDedup {
-    /// This member leads `term`: attempts of earlier terms can be forgotten.
+    /// Records that this member leads `term`, and discards the records of any earlier term.
     pub(crate) fn lead(&mut self, term: Term) {
         if term > self.term {
             *self = ForwardDedup { term, windows: BTreeMap::new() };
         }
     }
 
-    /// A message from `member` to the leader of `term` says that all attempts below
-    /// `oldest_attempt` are finished. Returns whether the message can be answered: it must be for
-    /// the remembered term, and not from an earlier start of the sender.
+    /// Begins to process a message from `member` to the leader of `term`, and discards the records
+    /// of that member's attempts below `oldest_attempt`.
+    ///
+    /// Returns false if the message must be ignored, because it is not for the recorded term, or
+    /// comes from an earlier boot of the sender.
     pub(crate) fn begin(
         &mut self,
         term: Term,
@@ -79,7 +82,7 @@ impl ForwardDedup {
         true
     }
 
-    /// What became of an attempt from a message that [`ForwardDedup::begin`] accepted.
+    /// Returns the status of an attempt from a message that [`ForwardDedup::begin`] has accepted.
     pub(crate) fn status(&self, member: NodeId, attempt: u64) -> ForwardStatus {
         let Some(window) = self.windows.get(&member) else { return ForwardStatus::New };
         if attempt < window.oldest_attempt {
@@ -94,25 +97,26 @@ impl ForwardDedup {
         }
     }
 
-    /// Whether another attempt can be remembered. If not, it must be neither taken nor refused: its
-    /// sender will ask again.
+    /// Whether there is room to record another attempt of `member`. If not, the attempt must be
+    /// neither appended nor rejected: its sender will probe for it later.
     pub(crate) fn has_space(&self, member: NodeId, max_remembered: usize) -> bool {
         let remembered = |window: &Window| window.taken.runs.len() + window.refused.len();
         self.windows.get(&member).map_or(0, remembered) < max_remembered
     }
 
-    /// A new attempt has entered the log.
+    /// Records that a new attempt was appended to the log.
     pub(crate) fn take(&mut self, member: NodeId, attempt: u64) {
         self.windows.entry(member).or_default().taken.insert(attempt);
     }
 
-    /// A new attempt is refused.
+    /// Records that a new attempt was rejected.
     pub(crate) fn refuse(&mut self, member: NodeId, attempt: u64, why: ForwardRefusal) {
         self.windows.entry(member).or_default().refused.insert(attempt, why);
     }
 }
 
-/// A set of numbers, stored as runs: attempts are counted, so there are few gaps.
+/// A set of numbers, stored as runs of consecutive numbers. Attempts are numbered consecutively, so
+/// there are few runs.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct Runs {
     /// The first and the last number of each run.
@@ -136,7 +140,7 @@ impl Runs {
 
     fn forget_below(&mut self, number: u64) {
         let mut kept = self.runs.split_off(&number);
-        // A run that began earlier may extend beyond.
+        // A run that begins below `number` may extend past it.
         if let Some((_, &last)) = self.runs.last_key_value()
             && last >= number
         {

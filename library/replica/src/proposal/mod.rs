@@ -1,4 +1,5 @@
-//! Proposals: their encoding, the ones that are pending, and the deduplication of forwarded ones.
+//! Proposals: their encoding, the tracking of pending writes, and the deduplication of forwarded
+//! writes.
 
 pub(crate) mod command;
 pub(crate) mod forward_dedup;

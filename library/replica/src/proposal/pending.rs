@@ -1,17 +1,20 @@
-//! Tracks clients' writes: what each of them waits for, and what is known of its outcome.
+//! Tracks clients' pending writes: the stage of each write, and whether it may have been executed.
 //!
-//! A write is *parked* while no leader is known, or after the last leader refused it. It is
-//! *proposed* while it is in the leader's log or on its way there. It is finished when this member
-//! applies it. Each time it is offered to a leader it becomes a new *attempt*, for one term only.
-//! Only two events prove that an attempt will never be executed: the leader refuses it, or an entry
+//! A write is *parked* while no leader is known, or after the last leader rejected it. It is
+//! *proposed* while it is in the leader's log or in flight to the leader. It is finished when this
+//! member applies it. Each time that a write is offered to a leader, it becomes a new *attempt*,
+//! which is valid for one term only.
+//!
+//! Only two events prove that an attempt will never be executed: the leader rejects it, or an entry
 //! of a later term is applied before it. (Terms in a log never decrease, so no entry of the
 //! attempt's term can follow.) Only then is the write parked again. Losing the leader proves
 //! nothing.
 //!
-//! A message with attempts may be lost with a connection. So if the leader stays the same and no
-//! attempt finishes for long, it is asked which of them it lacks. Only those are sent again,
-//! unchanged; the leader knows what became of each (see [`crate::proposal::forward_dedup`]). An old
-//! attempt is not necessarily lost: on a slow link it waits behind others.
+//! Forwarded attempts may be lost when a connection breaks. If the leader stays the same and no
+//! attempt finishes for a while, this member sends a *probe* to find out which attempts the leader
+//! lacks. Only those attempts are resent, unchanged, and the leader deduplicates them (see
+//! [`crate::proposal::forward_dedup`]). An old attempt is not necessarily lost: on a slow link it
+//! may be queued behind others.
 
 use std::collections::BTreeMap;
 
@@ -24,21 +27,21 @@ use crate::request::{Failure, RequestId};
 /// The stage of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// In no log. It may be offered to a leader from `not_before` on, or at once to a leader of a
-    /// later term than `refused_in`.
+    /// The write is in no log. It may be offered to a leader from `not_before` on, or immediately
+    /// to the leader of a later term than `refused_in`.
     Parked { not_before: Time, refused_in: Term },
-    /// Offered to the leader of `term`. After a resend (`is_repeated`), "not sent" no longer proves
-    /// that no copy left.
+    /// The write was offered to the leader of `term`. Once it has been resent (`is_repeated`), a
+    /// failure to send one copy no longer proves that the leader has none.
     Proposed { term: Term, attempt: u64, is_repeated: bool },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Write {
-    /// The command, with the id of the latest attempt.
+    /// The encoded command, with the proposal id of the latest attempt.
     command: Bytes,
     deadline: Time,
     stage: Stage,
-    /// A leader that had the write was replaced before the write was committed.
+    /// Whether a leader that was offered the write was replaced before it committed the write.
     lost_leader: bool,
 }
 
@@ -56,21 +59,22 @@ pub(crate) struct PendingProposals {
     member: NodeId,
     boot: u64,
     next_attempt: u64,
-    /// In order of arrival, which is also the order of their deadlines.
+    /// The pending writes in order of arrival, which is also the order of their deadlines.
     writes: BTreeMap<RequestId, Write>,
-    /// The attempts that a leader may have.
+    /// The request of each attempt in flight, by attempt number.
     attempts: BTreeMap<u64, RequestId>,
-    /// How many are parked: usually none, and then no search is needed.
+    /// The number of parked writes. It is usually 0, which saves searching `writes`.
     parked: usize,
-    /// The sum of the commands' lengths.
+    /// The total size of the commands of all pending writes, in bytes.
     bytes: usize,
-    /// The sum for those that a leader may have.
+    /// The total size of the commands of the attempts in flight, in bytes.
     offered_bytes: usize,
-    /// When an attempt was last offered while there was no other, was finished, or was asked about.
+    /// The start of the probe timer: the last time that an attempt was applied, a probe was sent,
+    /// or an attempt was offered while none was in flight.
     silent_since: Time,
-    /// How many questions in a row were followed by no finished attempt.
+    /// The number of consecutive probes without an applied attempt, which determines the backoff.
     retries: u32,
-    /// The latest term of which an entry was applied.
+    /// The highest term of any applied entry.
     applied_term: Term,
 }
 
@@ -121,7 +125,7 @@ impl PendingProposals {
         }
     }
 
-    /// Adds a new write, encoded with any proposal id; it is parked.
+    /// Adds a new write as parked. The proposal id in `command` is replaced for each attempt.
     pub(crate) fn insert(&mut self, now: Time, deadline: Time, request: RequestId, command: Bytes) {
         self.bytes += command.len();
         let stage = Stage::Parked { not_before: now, refused_in: Term(0) };
@@ -129,12 +133,12 @@ impl PendingProposals {
         self.parked += 1;
     }
 
-    /// The command of a write that waits.
+    /// Returns the encoded command of a pending write.
     pub(crate) fn command(&self, request: RequestId) -> Option<&Bytes> {
         self.writes.get(&request).map(|write| &write.command)
     }
 
-    /// Gives a write that was never offered another encoding.
+    /// Replaces the encoded command of a write that has never been offered to a leader.
     pub(crate) fn replace_parked(&mut self, request: RequestId, command: Bytes) {
         let write = self.writes.get_mut(&request).expect("it waits");
         assert!(matches!(write.stage, Stage::Parked { .. }), "a leader has no other encoding");
@@ -142,28 +146,28 @@ impl PendingProposals {
         write.command = command;
     }
 
-    /// How many writes wait.
+    /// The number of pending writes.
     pub(crate) fn len(&self) -> usize {
         self.writes.len()
     }
 
-    /// The sum of the lengths of the commands that wait.
+    /// The total size of the commands of all pending writes, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The first attempt that is not finished.
+    /// The number of the oldest attempt in flight, or of the next attempt if none is in flight.
     pub(crate) fn oldest_attempt(&self) -> u64 {
         self.attempts.first_key_value().map_or(self.next_attempt, |(&attempt, _)| attempt)
     }
 
-    /// When the first write times out.
+    /// The deadline of the oldest pending write.
     pub(crate) fn next_deadline(&self) -> Time {
         self.writes.first_key_value().map_or(Time::NEVER, |(_, write)| write.deadline)
     }
 
-    /// When a parked write may next be offered. While the leader has `max_offered_bytes`, parked
-    /// writes wait.
+    /// The earliest time at which a parked write may be offered. `Time::NEVER` if no write is
+    /// parked, or `max_offered_bytes` are already in flight.
     pub(crate) fn next_offer(&self, max_offered_bytes: usize) -> Time {
         if self.parked == 0 || self.offered_bytes >= max_offered_bytes {
             return Time::NEVER;
@@ -175,9 +179,11 @@ impl PendingProposals {
         parked.min().unwrap_or(Time::NEVER)
     }
 
-    /// The parked writes that may be offered now, oldest first, each as a new attempt for `term`,
-    /// until a leader may have `max_offered_bytes` (and one more). A write that is not sent after
-    /// all must be returned with [`PendingProposals::refused`].
+    /// Begins a new attempt in `term` for each parked write that is due, oldest first, and returns
+    /// the attempts.
+    ///
+    /// Stops once `max_offered_bytes` are in flight; the last write may exceed the limit. An
+    /// attempt that is not sent after all must be passed to [`PendingProposals::refused`].
     pub(crate) fn offer(
         &mut self,
         now: Time,
@@ -200,10 +206,11 @@ impl PendingProposals {
         offered.into_iter().map(|request| self.begin_attempt(request, term)).collect()
     }
 
-    /// The parked writes that may be offered now, oldest first.
+    /// Returns the parked writes that may be offered now, oldest first.
     fn offerable(&self, now: Time, term: Term) -> Vec<RequestId> {
         let mut offered = Vec::new();
-        // New writes are at the end, so a search from there finds the usual few quickly.
+        // New writes are at the end, so a backward search usually finds the few parked writes
+        // quickly.
         let mut left = self.parked;
         for (&request, write) in self.writes.iter().rev() {
             if left == 0 {
@@ -234,9 +241,10 @@ impl PendingProposals {
         Attempt { request, number, command: write.command.clone() }
     }
 
-    /// When the leader may next have to be asked which attempts it lacks.
+    /// The time at which the next probe for lost attempts is due: `after_us` after the last
+    /// progress, with exponential backoff.
     pub(crate) fn next_probe(&self, after_us: u64) -> Time {
-        /// The maximum number of times that the wait is doubled.
+        /// The maximum number of times that the probe interval doubles.
         const MAX_BACK_OFF: u32 = 5;
         if self.attempts.is_empty() {
             return Time::NEVER;
@@ -244,8 +252,8 @@ impl PendingProposals {
         self.silent_since.after(after_us << self.retries.min(MAX_BACK_OFF))
     }
 
-    /// The attempts that the leader of `term` is to be asked about now, oldest first, a limited
-    /// number at a time.
+    /// Returns the attempts to list in a probe to the leader of `term`, oldest first and limited in
+    /// number, and restarts the probe timer. Returns no attempts if no probe is due.
     pub(crate) fn ask(&mut self, now: Time, term: Term, after_us: u64) -> Vec<u64> {
         const MAX_ASKED: usize = 4_096;
         if self.next_probe(after_us) > now {
@@ -260,7 +268,8 @@ impl PendingProposals {
         attempts.take(MAX_ASKED).collect()
     }
 
-    /// The leader of `term` lacks these attempts: those that still wait are sent to it again.
+    /// Returns the attempts to resend after the leader of `term` has reported `lacked` as missing.
+    /// Attempts that are no longer pending are skipped.
     pub(crate) fn repeat(&mut self, term: Term, lacked: &[u64]) -> Vec<Attempt> {
         let mut repeated = Vec::new();
         for &number in lacked {
@@ -276,13 +285,14 @@ impl PendingProposals {
         repeated
     }
 
-    /// The connection to the leader broke: messages may be lost, so the leader is asked soon.
+    /// Resets the probe backoff after the connection to the leader broke, because messages may have
+    /// been lost.
     pub(crate) fn on_unreachable(&mut self) {
         self.retries = 0;
     }
 
-    /// A message with the attempt was not sent. If there was no other, the write may be offered
-    /// again.
+    /// Parks a write until `not_before` because the message with its attempt was not sent. Does
+    /// nothing if the attempt was a resend, because the first copy may have arrived.
     pub(crate) fn not_sent(&mut self, attempt: u64, not_before: Time) {
         let write = self.attempts.get(&attempt).and_then(|request| self.writes.get(request));
         if write
@@ -292,7 +302,8 @@ impl PendingProposals {
         }
     }
 
-    /// The leader did not take the attempt, and never will: the write may be offered again.
+    /// Parks a write until `not_before` because the leader has not appended its attempt, and never
+    /// will.
     pub(crate) fn refused(&mut self, attempt: u64, not_before: Time) {
         let Some(request) = self.attempts.remove(&attempt) else { return };
         if let Some(write) = self.writes.get_mut(&request)
@@ -304,7 +315,7 @@ impl PendingProposals {
         }
     }
 
-    /// Gives up a write; its attempt, if it has one, may still be executed.
+    /// Removes a pending write. An attempt that is in flight may still be executed.
     pub(crate) fn remove(&mut self, request: RequestId) {
         let Some(write) = self.writes.remove(&request) else { return };
         self.bytes -= write.command.len();
@@ -317,20 +328,20 @@ impl PendingProposals {
         }
     }
 
-    /// The request that this attempt belongs to.
+    /// Returns the request that an attempt in flight belongs to.
     pub(crate) fn request_of(&self, attempt: u64) -> Option<RequestId> {
         self.attempts.get(&attempt).copied()
     }
 
-    /// Whether a client waits for the attempt.
+    /// Whether a client of this member waits for the given proposal.
     pub(crate) fn awaits(&self, proposal: ProposalId) -> bool {
         proposal.member == self.member
             && proposal.boot == self.boot
             && self.request_of(proposal.attempt).is_some()
     }
 
-    /// An entry was applied. Removes and returns the request that waited for it. (M4: found by its
-    /// proposal id, so that no client gets another's response.)
+    /// Handles an applied entry: removes and returns the request that waited for it, if any. The
+    /// request is matched by proposal id, so that no client gets another client's response (M4).
     pub(crate) fn on_applied(
         &mut self,
         now: Time,
@@ -349,8 +360,8 @@ impl PendingProposals {
         Some(request)
     }
 
-    /// An entry of `term` is applied: attempts of earlier terms that were not applied never will
-    /// be.
+    /// Parks all writes whose attempts are for a term before `term`. An entry of `term` has been
+    /// applied, so those attempts never will be.
     fn park_overtaken(&mut self, now: Time, term: Term) {
         for write in self.writes.values_mut() {
             if let Stage::Proposed { term: proposed, attempt, .. } = write.stage
@@ -365,8 +376,8 @@ impl PendingProposals {
         }
     }
 
-    /// A snapshot replaced entries up to one of `term`. It cannot be known whether they included
-    /// attempts of that term or earlier ones. Removes and returns those requests.
+    /// Removes and returns the writes whose outcome is unknown after installing a snapshot that
+    /// ends in `term`. The snapshot may include any attempt for that or an earlier term.
     pub(crate) fn on_snapshot_installed(&mut self, term: Term) -> Vec<RequestId> {
         self.applied_term = self.applied_term.max(term);
         let unknown: Vec<RequestId> = self
@@ -381,7 +392,8 @@ impl PendingProposals {
         unknown
     }
 
-    /// Removes and returns the writes that have timed out, with what is known of each.
+    /// Removes and returns the writes that have timed out, each with a failure that shows whether
+    /// it may have been executed.
     pub(crate) fn expire(&mut self, now: Time, has_leader: bool) -> Vec<(RequestId, Failure)> {
         let mut expired = Vec::new();
         while let Some((&request, write)) = self.writes.first_key_value()
@@ -389,7 +401,7 @@ impl PendingProposals {
         {
             let failure = match write.stage {
                 Stage::Parked { .. } if write.lost_leader => Failure::LeaderChanged,
-                // The leader never had space for it.
+                // There is a leader, so backpressure has kept the write parked.
                 Stage::Parked { .. } if has_leader => Failure::TooManyRequests,
                 Stage::Parked { .. } => Failure::NoLeader,
                 Stage::Proposed { .. } => Failure::TimedOut,

@@ -1,4 +1,4 @@
-//! How a leader handles a request.
+//! Tests of the configurations and rejections that a leader computes for membership changes.
 
 use tenure_raft::{Quorums, Voters};
 
@@ -13,7 +13,7 @@ fn url(number: u64) -> Vec<String> {
     vec![format!("http://{number}")]
 }
 
-/// A leader of members 1, 2 and 3, whose addresses contain their numbers.
+/// A model of a leader with the voters 1, 2 and 3. Each member's peer URL contains its number.
 struct Leader {
     cluster: ClusterState,
     configuration: Configuration,
@@ -39,7 +39,8 @@ impl Leader {
         self.next(change).expect("not refused").expect("something to do")
     }
 
-    /// Makes the change, if it is not refused.
+    /// Applies configurations until the change is complete, or returns the reason for its
+    /// rejection.
     fn make(&mut self, change: &MemberChange) -> Result<(), ChangeRefusal> {
         while let Some(next) = self.next(change)? {
             for id in crate::apply::removed_between(&self.configuration, &next) {
@@ -190,7 +191,7 @@ fn published_info_is_merged_into_the_member_info() {
     let known = || MemberInfo { peer_urls: url(2), ..says("m2", 5) };
     assert_eq!(MemberInfo::of(&leader.configuration, id(2)), known(), "its flags do not move it");
     assert!(leader.configuration.has_same_members(&before));
-    // The directory of another start belongs to an emptied disk.
+    // A different directory id in a later start means that the disk was wiped, so it is ignored.
     assert_eq!(leader.make(&publish(id(2), says("n2", 6))), Ok(()));
     let renamed = MemberInfo { name: "n2".into(), ..known() };
     assert_eq!(MemberInfo::of(&leader.configuration, id(2)), renamed);

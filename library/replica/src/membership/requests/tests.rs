@@ -1,4 +1,4 @@
-//! When requests are sent, and how they are answered.
+//! Tests of when requests for membership changes are sent and resent, and how they complete.
 
 use super::*;
 
@@ -39,7 +39,7 @@ fn request_is_retried_until_it_is_answered_or_expires() {
     );
     let refusal = ChangeResponse::Refused(ChangeRefusal::NotCaughtUp);
     assert_eq!(requests.on_response(number, term, refusal), None, "the other leader may do it");
-    // The client is answered when this member has applied the change.
+    // The client gets its response when this member has applied the change.
     assert_eq!(requests.on_response(number, Term(3), ChangeResponse::Done(Index(9))), None);
     assert_eq!(requests.take_due(Time(5_000), term, REPEAT_US), []);
     assert_eq!(requests.take_done(Index(8), |_| false), []);

@@ -1,4 +1,4 @@
-//! The header before a command.
+//! Tests of the header that precedes each command in the log.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -31,7 +31,7 @@ proptest! {
     #[test]
     fn replacing_the_proposal_id_preserves_the_command(member in 1..=u64::MAX, boot in any::<u64>(), attempt in any::<u64>()) {
         let first = encode(proposal(1, 1, 0), &put());
-        // One with exclusive bytes, and one with shared bytes.
+        // `with_id` is called first with shared bytes, and then with exclusive bytes.
         let shared = first.clone();
         let next = proposal(member, boot, attempt);
         let copied = with_id(first, next);

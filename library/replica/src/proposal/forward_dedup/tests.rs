@@ -1,5 +1,4 @@
-//! The memory against a simple model that keeps every number, and the scenarios that it is needed
-//! for.
+//! Tests of deduplication scenarios, and of `Runs` against a reference set.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +8,8 @@ fn id(number: u64) -> NodeId {
     NodeId::new(number).unwrap()
 }
 
-/// A leader of term 5 that was told of attempts from 10 on by the first start of member 2.
+/// Returns the records of a leader of term 5, to which member 2, in its first boot, has reported 10
+/// as its oldest attempt.
 fn leading() -> ForwardDedup {
     let mut forwards = ForwardDedup::default();
     forwards.lead(Term(5));

@@ -1,4 +1,4 @@
-//! What is reported about writes in several scenarios, and that every request is answered exactly
+//! Tests of the outcomes of writes in several scenarios, and that every request completes exactly
 //! once.
 
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ fn id(number: u64) -> NodeId {
 }
 
 fn command() -> Bytes {
-    // As long as a proposal id, and one byte of command that is not parsed here.
+    // 28 bytes of header, and one byte of command that is not parsed here.
     Bytes::from(vec![0; 29])
 }
 
@@ -123,7 +123,7 @@ fn any_completed_attempt_postpones_the_next_probe() {
     assert_eq!(writes.ask(Time(AFTER_US), Term(2), AFTER_US), [1, 2]);
     writes.on_applied(Time(700), Term(2), Some(proposal(1)));
     assert_eq!(writes.next_probe(AFTER_US), Time(700 + AFTER_US));
-    // After a broken connection the leader is asked soon.
+    // A broken connection resets the probe backoff.
     assert_eq!(writes.ask(Time(700 + AFTER_US), Term(2), AFTER_US), [2]);
     writes.on_unreachable();
     assert_eq!(writes.next_probe(AFTER_US), Time(700 + 2 * AFTER_US));
@@ -187,7 +187,8 @@ fn oldest_attempt_advances_as_writes_complete() {
     assert_eq!(writes.oldest_attempt(), 3);
 }
 
-/// Random inputs against the simplest model: a request waits until it is answered, once.
+/// Checks random inputs against a minimal model: each request is pending until it completes,
+/// exactly once.
 #[test]
 fn every_request_completes_exactly_once() {
     for seed in 1..300_u64 {
