@@ -1,12 +1,12 @@
-//! From a data directory to a member that can run.
+//! Recovery: turns the contents of a data directory into a replica that is ready to run.
 //!
-//! 1. The newest checkpoint gives the state and the last entry that it includes.
-//! 2. The log gives the term, the vote and the entries. Recovered entries are durable once the log
-//!    is open.
+//! 1. The newest checkpoint provides the state, and the last entry that the state includes.
+//! 2. The log provides the term, the vote and the entries. Recovered entries are durable once the
+//!    log is open.
 //! 3. If the log does not contain the checkpoint's last entry, the checkpoint came from another
-//!    member and the crash happened before the log was reset: it is reset now.
-//! 4. Raft receives the log after the checkpoint; entries are applied again when Raft says that
-//!    they are committed. Older entries, which are kept for followers, stay on the disk.
+//!    member, and a crash prevented the reset of the log. Recovery then resets the log.
+//! 4. Raft receives the entries after the checkpoint, which are applied again once they are known
+//!    to be committed. Older entries, which are kept for followers, stay on disk.
 
 use tenure_disk::Disk;
 use tenure_raft::{
@@ -32,23 +32,23 @@ use crate::state::State;
 use crate::timeline::first_term;
 use crate::{FeatureLevel, MemberRecord, Options, Replica};
 
-/// Why a member cannot start from its data.
+/// An error that prevents a member from starting from its data.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecoveryError {
-    /// The log cannot be read.
+    /// The write-ahead log cannot be read or written.
     #[error(transparent)]
     Log(#[from] WalError),
-    /// The checkpoints cannot be read.
+    /// A checkpoint cannot be read or written.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointFault),
-    /// The directory has an identity, but no log.
+    /// The data directory has an identity file, but no log.
     #[error(
         "{path} has no log, but this member had one: acknowledged entries are missing. If the log is elsewhere, \
          move it here or correct Options::log_dir. If it is lost, remove the member from the cluster, empty its data directory and add it again"
     )]
     LogMissing {
-        /// Where the log should be.
+        /// The directory in which the log was expected.
         path: std::path::PathBuf,
     },
     /// The log has an entry that was written by a newer version.
@@ -57,16 +57,17 @@ pub enum RecoveryError {
     /// This release is incompatible with the cluster.
     #[error(transparent)]
     Incompatible(#[from] Incompatible),
-    /// The log cannot be applied to its end.
+    /// An entry cannot be applied while the log is replayed.
     #[error(transparent)]
     Apply(#[from] ApplyError),
     /// The files are intact, but inconsistent with each other.
     #[error("the data directory is inconsistent: {0}")]
     Mismatch(String),
-    /// A checkpoint that the start needs does not fit on the disk. Nothing has changed.
+    /// The disk has no space for a checkpoint that must be written before the start. The existing
+    /// data is unchanged.
     #[error("the disk has no space for a checkpoint: {why}")]
     DiskFull {
-        /// The operation, and the system's error.
+        /// The error message, which names the failed operation and the I/O error.
         why: String,
     },
     /// A new cluster cannot be forced from a server that is not a member.
@@ -78,7 +79,8 @@ pub enum RecoveryError {
 }
 
 impl RecoveryError {
-    /// The system's error, if the disk failed. (The message includes it already.)
+    /// Returns the underlying I/O error, if a disk operation failed. The message of this error
+    /// already includes its text.
     pub fn io_error(&self) -> Option<&std::io::Error> {
         match self {
             Self::Log(WalError::Io { source, .. } | WalError::NoSpace { source, .. })
@@ -99,34 +101,35 @@ impl RecoveryError {
 /// The parameters for starting a replica.
 #[derive(Clone, Debug)]
 pub struct Start {
-    /// The member that the data belongs to, with this start [counted](MemberRecord::count_start)
-    /// and saved.
+    /// The member's record. This start must already be [counted](MemberRecord::count_start) in it,
+    /// and the record saved.
     pub record: MemberRecord,
     /// The settings of the member.
     pub options: Options,
     /// The settings of the log.
     pub log_options: tenure_wal::Options,
-    /// For election timeouts and read ids: must differ at each start.
+    /// The random seed for election timeouts and read ids. It must differ at each start.
     pub seed: u64,
 }
 
 /// A member that is ready to run, with the workers for its jobs.
 pub struct Started<M: StateMachine, D: Disk> {
-    /// The member.
+    /// The recovered replica.
     pub replica: Replica<M>,
-    /// Does [`Job::Log`](crate::Job::Log).
+    /// The worker that runs [`Job::Log`](crate::Job::Log).
     pub log: LogWorker<D>,
-    /// Does [`Job::Checkpoint`](crate::Job::Checkpoint).
+    /// The worker that runs [`Job::Checkpoint`](crate::Job::Checkpoint).
     pub checkpoints: CheckpointWorker<D>,
-    /// Bytes of an unfinished write that were removed from the log's end, to be reported.
+    /// The incomplete write that recovery has truncated from the end of the log, if any, for the
+    /// caller to report.
     pub torn_tail: Option<tenure_wal::TornTail>,
-    /// The entries after the checkpoint.
+    /// The recovered log entries after the checkpoint.
     unapplied: Vec<Entry>,
 }
 
 impl<M: StateMachine, D: Disk> Started<M, D> {
-    /// The commands in the log after the checkpoint. They are applied when they are known to be
-    /// committed.
+    /// Returns the state machine commands in the log after the checkpoint. The replica applies them
+    /// once they are known to be committed.
     pub fn unapplied_commands(&self) -> impl Iterator<Item = M::Command> {
         self.unapplied.iter().filter_map(|entry| {
             match apply::decode::<M>(entry, FeatureLevel::MAX) {
@@ -137,9 +140,17 @@ impl<M: StateMachine, D: Disk> Started<M, D> {
     }
 }
 
-/// To be called before a new record is saved. It creates the log of a new directory before its
-/// record, so that a record without a log means that the log was lost. A member without its log has
-/// forgotten which entries it acknowledged and how it voted, and must not start.
+/// Creates the log of a new member, or checks that the log of an existing member is present. Call
+/// it before a new record is saved, with `has_record` set if the directory already has a record.
+///
+/// Because the log is created before the record, a record without a log means that the log was
+/// lost. Such a member has forgotten its vote and the entries that it acknowledged, and must not
+/// start.
+///
+/// # Errors
+///
+/// Returns [`RecoveryError::LogMissing`] for a record without a log, [`RecoveryError::Mismatch`]
+/// for a used log without a record, and [`RecoveryError::Log`] if the log cannot be opened.
 pub fn prepare_log<D: Disk>(
     has_record: bool,
     log_disk: D,
@@ -156,7 +167,8 @@ pub fn prepare_log<D: Disk>(
             if is_unused {
                 return Ok(());
             }
-            // Under a new identity its entries could be taken for those of the new member.
+            // Under a new identity, the old entries could be mistaken for entries of the new
+            // member.
             let path = path.display();
             Err(RecoveryError::Mismatch(format!(
                 "{path} contains a used log, but the member's identity is missing. Restore the file `identity`, or \
@@ -166,9 +178,15 @@ pub fn prepare_log<D: Disk>(
     }
 }
 
-/// Gives a new member a state to begin with, as the result of entry 1. To be called before the
-/// first start, on every member of the new cluster, with the same arguments. `term` is that of the
-/// cluster that the state comes from, or 0.
+/// Writes `machine` as the initial checkpoint of a new member, at index 1.
+///
+/// Call it before the first start, on every member of the new cluster, with the same arguments.
+/// `term` is the term of the cluster that the state comes from, or 0.
+///
+/// # Errors
+///
+/// Fails if the directory already has a checkpoint, the machine's own storage has applied later
+/// entries, or the checkpoint cannot be written.
 pub fn begin_with<M: StateMachine, D: Disk>(
     checkpoint_disk: D,
     machine: M,
@@ -190,7 +208,7 @@ pub fn begin_with<M: StateMachine, D: Disk>(
     take_checkpoint(&mut checkpoints, snapshot, state).map(drop)
 }
 
-/// Makes a state durable as a checkpoint, before the member runs.
+/// Writes `state` as a durable checkpoint while no replica is running, and returns the state.
 pub(crate) fn take_checkpoint<M: StateMachine, D: Disk>(
     checkpoints: &mut CheckpointWorker<D>,
     snapshot: Snapshot,
@@ -210,8 +228,12 @@ pub(crate) fn take_checkpoint<M: StateMachine, D: Disk>(
     }
 }
 
-/// Recovers a member from its two directories. `machine` is in its initial state, or in the one
-/// that it has stored itself.
+/// Recovers a member from its log and checkpoint directories, and returns its replica and workers.
+/// `machine` must be in its initial state, or in the state of its own storage.
+///
+/// # Errors
+///
+/// Fails for the same reasons as [`recover`].
 pub fn start<M: StateMachine, D: Disk>(
     start: Start,
     machine: M,
@@ -224,7 +246,7 @@ pub fn start<M: StateMachine, D: Disk>(
     Ok(recovery.start(start, state, now))
 }
 
-/// What the two directories of a member contain.
+/// The data that [`recover`] has read from a member's log and checkpoint directories.
 pub struct Recovery<D: Disk> {
     pub(crate) restored: Restored,
     log_size: LogSize,
@@ -234,7 +256,8 @@ pub struct Recovery<D: Disk> {
 }
 
 impl<D: Disk> Recovery<D> {
-    /// The second half of [`start`], with the state that [`recover`] has loaded.
+    /// Creates the replica and its workers from the state that [`recover`] has loaded. This is the
+    /// second half of [`start`].
     pub fn start<M: StateMachine>(self, start: Start, state: State<M>, now: Time) -> Started<M, D> {
         let Recovery { restored, log_size, wal, checkpoints, torn_tail } = self;
         let level = start.feature_level::<M>();
@@ -244,7 +267,8 @@ impl<D: Disk> Recovery<D> {
         let has_begun = !restored.entries.is_empty() || state.cluster.history_id.is_some();
         let is_restored = matches!(record.initial_state, InitialState::Restored(_));
         if !has_begun && record.founders.is_empty() {
-            // It joins, and its cluster has its terms already.
+            // This member joins a running cluster, whose terms are high if it was restored or
+            // forced.
             let is_forced = record.history_id.is_some_and(|id| id.generation() > 0);
             options.raft.plausible_term =
                 if is_restored || is_forced { Term::MAX_START } else { Term(0) };
@@ -259,15 +283,21 @@ impl<D: Disk> Recovery<D> {
 }
 
 impl Start {
-    /// What the member understands.
+    /// The feature level that the member supports: the state machine's level, capped by the
+    /// options.
     pub(crate) fn feature_level<M: StateMachine>(&self) -> FeatureLevel {
         self.options.feature_level.min(FeatureLevel(M::FEATURE_LEVEL))
     }
 }
 
-/// The first half of [`start`]: reads the directories, finishes what a crash has interrupted, and
-/// loads the newest checkpoint into `state`. If the disk is full, it can be repeated with the same
-/// state.
+/// Reads a member's directories, completes any operation that a crash has interrupted, and loads
+/// the newest checkpoint into `state`. This is the first half of [`start`].
+///
+/// # Errors
+///
+/// Fails if the log or the checkpoint is unreadable, if they contradict each other or the machine's
+/// own storage, or if this release is incompatible with them. If the disk is full, the call can be
+/// retried with the same `state`.
 pub fn recover<M: StateMachine, D: Disk>(
     start: &Start,
     state: &mut State<M>,
@@ -278,7 +308,7 @@ pub fn recover<M: StateMachine, D: Disk>(
     let level = start.feature_level::<M>();
     let release = Release::of::<M>(level);
     let opened = CheckpointWorker::open(checkpoint_disk, options.max_dead_checkpoint_bytes, state);
-    // This explains best why a checkpoint does not load.
+    // Checked first, because an incompatible release best explains why a checkpoint does not load.
     release.check(state.cluster.level, &state.cluster.schema)?;
     let (checkpoints, newest) = opened?;
     let snapshot = newest.unwrap_or_else(|| Snapshot {
@@ -286,8 +316,8 @@ pub fn recover<M: StateMachine, D: Disk>(
         ..Snapshot::default()
     });
     let last_included = snapshot.last_included;
-    // Entries in the checkpoint are kept for followers: they may be far more than what is to be
-    // applied again.
+    // The entries that the checkpoint covers are not loaded. They are kept only for followers, and
+    // may be far more than the entries to apply again.
     let (mut wal, recovered) = Wal::open_behind(log_disk, *log_options, last_included.index.0)?;
     let recovered_hard_state = recovered.hard_state.map(|state| HardState {
         current_term: Term(state.current_term),
@@ -315,7 +345,7 @@ pub fn recover<M: StateMachine, D: Disk>(
         return Err(RecoveryError::Mismatch(why));
     } else {
         // The checkpoint may have become durable before the term in which it arrived. This member
-        // sent nothing in that term, so it did not vote.
+        // then sent no message in that term, so it has not voted.
         if hard_state.current_term < last_included.term {
             hard_state = HardState { current_term: last_included.term, voted_for: None };
             let record =
@@ -339,7 +369,8 @@ pub fn recover<M: StateMachine, D: Disk>(
     Ok(Recovery { restored, log_size, wal, checkpoints, torn_tail: recovered.torn_tail })
 }
 
-/// Whether a member will be able to execute the entry, as far as its header and the schemas tell.
+/// Checks that this release can execute an entry, as far as the entry's header and any schema in it
+/// show.
 pub(crate) fn check_understood(
     entry: &Entry,
     release: &Release,
@@ -353,7 +384,7 @@ pub(crate) fn check_understood(
     Ok(())
 }
 
-/// The first entry of each term in the part of the log that the checkpoint includes.
+/// Returns the first entry of each term in the part of the log that the checkpoint covers.
 fn terms_through<D: Disk>(wal: &Wal<D>, last_included: EntryId) -> Vec<EntryId> {
     let mut firsts: Vec<EntryId> =
         wal.runs(last_included.index.0).map(|run| entry_id(run.first)).collect();

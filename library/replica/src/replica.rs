@@ -1,9 +1,12 @@
-//! One member: consensus, the state machine, and the requests that connect them.
+//! The replica, which connects Raft, the state machine and clients' requests for one member.
 //!
-//! All decisions are made here or in the submodules; work that takes time is returned as a [`Job`].
-//! A write: `write → propose (batched) → Log ∥ Send → quorum → apply → Reply`. A linearizable read:
-//! `read → read index (one round for all that wait) → applied ≥ index → Reply with a snapshot`. A
-//! follower does the same, but forwards writes to the leader and asks it for the read index.
+//! All decisions are made here or in the submodules. Work that takes time is returned as a [`Job`].
+//!
+//! - A write: `propose (batched) → Log ∥ Send → quorum → apply → Reply`.
+//! - A linearizable read: `read → read index (one round per batch) → applied ≥ index → Reply`.
+//!
+//! A follower does the same, but forwards writes to the leader, and requests the read index from
+//! it.
 
 mod acknowledged;
 mod applying;
@@ -73,7 +76,8 @@ use crate::request::{Failure, Reply, RequestId};
 use crate::state::{Slot, State};
 use crate::{Identity, MemberRecord, Options};
 
-/// One member of a cluster.
+/// One member of a cluster, without I/O. The caller passes in requests, messages and the time, and
+/// runs the jobs that [`Replica::poll_job`] returns.
 #[derive(Clone, Debug)]
 pub struct Replica<M: StateMachine> {
     identity: Identity,
@@ -91,22 +95,22 @@ pub struct Replica<M: StateMachine> {
     /// The index of the last entry with which this leader raised the feature level.
     raised_at: Index,
     release: Release,
-    /// The cluster's level when the release was last compared with it.
+    /// The highest cluster feature level that this release has been checked against.
     checked_level: u8,
-    /// Writes that wait until the cluster's level is known.
+    /// The writes that wait until the cluster's feature level is known.
     early_writes: VecDeque<RequestId>,
-    /// See [`Replica::take_failure_reason`].
+    /// The details of rejected writes, kept for [`Replica::take_failure_reason`].
     failure_reasons: BTreeMap<RequestId, String>,
-    /// The last term in which it proposed the state machine's `leader_command`.
+    /// The last term in which this member proposed the state machine's `leader_command`.
     leader_command_in: Term,
     log: LogQueue,
     checkpoint: CheckpointSchedule,
     log_size: LogSize,
-    /// More of the log is kept than usual, because a follower needs it.
+    /// Whether more of the log is kept than usual, because a lagging follower needs it.
     is_log_held: bool,
     archived: Archived,
     loads: Loads<M>,
-    /// The checkpoint that a backup reads.
+    /// The last entry of the checkpoint that a backup is reading, which must not be deleted.
     held_checkpoint: Option<EntryId>,
     install: Option<Install<M>>,
     upkeep: Upkeep<M>,
@@ -117,8 +121,9 @@ pub struct Replica<M: StateMachine> {
     comparison: ConsistencyCheck,
     settling: Settling,
     applying: ApplyQueue,
-    /// See [`Incremental::forget_changes`](crate::capability::Incremental::forget_changes). A fork
-    /// that comes back from the worker must forget them too.
+    /// The last cursor passed to
+    /// [`Incremental::forget_changes`](crate::capability::Incremental::forget_changes). The call is
+    /// repeated on a fork that returns from the apply worker.
     forgotten_through: u128,
     publication: Publication,
     peers: Peers,
@@ -132,31 +137,32 @@ pub struct Replica<M: StateMachine> {
     outputs: PhantomData<M::Output>,
 }
 
-/// What a member had on its disks.
+/// The data that recovery has read from a member's disks, from which a replica is created.
 pub(crate) struct RecoveredState<M> {
-    /// What consensus continues from.
+    /// The hard state, snapshot metadata and entries that Raft restarts from.
     pub(crate) restored: Restored,
-    /// How many bytes the log takes.
+    /// The size of the part of the log that the checkpoint covers.
     pub(crate) log_size: LogSize,
     /// The state in the newest checkpoint.
     pub(crate) state: State<M>,
 }
 
-/// A snapshot that is replacing the state and the log.
+/// The stage of installing a received snapshot, which replaces the state and the log.
 #[derive(Clone, Debug)]
 enum Install<M> {
-    /// It has arrived, and waits for the state machine.
+    /// The snapshot has arrived, and waits until the state machine can be lent to the checkpoint
+    /// worker.
     Received { snapshot: Snapshot },
-    /// The state is ready; pending writes to the log must finish before the log is reset.
+    /// The snapshot's state is loaded. Pending log writes must finish before the log is reset.
     WaitsForLog { snapshot: Snapshot, state: Box<State<M>> },
     /// The log is being reset.
     ResetsLog { snapshot: Snapshot, state: Box<State<M>> },
-    /// The checkpoint worker is checking it.
+    /// The checkpoint worker is verifying and loading the snapshot.
     Checking { snapshot: Snapshot },
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// A member with recovered state. See [`start`](crate::start).
+    /// Creates a replica from recovered data. See [`start`](crate::start).
     pub(crate) fn new(
         record: MemberRecord,
         options: Options,
@@ -222,20 +228,20 @@ impl<M: StateMachine> Replica<M> {
             outputs: PhantomData,
         };
         replica.check_cluster_state();
-        // A forced start has changed the history, which the first hello must name.
+        // A forced new cluster has a new history id, which the first hello must already carry.
         replica.maintain_record();
         replica
     }
 
     // ---- Clients --------------------------------------------------------------------------------
 
-    /// Proposes a command, through the leader if that is another member. Always followed by a
-    /// [`Job::Reply`].
+    /// Proposes a command, and forwards it if another member leads. The result always arrives as a
+    /// [`Job::Reply`] with the returned id.
     pub fn propose(&mut self, now: Time, command: &M::Command) -> RequestId {
         self.propose_if(now, command, Conditions::default())
     }
 
-    /// Like [`Self::propose`], for a command that is executed only under some conditions.
+    /// Proposes a command like [`Self::propose`], to be executed only if `conditions` hold.
     pub fn propose_if(
         &mut self,
         now: Time,
@@ -250,7 +256,12 @@ impl<M: StateMachine> Replica<M> {
         request
     }
 
-    /// Transfers leadership to `target`, or to the voter with the longest log if none is named.
+    /// Transfers leadership to `target`, or with `None` to the voter that can take over soonest.
+    /// Does nothing if there is no target and no other voter.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this member does not lead, or [`Node::transfer_leadership`] rejects the target.
     pub fn transfer_leadership(
         &mut self,
         now: Time,
@@ -265,8 +276,13 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Changes the configuration, if this member leads: see [`Node::change_membership`]. It is done
-    /// when the configuration is committed. For clients there is [`Replica::change_members`].
+    /// Begins a change to the configuration `target`, and returns the id of the appended entry. The
+    /// change is complete when the configuration is committed. To serve a client's request on any
+    /// member, use [`Replica::change_members`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if this member does not lead, or for the other reasons of [`Node::change_membership`].
     pub fn change_membership(
         &mut self,
         now: Time,
@@ -277,7 +293,8 @@ impl<M: StateMachine> Replica<M> {
         self.node.change_membership(self.now, target, force)
     }
 
-    /// See [`Node::allow_switch`].
+    /// Sets whether this member may campaign, and grant pre-votes, for the switch from the
+    /// predecessor's protocol. See [`Node::allow_switch`].
     pub fn allow_switch(&mut self, now: Time, is_allowed: bool) {
         self.observe(now);
         self.node.allow_switch(self.now, is_allowed);
@@ -303,7 +320,7 @@ impl<M: StateMachine> Replica<M> {
             self.reply(request, Reply::Write(Err(failure)));
         }
         for request in self.reads.expire(self.now, self.options.read_retry_us) {
-            // A change that began with this read times out at the same time, and is answered below.
+            // This read precedes a membership change, which has the same deadline and fails below.
             if self.change_requests.contains(request) {
                 continue;
             }
@@ -355,7 +372,7 @@ impl<M: StateMachine> Replica<M> {
         deadlines.into_iter().min().unwrap_or(Time::NEVER)
     }
 
-    /// The log worker has done a job.
+    /// Handles the result of a job of the log worker.
     pub fn on_log_done(&mut self, now: Time, done: LogDone) {
         self.observe(now);
         match done {
@@ -379,13 +396,14 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// The next job. Call it until it returns none, after one or more inputs.
+    /// Returns the next job. After one or more inputs, call it until it returns `None`.
     #[must_use]
     pub fn poll_job(&mut self) -> Option<Job<M>> {
         if self.jobs.is_empty() {
             self.work();
         }
-        // Only now: the state machine may leave for a worker, and the reads so far need it.
+        // These steps may lend the state machine to a worker, so they wait until the caller has
+        // taken all other jobs: it needs the machine to serve the read replies.
         if self.jobs.is_empty() && self.halt.is_none() {
             self.checkpoint_if_due();
             self.begin_install();
@@ -396,12 +414,12 @@ impl<M: StateMachine> Replica<M> {
 
     // ---- Inspection -----------------------------------------------------------------------------
 
-    /// The identity in its data directory.
+    /// The member's identity, as stored in its data directory.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// From now on its random numbers come from `seed`: see [`Node::reseed`].
+    /// Reseeds Raft's random number generator: see [`Node::reseed`].
     pub fn reseed(&mut self, seed: u64) {
         self.node.reseed(seed);
     }
@@ -411,30 +429,33 @@ impl<M: StateMachine> Replica<M> {
         &self.node
     }
 
-    /// The state machine. None while a worker has it, which happens only to one without a
-    /// [fork](StateMachine::fork). Until the member [has caught up](Self::has_caught_up), it may be
-    /// older than it was before a restart.
+    /// Returns the state machine, or `None` while it is lent to a worker. Only a machine without a
+    /// [fork](StateMachine::fork) is lent.
+    ///
+    /// Until the member [has caught up](Self::has_caught_up), the state may be older than it was
+    /// before a restart.
     pub fn machine(&self) -> Option<&M> {
         self.slot.machine()
     }
 
-    /// The cluster's clock, as this member knew it at its last input.
+    /// The cluster time, as this member estimated it at its last input.
     pub fn cluster_time(&self) -> ClusterTime {
         self.node.cluster_time_at(self.now)
     }
 
-    /// Its term, and the index up to which its log is durable.
+    /// The member's current term, and the index up to which its log is durable.
     pub fn durable(&self) -> EntryId {
         let status = self.node.status();
         EntryId { term: status.hard_state.current_term, index: status.persisted_index }
     }
 
-    /// How often it has [suspected](Options::suspects_silent_leader) its leader.
+    /// The number of times that this member has [suspected](Options::suspects_silent_leader) its
+    /// leader since its start.
     pub fn suspicions(&self) -> u64 {
         self.suspicions
     }
 
-    /// Whether its disk is low on space.
+    /// Whether this member's disk is low on space.
     pub fn is_low_on_space(&self) -> bool {
         self.space.is_short()
     }
@@ -445,13 +466,14 @@ impl<M: StateMachine> Replica<M> {
         self.now = self.now.max(now);
     }
 
-    /// The id of proposals for which no client waits. The attempts of the others are counted from
-    /// one.
+    /// The proposal id for commands that no client waits for. It has attempt 0, and clients'
+    /// attempts are numbered from 1.
     fn own_proposal(&self) -> ProposalId {
         ProposalId { member: self.identity.member_id, boot: self.identity.boot, attempt: 0 }
     }
 
-    /// As the leader, proposes a command of the state machine for which no client waits.
+    /// As the leader, proposes a state machine command that no client waits for. Returns the id of
+    /// its entry, or `None` if it was not appended.
     fn propose_own(&mut self, command: &M::Command) -> Option<EntryId> {
         let is_allowed = self.knows_level() && !self.is_settling();
         let command = is_allowed
@@ -460,7 +482,8 @@ impl<M: StateMachine> Replica<M> {
         self.node.propose(self.now, command).ok()
     }
 
-    /// As the leader, proposes a command of the cluster for which no client waits.
+    /// As the leader, proposes a cluster command. Returns the id of its entry, or `None` if it was
+    /// not appended.
     fn propose_for_cluster(&mut self, command: ClusterCommand) -> Option<EntryId> {
         self.node.propose(self.now, command::encode_for_cluster(self.own_proposal(), command)).ok()
     }
@@ -480,7 +503,7 @@ impl<M: StateMachine> Replica<M> {
         self.jobs.push_back(Job::Send { to: envelope.to, message: PeerMessage::Raft(envelope) });
     }
 
-    /// Creates the jobs that follow from the inputs so far.
+    /// Processes the inputs received so far, and queues the resulting jobs.
     fn work(&mut self) {
         self.publish_if_needed();
         self.adopt_files();
@@ -494,7 +517,8 @@ impl<M: StateMachine> Replica<M> {
             }
             self.serve_reads();
             self.send_change_requests();
-            // Applied entries may allow the next step.
+            // The entries just applied may have made the feature level known, which unblocks early
+            // writes.
             let has_early_writes = !self.early_writes.is_empty() && self.knows_level();
             if has_early_writes {
                 self.offer_writes();

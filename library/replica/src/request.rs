@@ -2,38 +2,42 @@
 
 use crate::ChangeRefusal;
 
-/// Identifies a client's request at the member that took it. The caller counts the requests.
+/// The id of a client's request at the member that received it. The replica assigns the ids in
+/// ascending order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RequestId(pub u64);
 
-/// The response to a request, of the type that belongs to it.
+/// The response to a request. The variant matches the kind of request.
 #[derive(Clone, Debug)]
 pub enum Reply<O> {
-    /// To [`Replica::propose`](crate::Replica::propose): the output of the state machine.
+    /// The response to [`Replica::propose`](crate::Replica::propose), with the output of the state
+    /// machine.
     Write(Result<O, Failure>),
-    /// To [`Replica::read`](crate::Replica::read). If it succeeds,
-    /// [`Replica::machine`](crate::Replica::machine) is present until the next job is polled, and
-    /// contains every write that completed before the read began. Also to
-    /// [`Replica::extend_timers`](crate::Replica::extend_timers), which promises neither.
+    /// The response to [`Replica::read`](crate::Replica::read). After a success,
+    /// [`Replica::machine`](crate::Replica::machine) is available until the next job is polled, and
+    /// contains every write that completed before the read began.
+    ///
+    /// [`Replica::extend_timers`](crate::Replica::extend_timers) has this response too, but without
+    /// those guarantees.
     Read(Result<(), Failure>),
-    /// To [`Replica::change_members`](crate::Replica::change_members).
+    /// The response to [`Replica::change_members`](crate::Replica::change_members).
     Change(Result<Changed, ChangeFailure>),
 }
 
 /// A successful membership change, which this member has applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Changed {
-    /// This member's term.
+    /// This member's Raft term at the time of the response.
     pub raft_term: u64,
 }
 
-/// Why a membership change failed.
+/// The reason why a membership change failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ChangeFailure {
     /// The change was refused; the membership is unchanged.
     #[error(transparent)]
     Refused(ChangeRefusal),
-    /// The request was not answered.
+    /// The request failed without a decision on the change, for example by a timeout.
     #[error(transparent)]
     Failed(Failure),
 }
@@ -44,8 +48,8 @@ impl From<Failure> for ChangeFailure {
     }
 }
 
-/// Why a request failed. "Not executed" and "outcome unknown" are never mixed: only the former may
-/// be retried blindly.
+/// The reason why a request failed. Each variant states whether the request was not executed, or
+/// its outcome is unknown. Only a request that was not executed may be retried blindly.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
@@ -87,11 +91,12 @@ pub enum Failure {
     /// Outcome unknown: the member stopped while the request was in flight.
     #[error("the member stopped while the request was in flight")]
     Interrupted,
-    /// Not executed now, but perhaps earlier: the session has expired, or has gone on to a later
+    /// Not executed now, but possibly earlier: the session has expired, or has advanced to a later
     /// sequence number.
     #[error("the session has expired, or has already executed a later command")]
     SessionExpired,
-    /// Executed earlier: its session has no output for it that this release can decode.
+    /// Executed earlier: the command's session has no stored output for it that this release can
+    /// decode.
     #[error("the command was applied, but its stored output cannot be decoded")]
     OutputLost,
 }

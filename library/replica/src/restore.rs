@@ -1,8 +1,8 @@
-//! A new cluster that begins with the checkpoint of another.
+//! Restores a backup: creates a new cluster that begins with a checkpoint of an old cluster.
 //!
-//! The old cluster went on after its backup, and applications have used its later indexes and terms
-//! as ids and fencing tokens. So the new one continues far above them. Its clock continues at the
-//! backup's time, so that timers keep what was left of them.
+//! The old cluster kept running after its backup, and applications may have used its later indexes
+//! and terms as ids and fencing tokens. The new cluster therefore continues far above them. Its
+//! cluster time continues from the backup's time, so that timers keep their remaining time.
 
 use tenure_disk::Disk;
 use tenure_raft::{Configuration, Entry, EntryId, Index, Payload, Snapshot};
@@ -14,8 +14,8 @@ use crate::machine::StateMachine;
 use crate::recovery::{RecoveryError, check_understood, take_checkpoint};
 use crate::state::State;
 
-/// A restore in progress, into the checkpoint directory of a member that has never run. Nothing is
-/// durable before it is finished.
+/// A restore in progress, which writes a backup's checkpoint into the checkpoint directory of a
+/// member that has never run. The member has no checkpoint until [`Replay::finish`] has returned.
 pub struct Restore<M, D: Disk> {
     checkpoints: CheckpointWorker<D>,
     state: State<M>,
@@ -24,6 +24,11 @@ pub struct Restore<M, D: Disk> {
 
 impl<M: StateMachine, D: Disk> Restore<M, D> {
     /// Begins a restore. `machine` must be in its initial state.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be opened, already has a checkpoint, or the machine's own
+    /// storage is not empty.
     pub fn begin(checkpoint_disk: D, machine: M) -> Result<Self, RecoveryError> {
         let mut state = State::new(machine, Index(0));
         let (checkpoints, newest) = CheckpointWorker::open(checkpoint_disk, 0, &mut state)?;
@@ -35,24 +40,37 @@ impl<M: StateMachine, D: Disk> Restore<M, D> {
         Ok(Restore { checkpoints, state, offset: 0 })
     }
 
-    /// Takes the next bytes of the checkpoint, as they are sent to a follower that has nothing.
+    /// Stores the next bytes of the checkpoint, in the format that is sent to a follower without a
+    /// checkpoint of its own.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the bytes cannot be written. Corruption is detected only by [`load`](Self::load).
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), RecoveryError> {
         self.checkpoints.store(self.offset, bytes)?;
         self.offset += bytes.len() as u64;
         Ok(())
     }
 
-    /// Lets the next bytes begin another checkpoint, which replaces those pushed so far.
+    /// Restarts the transfer: the next bytes pushed begin a new checkpoint, which replaces the
+    /// bytes pushed so far.
     pub fn rewind(&mut self) {
         self.offset = 0;
     }
 
-    /// Loads the checkpoint, which has arrived completely.
+    /// Loads the checkpoint after all its bytes have been pushed. `snapshot` is the checkpoint's
+    /// metadata.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the checkpoint is incomplete or corrupt, does not match `snapshot`, or cannot be
+    /// loaded by this release.
     pub fn load(self, snapshot: Snapshot) -> Result<Replay<M, D>, RecoveryError> {
         let Restore { mut checkpoints, mut state, .. } = self;
         let loaded = checkpoints.load_incoming(&mut state);
         let release = Release::of::<M>(FeatureLevel(M::FEATURE_LEVEL));
-        // This explains best why it does not load.
+        // Checked first, because an incompatible release best explains why the checkpoint does not
+        // load.
         release.check(state.cluster.level, &state.cluster.schema)?;
         loaded?;
         if state.applied_index != snapshot.last_included.index {
@@ -69,33 +87,39 @@ impl<M: StateMachine, D: Disk> Restore<M, D> {
 pub struct Replay<M, D: Disk> {
     checkpoints: CheckpointWorker<D>,
     state: State<M>,
-    /// What a checkpoint of the state would stand for.
+    /// The snapshot metadata of the current state: its last entry, time and configuration.
     snapshot: Snapshot,
     release: Release,
 }
 
 impl<M: StateMachine, D: Disk> Replay<M, D> {
-    /// The state.
+    /// The state after the entries applied so far.
     pub fn state(&self) -> &State<M> {
         &self.state
     }
 
-    /// The last entry that it includes.
+    /// The last entry that the state includes.
     pub fn last(&self) -> EntryId {
         self.snapshot.last_included
     }
 
-    /// See [`Position::cursor`](crate::Position::cursor).
+    /// The state machine's current cursor: see [`Position::cursor`](crate::Position::cursor).
     pub fn cursor(&self) -> u128 {
         (M::CAPABILITIES.cursor)(&self.state.machine)
     }
 
-    /// See [`Position::log_hash`](crate::Position::log_hash).
+    /// The [hash of the log](crate::Position::log_hash) up to the last applied entry; `None` if the
+    /// history has no id yet.
     pub fn log_hash(&self) -> Option<u64> {
         self.state.cluster.log_hash
     }
 
-    /// Applies the next entry.
+    /// Applies the next entry of the backup's log.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this release cannot execute the entry, or the state machine cannot read data that
+    /// the entry needs.
     pub fn apply(&mut self, entry: Entry) -> Result<(), RecoveryError> {
         check_understood(&entry, &self.release, FeatureLevel(M::FEATURE_LEVEL))?;
         let id = entry.id;
@@ -113,9 +137,15 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
         Ok(())
     }
 
-    /// Takes a checkpoint if that frees at least so many [unsaved
-    /// bytes](crate::capability::Files::unsaved_bytes). It is one of the old cluster, so this is
-    /// only for a directory that no member will start from.
+    /// Takes a checkpoint to free memory, if the state machine has at least `max_unsaved_bytes`
+    /// [unsaved bytes](crate::capability::Files::unsaved_bytes).
+    ///
+    /// The checkpoint belongs to the old cluster, so use this only in a directory that no member
+    /// will start from.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the checkpoint cannot be written.
     pub fn limit_memory(mut self, max_unsaved_bytes: u64) -> Result<Self, RecoveryError> {
         if (M::CAPABILITIES.unsaved_bytes)(&self.state.machine) >= max_unsaved_bytes.max(1) {
             self.state = take_checkpoint(&mut self.checkpoints, self.snapshot.clone(), self.state)?;
@@ -123,7 +153,11 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
         Ok(self)
     }
 
-    /// Makes the state the first one of a cluster with these members.
+    /// Writes the state as the first checkpoint of a new cluster with the given configuration.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the checkpoint cannot be written.
     pub fn finish(self, configuration: Configuration) -> Result<(), RecoveryError> {
         let Replay { mut checkpoints, mut state, snapshot, .. } = self;
         let last_included = first_after(snapshot.last_included);

@@ -1,12 +1,13 @@
-//! Which state a cluster goes on with after it has [inherited](crate::inherit) its log.
+//! Chooses the state that a cluster continues with after it has [inherited](crate::inherit) its
+//! log.
 //!
-//! Each member has imported a database of its own, and has re-executed some of the predecessor's
+//! Each member has imported its own database, and has re-executed some of the predecessor's
 //! entries, so the states may differ. Before any command follows the inherited entries, each voter
-//! reports a [`Digest`] of its state, and the leader chooses one by the function here. A member
-//! with another state replaces it by a snapshot.
+//! reports a [`Digest`] of its state, and the leader picks one state with `choose`. A member with a
+//! different state replaces it with a snapshot.
 //!
-//! A snapshot copies a state with all its faults. So each state names the member whose database it
-//! descends from, and states of the same origin count as one witness.
+//! A snapshot copies a state with all its errors. Each state therefore names its *origin*, the
+//! member whose database it descends from, and all states of one origin count as one *witness*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use tenure_raft::{Configuration, NodeId};
 
 use crate::machine::Digest;
 
-/// The state that a member has after all inherited entries.
+/// A member's report of its state after all inherited entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StateReport {
     /// The member whose database the state descends from.
@@ -23,18 +24,18 @@ pub struct StateReport {
     pub digest: Digest,
 }
 
-/// The state that the cluster goes on with.
+/// The inherited state that the leader has chosen for the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Choice {
-    /// A member that has it: the leader, if possible.
+    /// A member that has the chosen state: the leader, if possible.
     pub(crate) source: NodeId,
-    /// Whether its data overrules a member with other data. If not, such a member is evidence that
-    /// it is wrong.
+    /// Whether enough witnesses agree on the chosen data to overrule a member with different data.
+    /// If not, such a member is evidence that the choice may be wrong.
     pub(crate) is_confirmed: bool,
 }
 
-/// Chooses from the reports so far, which include the leader's. None if further ones are needed.
-/// `has_waited` says that the voters that run have had time to report.
+/// Chooses a state from the reports received so far, which include the leader's own. Returns `None`
+/// if more reports are needed. `has_waited` is whether all running voters have had time to report.
 pub(crate) fn choose(
     reports: &BTreeMap<NodeId, StateReport>,
     configuration: &Configuration,
@@ -59,7 +60,7 @@ pub(crate) fn choose(
     let (data_hash, is_confirmed) = match (agreed, data.first().filter(|_| data.len() == 1)) {
         (Some(hash), _) => (hash, true),
         (None, Some(&hash)) => (hash, is_complete),
-        // Nobody knows who is right. Each member keeps its data, and the operator decides.
+        // No version has a quorum. Each member keeps its data, and the operator decides.
         (None, None) if is_complete => return Some(Choice { source: leader, is_confirmed: false }),
         (None, None) => return None,
     };
@@ -80,9 +81,11 @@ mod tests {
         NodeId::new(number).expect("not 0")
     }
 
-    /// The source that member 1 of three voters chooses, and whether it is confirmed. Member 4 is
-    /// no voter. The reports are those of the members from 1 on: the origin, the data, and the
-    /// rest, which is also the rank.
+    /// Returns the source that member 1 chooses as the leader of the voters 1 to 3, and whether the
+    /// choice is confirmed. Member 4 is not a voter.
+    ///
+    /// `reports` has one tuple for each member from 1 on: the origin, the data, and the rest of the
+    /// state, which also serves as the rank.
     fn chosen(reports: &[(u64, u64, u64)], has_waited: bool) -> Option<(u64, bool)> {
         let report = |&(origin, data_hash, rest): &(u64, u64, u64)| StateReport {
             origin: id(origin),

@@ -17,30 +17,31 @@ pub struct State<M> {
     pub(crate) cluster: ClusterState,
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) applied_index: Index,
-    /// The replica still has the original.
+    /// Whether this is a copy for a worker, while the replica keeps the original.
     pub(crate) is_fork: bool,
 }
 
-/// Where a state is in the history of its cluster. It is the same on all members after the same
-/// entry.
+/// The position of a state in the history of its cluster. It is the same on all members after the
+/// same entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Position {
-    /// A restore and a forced new cluster each begin another history.
+    /// The id of the history. A restore and a forced new cluster each begin a new history.
     pub history_id: HistoryId,
-    /// The last entry that was applied.
+    /// The index of the last applied entry.
     pub index: Index,
-    /// A hash of all entries of the history up to it.
+    /// A hash of all entries of the history, up to and including `index`.
     pub log_hash: u64,
-    /// See [`Incremental::cursor`](crate::capability::Incremental::cursor); 0 for other state
-    /// machines.
+    /// The state machine's [cursor](crate::capability::Incremental::cursor); 0 for a machine
+    /// without incremental snapshots.
     pub cursor: u128,
-    /// See [`StateMachine::state_hash`]. None while releases may differ in it.
+    /// The state machine's [hash](StateMachine::state_hash). `None` if the machine has no hash, or
+    /// it may differ between members, as during an upgrade.
     pub state_hash: Option<u64>,
 }
 
 impl<M: StateMachine> State<M> {
-    /// None until the first leader has given the history its id, and the members agree on the
-    /// state.
+    /// Returns the position of the state. Returns `None` until the first leader has set the history
+    /// id, and any inherited state is settled.
     pub fn position(&self) -> Option<Position> {
         let is_compared =
             !self.may_have_newer_fields() && !self.has_stored(self.applied_index.next());
@@ -69,29 +70,31 @@ impl<M: StateMachine> State<M> {
         &self.machine
     }
 
-    /// Whether it was inherited from a predecessor, and has not been compared with those of the
-    /// other members.
+    /// Whether the state was inherited from a predecessor, and has not been compared with the other
+    /// members' states yet.
     pub fn is_unsettled(&self) -> bool {
         matches!(self.cluster.inheritance, Inheritance::Unsettled { .. })
     }
 
-    /// The cluster's feature level, as the machine sees it.
+    /// The cluster's feature level as the state machine sees it, which is at least 1.
     pub fn feature_level(&self) -> u8 {
         self.cluster.level.max(1)
     }
 
-    /// Whether the first leader has set that level. Until then it counts as 1.
+    /// Whether the first leader has set the cluster's feature level. Until then the level counts
+    /// as 1.
     pub fn has_feature_level(&self) -> bool {
         self.cluster.level > 0
     }
 
-    /// Whether the machine may have fields that members of the cluster's level lack.
+    /// Whether the state machine may have fields that releases at the cluster's feature level lack.
     pub(crate) fn may_have_newer_fields(&self) -> bool {
         let is_unknown = !self.has_feature_level() && M::FEATURE_LEVEL > 1;
         self.cluster.older_state::<M>().is_some() || is_unknown && M::state_shape().is_known()
     }
 
-    /// Saves the machine's state, or its changes after a cursor, as for a checkpoint.
+    /// Writes the state machine's snapshot to `out`, as for a checkpoint: the whole state, or only
+    /// the changes after the cursor `since`.
     pub fn save_machine(&self, since: Option<u128>, out: &mut dyn Write) -> io::Result<()> {
         let mut out = SnapshotWriter::new(out, self.feature_level());
         out.older = self.cluster.older_state::<M>();
@@ -111,11 +114,11 @@ impl<M: StateMachine> State<M> {
     }
 }
 
-/// Where a replica keeps its state.
+/// The holder of a replica's state, which may be lent to a worker.
 #[derive(Clone, Debug)]
 pub(crate) enum Slot<M> {
     Present(State<M>),
-    /// A worker has the machine. The rest is as it was at that moment.
+    /// The state is lent to a worker. The fields are copies from the moment when it was lent.
     Lent {
         cluster: ClusterState,
         size_bytes: u64,
@@ -163,8 +166,8 @@ impl<M: StateMachine> Slot<M> {
         self.machine().map_or(0, M::CAPABILITIES.unsaved_bytes)
     }
 
-    /// The state for a worker: a fork if the machine has one, else the state itself. None if it is
-    /// lent already.
+    /// Returns a state for a worker: a fork if the machine supports forks, otherwise the state
+    /// itself. Returns `None` if the state is already lent.
     pub(crate) fn lend(&mut self) -> Option<Box<State<M>>> {
         let state = self.state()?;
         let cluster = state.cluster.clone();
@@ -186,7 +189,8 @@ impl<M: StateMachine> Slot<M> {
         self.swap(lent).map(Box::new)
     }
 
-    /// Makes a state from a worker the current one. Returns the one that it replaces.
+    /// Makes a state from a worker the current state. Returns the previous state, unless that was
+    /// lent.
     pub(crate) fn replace(&mut self, state: State<M>) -> Option<State<M>> {
         self.swap(Slot::Present(State { is_fork: false, ..state }))
     }

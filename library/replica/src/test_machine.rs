@@ -7,11 +7,11 @@ use bytes::Bytes;
 use crate::machine::capability::{Incremental, Space};
 use crate::machine::{Capabilities, Codec, Context, SnapshotReader, SnapshotWriter, StateMachine};
 
-/// A text that only grows.
+/// A state machine whose state is an append-only string.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Text(pub(crate) String);
 
-/// Appends to it. Encoded as one line.
+/// The command that appends a string to a [`Text`]. It is encoded as one line.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Append(pub(crate) String);
 

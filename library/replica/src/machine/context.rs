@@ -47,10 +47,10 @@ impl Context<'_> {
 pub enum ClusterEvent<'a> {
     /// No change, except that time has passed.
     NoOp,
-    /// These members are removed from the cluster.
+    /// The entry removes the listed members from the cluster.
     Removed(&'a [NodeId]),
-    /// The state hash of this member differs from the hash that a quorum agrees on. The member
-    /// stops.
+    /// The state hash of the member with this id differs from the hash that a quorum agrees on.
+    /// That member stops.
     Diverged(NodeId),
     /// The members' state hashes differ, and no quorum agrees on a hash.
     Disagreement,

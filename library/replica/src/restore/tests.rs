@@ -1,4 +1,4 @@
-//! A replay is checked against the release, as a start is.
+//! Tests that a replay checks the release against the log, as recovery does.
 
 use tenure_disk::MemoryDisk;
 use tenure_raft::{ClusterTime, NodeId, Term};
