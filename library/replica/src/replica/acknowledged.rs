@@ -1,6 +1,8 @@
-//! Up to where each member has the log durably. The leader knows it, and tells all members from
-//! time to time. So every member can recognise a peer that comes back with less, and a member can
-//! recognise that it has lost data itself. This never delays a write.
+//! Spreads the last durable log index of each member, to detect rolled-back data directories.
+//!
+//! The leader broadcasts these indexes periodically. Every member can then recognise a peer that
+//! comes back with a shorter log, and a member can recognise that it has lost data itself. The
+//! broadcast never delays a write.
 
 use std::collections::BTreeMap;
 
@@ -12,20 +14,21 @@ use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::message::{Acknowledged, PeerMessage};
 
-/// What leaders have told this member, and what it told others as the leader.
+/// The acknowledged indexes that this member has received from leaders, and its own last broadcast
+/// as the leader.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Acknowledgements {
-    /// The latest known term and last index of each member.
+    /// The latest term and acknowledged index that a leader has reported for each peer.
     heard: BTreeMap<NodeId, EntryId>,
-    /// The last message that was sent.
+    /// The last report that this member has broadcast as the leader.
     said: Option<Acknowledged>,
-    /// When it was last checked whether there is something to send.
+    /// The last time that this member, as the leader, checked whether a report is needed.
     looked_at: Option<Time>,
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// The latest term in which another member is known to have acknowledged entries, and the last
-    /// of them.
+    /// Returns the latest term in which the peer `member` is known to have acknowledged entries,
+    /// and the last index that it acknowledged in that term.
     pub fn acknowledged_by(&self, member: NodeId) -> EntryId {
         let heard = self.acknowledgements.heard.get(&member).copied().unwrap_or(EntryId::ZERO);
         let seen = self.followers_indexes().find(|&(id, _)| id == member);
@@ -34,13 +37,14 @@ impl<M: StateMachine> Replica<M> {
         })
     }
 
-    /// A follower that has not acknowledged anything may not know of the term yet.
+    /// As the leader, returns the match index of each follower that has acknowledged entries in
+    /// this term. The other followers are omitted, because they may not have stored the term yet.
     fn followers_indexes(&self) -> impl Iterator<Item = (NodeId, Index)> + '_ {
         self.node.match_indexes().filter(|(_, index)| index.0 > 0)
     }
 
-    /// As the leader, tells all members up to where each of them has the log, if that is due and
-    /// something has changed.
+    /// As the leader, broadcasts the last durable index of each member, if the interval has passed
+    /// and the report has changed.
     pub(super) fn send_acknowledged(&mut self) {
         if self.next_acknowledged_report() > self.now {
             return;
@@ -64,7 +68,8 @@ impl<M: StateMachine> Replica<M> {
         self.acknowledgements.said = Some(message);
     }
 
-    /// When to check next whether there is something to send; never if this member does not lead.
+    /// The next time to check whether a report must be broadcast; `Time::NEVER` if this member does
+    /// not lead.
     pub(super) fn next_acknowledged_report(&self) -> Time {
         let interval_us = self.options.acknowledged_us;
         match self.acknowledgements.looked_at {
@@ -74,14 +79,16 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// The leader says up to where each member has the log.
+    /// Handles the leader's report of each member's last durable index. Stops this member
+    /// permanently if its own log is shorter than reported.
     pub(super) fn on_acknowledged(&mut self, from: NodeId, acknowledged: Acknowledged) {
         let Acknowledged { term, members, archived } = acknowledged;
         let is_leader = self.node.leader_id() == Some(from) && self.node.current_term() == term;
         if !is_leader {
             return;
         }
-        // A leader that has just started knows less than its followers.
+        // A leader that has just started may not know the backup's progress, which its followers
+        // do.
         if archived.index.0 > 0 {
             self.on_archived(*archived);
         }

@@ -17,9 +17,10 @@ use crate::state::State;
 #[derive(Clone, Default, Debug)]
 pub(super) struct ApplyQueue {
     entries: VecDeque<Committed>,
-    /// The first of them is slow, and goes to the worker at this time.
+    /// The time at which the first entry, which is slow, is handed to the apply worker; `None` if
+    /// that entry is not known to be slow.
     slow_at: Option<Time>,
-    /// The worker has entries.
+    /// Whether the apply worker is running a job.
     pub(super) is_running: bool,
 }
 
@@ -45,7 +46,7 @@ impl<M: StateMachine> Replica<M> {
         self.apply_fast_entries();
     }
 
-    /// Applies entries until one would take long.
+    /// Applies committed entries in the event loop, up to the first slow entry.
     pub(super) fn apply_fast_entries(&mut self) {
         let mut last_applied = None;
         let mut effects = Effects::default();
@@ -65,7 +66,7 @@ impl<M: StateMachine> Replica<M> {
                 {
                     self.applying.slow_at = Some(self.now);
                 }
-                // The whole state is saved and loaded.
+                // An upgrade is slow, because it saves and loads the whole state.
                 Ok(Some((_, Body::Cluster(ClusterCommand::RaiseLevel { .. }))))
                     if self.slot.cluster().older_state::<M>().is_some() =>
                 {
@@ -103,7 +104,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Gives the worker a slow entry and all entries behind it.
+    /// Hands a slow entry, and all entries queued after it, to the apply worker.
     pub(super) fn apply_slow_entries(&mut self) {
         if self.next_apply_deadline() <= self.now
             && let Some(state) = self.slot.lend()
@@ -130,7 +131,8 @@ impl<M: StateMachine> Replica<M> {
             .unwrap_or(Time::NEVER)
     }
 
-    /// Backpressure: the state machine has too much in memory that a checkpoint is about to free.
+    /// Whether apply must wait for a checkpoint, as backpressure: the state machine has too many
+    /// unsaved bytes, which a running or due checkpoint will free.
     fn awaits_checkpoint(&self) -> bool {
         self.slot.unsaved_bytes() >= self.unsaved_limit_bytes()
             && (self.is_saving() || self.is_checkpoint_due())
@@ -140,7 +142,8 @@ impl<M: StateMachine> Replica<M> {
         self.options.max_unsaved_bytes.saturating_mul(3)
     }
 
-    /// The worker has applied its entries, or some of them.
+    /// Handles the result of a [`Job::Apply`]. Entries that the worker has not applied are queued
+    /// again.
     pub fn on_apply_done(&mut self, now: Time, done: ApplyDone<M>) {
         self.observe(now);
         assert!(self.applying.is_running, "the worker applies what it was given");
@@ -174,7 +177,8 @@ impl<M: StateMachine> Replica<M> {
         self.check_cluster_state();
     }
 
-    /// From now on no incremental snapshot will begin before this cursor.
+    /// Lets the state machine forget its changes up to the cursor `through`, because no later
+    /// incremental snapshot begins before that cursor.
     pub(super) fn forget_changes(&mut self, through: u128) {
         self.forgotten_through = through;
         if let Some(state) = self.slot.state_mut() {
@@ -212,7 +216,7 @@ impl<M: StateMachine> Replica<M> {
             self.check_cluster_state();
         }
         let request = self.writes.on_applied(self.now, id.term, proposal);
-        // A client that has timed out gets no response.
+        // If the request has timed out, its client already has a response.
         if let (Some(request), Some(output)) = (request, output) {
             self.jobs.push_back(Job::Reply {
                 request,

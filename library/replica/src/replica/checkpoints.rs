@@ -1,5 +1,6 @@
-//! Takes and installs checkpoints, and gives the log its work: write, compact what a checkpoint
-//! covers and no follower or continuous backup needs, and reset after an installed one.
+//! Takes and installs checkpoints, and creates the log's jobs: writes, the compaction of entries
+//! that a checkpoint covers and no follower or continuous backup needs, and the reset after a
+//! checkpoint is installed.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -19,12 +20,14 @@ use crate::message::Archived;
 use crate::request::{Failure, Reply};
 use crate::state::{Position, State};
 
-/// The checkpoint chunks that are being read for followers: one at a time for each. If a member
-/// becomes leader repeatedly while its disk is stalled, it requests a chunk each time, and only the
-/// last request still needs a response.
+/// The reads of checkpoint chunks for followers, limited to one in flight for each follower.
+///
+/// If a member becomes leader repeatedly while its disk is stalled, Raft requests a chunk each
+/// time, and only the last request still needs a response.
 #[derive(Clone, Debug)]
 pub(super) struct Loads<M> {
-    /// The followers that a chunk is being read for, each with the job that comes next.
+    /// The followers with a read in flight, each with the job that is queued behind that read, if
+    /// any.
     reading: BTreeMap<NodeId, Option<CheckpointJob<M>>>,
 }
 
@@ -33,7 +36,8 @@ impl<M> Loads<M> {
         Loads { reading: BTreeMap::new() }
     }
 
-    /// A follower needs a chunk. Returns the job if it can begin now.
+    /// Returns `job` if it can begin now. If a read for the follower is in flight, queues `job` in
+    /// place of any job queued before.
     pub(super) fn begin(&mut self, to: NodeId, job: CheckpointJob<M>) -> Option<CheckpointJob<M>> {
         match self.reading.entry(to) {
             Entry::Vacant(vacant) => {
@@ -47,7 +51,7 @@ impl<M> Loads<M> {
         }
     }
 
-    /// A chunk was read for this follower. Returns the next job.
+    /// Records that the read for the follower `to` has finished. Returns the queued job, if any.
     pub(super) fn end(&mut self, to: NodeId) -> Option<CheckpointJob<M>> {
         let next = self.reading.remove(&to)?;
         next.and_then(|job| self.begin(to, job))
@@ -55,7 +59,7 @@ impl<M> Loads<M> {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// The checkpoint worker has done a job.
+    /// Handles the result of a job of the checkpoint worker.
     pub fn on_checkpoint_done(&mut self, now: Time, outcome: CheckpointOutcome<M>) {
         self.observe(now);
         let CheckpointOutcome { done, mut state } = outcome;
@@ -112,7 +116,8 @@ impl<M: StateMachine> Replica<M> {
             CheckpointDone::OtherLog { last_included } => {
                 self.install = None;
                 self.node.on_snapshot_damaged(self.now, last_included);
-                // Without a leader, the next one will send a snapshot again.
+                // The fault must name a leader. If there is none, the next leader sends a snapshot
+                // again.
                 if let Some(leader) = self.node.leader_id() {
                     self.stop_for_good(IdentityFault::OtherLog(leader));
                 }
@@ -164,7 +169,8 @@ impl<M: StateMachine> Replica<M> {
             && !state.has_stored(state.applied_index.next())
     }
 
-    /// Has the worker load a snapshot that has arrived.
+    /// Hands a completely received snapshot to the checkpoint worker for installation, once the
+    /// state machine is available.
     pub(super) fn begin_install(&mut self) {
         if let Some(Install::Received { snapshot }) = &self.install
             && !self.is_saving()
@@ -183,9 +189,12 @@ impl<M: StateMachine> Replica<M> {
         self.checkpoint.ask();
     }
 
-    /// Keeps the newest checkpoint until [`release_checkpoint`](Self::release_checkpoint), if it
-    /// covers `index`, and returns its last entry. Otherwise one is taken soon. It can be read with
-    /// [`CheckpointJob::Load`].
+    /// Protects the newest checkpoint from deletion until
+    /// [`release_checkpoint`](Self::release_checkpoint), and returns its last entry. The checkpoint
+    /// can be read with [`CheckpointJob::Load`].
+    ///
+    /// Returns `None` if the newest checkpoint does not cover `index`. A new checkpoint is then
+    /// taken soon.
     pub fn hold_checkpoint(&mut self, index: Index) -> Option<EntryId> {
         let newest = self.node.log().snapshot().last_included;
         self.held_checkpoint = Some(newest).filter(|newest| newest.index >= index);
@@ -195,13 +204,15 @@ impl<M: StateMachine> Replica<M> {
         self.held_checkpoint
     }
 
-    /// The checkpoint that was held may be removed.
+    /// Allows the checkpoint that [`hold_checkpoint`](Self::hold_checkpoint) has protected to be
+    /// deleted again.
     pub fn release_checkpoint(&mut self) {
         self.held_checkpoint = None;
     }
 
-    /// The position of the applied state, and the cluster's clock now. None while a worker has the
-    /// state machine, and until the cluster has a history of its own.
+    /// Returns the position of the applied state, and the current cluster time. Returns `None`
+    /// while the state machine is lent to a worker, and until the cluster has a history id and any
+    /// inherited state is settled.
     pub fn position(&self) -> Option<(Position, ClusterTime)> {
         Some((self.slot.state()?.position()?, self.cluster_time()))
     }
@@ -211,8 +222,11 @@ impl<M: StateMachine> Replica<M> {
         &self.archived
     }
 
-    /// The archive has advanced. Any member may be the next leader, so a leader passes it on. That
-    /// is not done with an entry, which would have to be archived in turn.
+    /// Records the progress of the continuous backup, and compacts the entries that it no longer
+    /// needs.
+    ///
+    /// A leader passes the progress on to its followers, because any of them may become the next
+    /// leader. It uses a message, because a log entry would have to be backed up in turn.
     pub fn on_archived(&mut self, archived: Archived) {
         let has_advanced = self.archived.index < archived.index;
         self.archived = archived;
@@ -221,8 +235,11 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// The last entry that the archive does not need, of those that a checkpoint covers. Writes
-    /// come first: the archive gets a gap before the log exceeds its limit, or the disk.
+    /// Returns the last index that may be compacted without losing entries that the continuous
+    /// backup needs, given a checkpoint at `covered`.
+    ///
+    /// Writes take priority: the backup gets a gap rather than letting the log exceed
+    /// `max_unarchived_bytes` or fill the disk.
     fn unneeded_by_archive(&self, covered: u64) -> Index {
         let max_bytes = if self.space.is_short() { 0 } else { self.options.max_unarchived_bytes };
         if max_bytes == 0 {
@@ -244,8 +261,8 @@ impl<M: StateMachine> Replica<M> {
         self.jobs.push_back(Job::Checkpoint(job));
     }
 
-    /// Discards the part of the log that was kept for a follower, once that follower no longer
-    /// needs it.
+    /// Compacts the part of the log that was held for a lagging follower, once no follower needs
+    /// it.
     pub(super) fn release_held_log(&mut self) {
         let covered = self.node.log().snapshot().last_included.index.0;
         let usual = self.usual_start(covered);
@@ -255,8 +272,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Where the log begins after a checkpoint up to `covered` if no follower is far behind: right
-    /// after the checkpoint if the disk is low on space.
+    /// Returns the index through which the log is compacted after a checkpoint at `covered`, if no
+    /// follower is far behind. If the disk is low on space, that is `covered` itself.
     fn usual_start(&self, covered: u64) -> u64 {
         if self.space.is_short() {
             return covered;
@@ -267,8 +284,9 @@ impl<M: StateMachine> Replica<M> {
             .max(self.log_size.start_of(covered, catch_up_bytes))
     }
 
-    /// A checkpoint covers the log up to `covered`. Entries before it stay for followers that are a
-    /// little behind, and more, within a bound, for one that is further behind.
+    /// Compacts the log, given that a checkpoint covers it up to `covered`. Some covered entries
+    /// are kept: a few for followers that are slightly behind, and more, within limits, for a
+    /// lagging follower or the continuous backup.
     pub(super) fn compact_log(&mut self, covered: u64) {
         let usual = self.usual_start(covered);
         let needed =
@@ -302,7 +320,8 @@ impl<M: StateMachine> Replica<M> {
             };
             let start = snapshot.last_included;
             if self.node.log().matches(start) {
-                // Apply was paused. The entries after the snapshot are acknowledged, and stay.
+                // The log has the snapshot's last entry, so the snapshot was sent because apply was
+                // paused. The entries after it are acknowledged, and must stay.
                 self.jobs.push_back(Job::Log(LogJob::Compact { through: start }));
                 return self.finish_install(&snapshot, *state);
             }

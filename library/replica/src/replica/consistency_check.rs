@@ -1,10 +1,11 @@
-//! Whether all members have the same state. Members that apply the same entries must have it; if
-//! one has not, a bug, bad memory or a wrong restore is the cause, and its clients would read
-//! something else.
+//! Checks that all members have the same state. Members that apply the same entries diverge only
+//! through a bug, faulty memory or a wrong restore, but their clients would then read different
+//! data.
 //!
-//! After certain entries each member notes the hash of its state and tells it to the leader. Once a
-//! quorum agrees on one, a member with another hash is named in the log, and stops. Messages may
-//! get lost: a state that differs once differs after all later entries, too.
+//! At certain indexes each member records the hash of its state, and reports it to the leader. Once
+//! a quorum agrees on a hash, the leader appends an entry that names any member with another hash,
+//! and that member stops. Lost reports do no harm: a state that has diverged still differs at the
+//! next comparison.
 
 use std::collections::BTreeMap;
 
@@ -17,31 +18,32 @@ use crate::machine::StateMachine;
 use crate::membership::cluster_state::{ClusterCommand, Inheritance};
 use crate::message::PeerMessage;
 
-/// For how many points the hashes are kept: those of a follower that is a little behind arrive
-/// later.
+/// The maximum number of indexes for which hashes are kept. Old indexes are needed because the
+/// reports of a lagging follower arrive late.
 const MAX_POINTS: usize = 64;
 
-/// The hashes that are known, by the index of the last entry before them and by member.
+/// The state hashes that members have reported, by applied index and by member.
 #[derive(Clone, Default, Debug)]
 pub(super) struct ConsistencyCheck {
     points: BTreeMap<u64, BTreeMap<NodeId, u64>>,
 }
 
-/// What the hashes after one entry show.
+/// The result of comparing the members' state hashes at one index.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Verdict {
-    /// Too few are known.
+    /// Too few hashes are known to draw a conclusion.
     Nothing,
-    /// All voters are known, and all known hashes are equal.
+    /// All voters have reported, and all members' hashes are equal.
     Unanimous,
-    /// A quorum agrees on another state than these members have.
+    /// A quorum agrees on a hash, and the listed members have reported a different hash.
     Diverged(Vec<NodeId>),
-    /// All voters are known, and no quorum agrees.
+    /// All voters have reported, and no quorum agrees on a hash.
     Disagreement,
 }
 
 impl ConsistencyCheck {
-    /// Notes this member's own hash.
+    /// Records this member's own state hash at `index`, and evicts the oldest index if too many are
+    /// kept.
     fn note(&mut self, own_id: NodeId, index: u64, hash: u64) {
         self.points.insert(index, BTreeMap::from([(own_id, hash)]));
         if self.points.len() > MAX_POINTS {
@@ -49,7 +51,8 @@ impl ConsistencyCheck {
         }
     }
 
-    /// Notes another member's hash, if this member knows its own.
+    /// Records a peer's state hash at `index`. The hash is ignored unless this member has its own
+    /// hash for that index.
     fn hear(&mut self, from: NodeId, index: u64, hash: u64) {
         if let Some(hashes) = self.points.get_mut(&index) {
             hashes.insert(from, hash);
@@ -77,7 +80,8 @@ impl ConsistencyCheck {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// The entry at `index` has been executed, and has left a state with this hash.
+    /// Records this member's state hash after the entry at `index`, and reports it to the leader.
+    /// Entries from the log that was recovered at the start are skipped.
     pub(super) fn note_state(&mut self, index: u64, hash: u64) {
         if self.start.is_recovered(Index(index)) {
             return;
@@ -93,18 +97,20 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Another member tells the hash of its state.
+    /// Handles a peer's report of its state hash.
     pub(super) fn on_state_hash(&mut self, from: NodeId, index: u64, hash: u64) {
         self.comparison.hear(from, index, hash);
         self.compare(index);
     }
 
-    /// As the leader, tells all members if the states after an entry differ.
+    /// As the leader, compares the state hashes at `index`, and proposes a cluster command if they
+    /// differ, or if they confirm an inherited state.
     fn compare(&mut self, index: u64) {
         if self.node.role() != RoleKind::Leader {
             return;
         }
-        // The quorum may consist of copies of one inherited state.
+        // While an inherited state is unconfirmed, the quorum may consist of copies of one wrong
+        // state, so it cannot overrule a member.
         let is_unconfirmed =
             matches!(self.slot.cluster().inheritance, Inheritance::Unconfirmed { .. });
         // If a proposal is lost, the states are compared again soon.
@@ -126,7 +132,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A member whose state differs from the others' must stop.
+    /// Halts this member if the cluster state marks it as diverged, or records that no quorum
+    /// agrees on a state.
     pub(super) fn check_consistency(&mut self) {
         if self.slot.cluster().has_diverged(self.node.id()) {
             self.halt = Some(Halt::Diverged);
@@ -146,7 +153,8 @@ mod tests {
         NodeId::new(number).expect("not 0")
     }
 
-    /// The verdict on what some of three voters and a learner, number 4, have.
+    /// Returns the verdict on the given pairs of member and hash, in a cluster with the voters 1 to
+    /// 3 and the learner 4.
     fn verdict_of(hashes: &[(u64, u64)]) -> Verdict {
         let mut configuration = Configuration::of_voters([1, 2, 3].map(id));
         configuration.learners.insert(id(4), Learner::Waits);

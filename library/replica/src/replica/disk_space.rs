@@ -1,5 +1,5 @@
-//! A disk that is low on space: what is reserved in advance, what is given up, and which writes are
-//! refused.
+//! The replica's handling of low disk space: reserving space in advance, freeing space, and
+//! rejecting writes.
 
 use tenure_raft::quorum::quorum_value;
 use tenure_raft::{NodeId, Quorum};
@@ -12,7 +12,7 @@ use crate::machine::StateMachine;
 use crate::message::PeerMessage;
 
 impl<M: StateMachine> Replica<M> {
-    /// Reserves space for the next checkpoint, and tells the others if there is not enough.
+    /// Reserves space for the next checkpoint, and reports a lack of space to the peers.
     pub(super) fn maintain_disk_space(&mut self) {
         let needed_bytes = self.needed_bytes();
         if let Some(bytes) = self.space.ask(self.now, needed_bytes, &self.options) {
@@ -23,7 +23,7 @@ impl<M: StateMachine> Replica<M> {
             if self.holds_log_for_archive() {
                 self.space.tolerate(self.now, &self.options);
             }
-            // There is no space now for the entries that are usually kept for followers.
+            // Free the entries that are usually kept for followers.
             self.compact_log(self.node.log().snapshot().last_included.index.0);
         }
         let is_news = self.space.end_tolerance(self.now) || is_news;
@@ -36,8 +36,9 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Whether the log that a checkpoint covers and the backup still lacks is larger than the
-    /// reserve. Giving it up then ends a shortage, which clients need not notice.
+    /// Whether the entries that are kept only for the continuous backup are larger than
+    /// `reserve_bytes`. Discarding them then ends a shortage, so clients' writes need not be
+    /// rejected.
     fn holds_log_for_archive(&self) -> bool {
         let log = self.node.log();
         let start = self
@@ -47,13 +48,14 @@ impl<M: StateMachine> Replica<M> {
             && log.start().index.max(self.archived.index).0 < start
     }
 
-    /// How much space the next checkpoint needs at most, including writes before it other than
-    /// clients' puts.
+    /// The maximum disk space that the next checkpoint needs, in bytes, including the margin for
+    /// writes that are still accepted during a shortage.
     fn needed_bytes(&self) -> u64 {
         self.slot.snapshot_bytes() + self.options.reserve_bytes
     }
 
-    /// The checkpoint worker has reserved this much space.
+    /// Handles the checkpoint worker's report that it has reserved `bytes`. If that is too little,
+    /// the log's spare files are deleted.
     pub(super) fn on_reserved(&mut self, bytes: u64) {
         let needed_bytes = self.needed_bytes();
         let is_too_little = self.space.on_reserved(self.now, bytes, needed_bytes, &self.options);
@@ -65,9 +67,11 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Whether clients' puts are refused because the members that have space for them are not a
-    /// quorum. (One member with a full disk is tolerated like one that is down; it continues as
-    /// long as it can.)
+    /// Whether commands that need space are rejected, because the members that have space do not
+    /// form a quorum.
+    ///
+    /// A single member with a full disk is tolerated like a member that is down, and keeps running
+    /// as long as it can.
     pub(super) fn refuses_puts(&self) -> bool {
         let own_id = self.node.id();
         let has_space = |id: NodeId| {
@@ -77,7 +81,7 @@ impl<M: StateMachine> Replica<M> {
             && !quorum_value(self.node.configuration(), Quorum::Commit, has_space)
     }
 
-    /// The members without space, as far as is known here.
+    /// Returns the members that are known to lack space, including this member, ascending by id.
     pub(super) fn short_members(&self) -> Vec<NodeId> {
         let own = (!self.space.has_space()).then(|| self.node.id());
         let mut short: Vec<NodeId> = own.into_iter().chain(self.space.others()).collect();

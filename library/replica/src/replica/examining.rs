@@ -1,9 +1,10 @@
-//! Compares the state of a late member before a snapshot overwrites it.
+//! Compares the inherited state of a member that missed the settlement, before a snapshot
+//! overwrites that state.
 //!
-//! If the chosen state is unconfirmed, a member that was down may have the only right one. It
-//! compares itself when it applies `Settle`, but the leader may have discarded that entry. So the
-//! leader first asks a member that needs a snapshot for its state after the last inherited entry,
-//! and sends none if the data differs.
+//! If the chosen state is unconfirmed, a member that was down may have the only correct state. The
+//! member normally compares its state when it applies `Settle`, but the leader may have compacted
+//! that entry. Before the leader sends a snapshot, it therefore requests the digest of the member's
+//! state after the last inherited entry, and sends no snapshot if the data differs.
 
 use tenure_raft::{Envelope, LogSlice, Message, NodeId};
 
@@ -15,8 +16,8 @@ use crate::message::{PeerMessage, StateQuery};
 use crate::settlement::StateReport;
 
 impl<M: StateMachine> Replica<M> {
-    /// As the leader, whether it may send this follower a snapshot. If that is not known yet, the
-    /// follower is asked.
+    /// Returns whether this leader may send the follower `to` a snapshot now. If the follower's
+    /// inherited state must be compared first, sends it a query and returns false.
     pub(super) fn may_send_snapshot(&mut self, to: NodeId) -> bool {
         let Inheritance::Unconfirmed { data_hash, last } = self.slot.cluster().inheritance else {
             return !self.withholds_snapshots();
@@ -34,7 +35,9 @@ impl<M: StateMachine> Replica<M> {
         false
     }
 
-    /// The leader is about to send a snapshot. It asks until it has a response.
+    /// Handles the leader's query for this member's inherited state. The leader repeats the query
+    /// until it gets a report, so the response may be skipped while entries are still being
+    /// applied.
     pub(super) fn on_state_query(
         &mut self,
         from: NodeId,
@@ -51,8 +54,8 @@ impl<M: StateMachine> Replica<M> {
                 .push_back(Job::Send { to: from, message: PeerMessage::StateReport(None) });
         }
         if log.last_applied() < last.index {
-            // The entry is committed, which the leader cannot tell by an append of its own any
-            // more.
+            // The entry `last` is committed, but the leader has compacted it, and cannot send an
+            // append that commits it here. So the append is made up locally.
             let slice = LogSlice::parse(last, Vec::new()).expect("no entries are contiguous");
             let message = Message::AppendEntries { slice, leader_commit: last.index };
             return self.node.step(self.now, Envelope { from, to: self.node.id(), term, message });
@@ -64,7 +67,9 @@ impl<M: StateMachine> Replica<M> {
         self.send_report(own);
     }
 
-    /// A member has reported its state after the choice, or that it has none to compare.
+    /// Handles a member's report that arrives after a state was chosen. `None` means that the
+    /// member has no state to compare. If the reported data differs from an unconfirmed choice,
+    /// proposes `Disagreement`.
     pub(super) fn on_late_report(&mut self, from: NodeId, report: Option<StateReport>) {
         let Inheritance::Unconfirmed { data_hash, .. } = self.slot.cluster().inheritance else {
             return;

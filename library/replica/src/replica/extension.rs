@@ -1,12 +1,14 @@
-//! Extends timers while the disks stall, when no entry can be committed.
+//! Extends timers during a disk stall, when no entry can be committed.
 //!
-//! A member sends a command that extends some timers to all voters. A leader appends it, and every
-//! voter responds from its memory. The member waits for a quorum that includes the winner of the
-//! latest election in which any of them has voted, or whose entries any of them has. It must be a
-//! quorum of the winner's own configuration, as for a read (dissertation, §6.4). No later leader
-//! existed when the member asked, since the first one would have needed a vote of that quorum. So
-//! one of two things is certain: the winner has appended the command and it is committed, or a
-//! leader is elected in the future.
+//! A member sends a command that extends some timers to all voters. A leader appends the command,
+//! and every voter responds without waiting for its disk. The member waits for responses from a
+//! quorum. That quorum must include the winner of the latest term in which any responder has voted
+//! or has entries, and must be a quorum of the winner's own configuration, as for a read (thesis
+//! §6.4).
+//!
+//! No later leader existed when the member sent its request, since the first such leader would have
+//! needed a vote from that quorum. So one of two things is certain: the command that the winner has
+//! appended will be committed, or a new leader is elected after the request.
 
 use std::collections::BTreeMap;
 
@@ -21,13 +23,15 @@ use crate::proposal::command::{self, Body, Conditions};
 use crate::record::encode_configuration;
 use crate::request::{Failure, Reply, RequestId};
 
-/// This member's part in the extensions of any member.
+/// The state for timer extensions: the terms that this member reports as a voter, and its own
+/// pending request.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Extensions {
-    /// No vote of this member has reached a candidate of a later term. The current term would not
-    /// do: a campaign raises it even if the disk never stores that.
+    /// An upper bound on the terms in which this member has sent a vote or won an election. The
+    /// current term cannot be used instead, because a campaign raises it even if the disk never
+    /// stores it.
     voted_term: Term,
-    /// The last term that it has led since its start.
+    /// The last term that this member has led since its start, or 0.
     led_term: Term,
     pending: Option<Pending>,
 }
@@ -40,7 +44,7 @@ struct Pending {
 }
 
 impl Extensions {
-    /// For a member that starts in this term.
+    /// Creates the state for a member that starts in `term`, and so may have voted in that term.
     pub(super) fn new(term: Term) -> Extensions {
         Extensions { voted_term: term, ..Extensions::default() }
     }
@@ -61,13 +65,14 @@ impl Extensions {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Proposes a command that extends timers, and waits for no disk. It is of use only to a state
-    /// machine that restarts those timers in each new term, and the command must be harmless if it
-    /// is applied late or twice.
+    /// Proposes a command that extends timers, without waiting for any disk.
     ///
-    /// Always followed by a [`Reply::Read`]. Success means that the command will be applied, or
-    /// that a term begins after this call; and that this member's state is at most a few seconds
-    /// behind. A further call makes the previous one fail.
+    /// This is useful only for a state machine that restarts those timers in each new term. The
+    /// command must be harmless if it is applied late or twice.
+    ///
+    /// The result always arrives as a [`Reply::Read`]. Success means that the command will be
+    /// applied or a new term begins after this call, and that this member's state is at most a few
+    /// seconds behind. A further call makes a pending call fail.
     pub fn extend_timers(&mut self, now: Time, command: &M::Command) -> RequestId {
         self.observe(now);
         self.fail_extension();
@@ -100,19 +105,20 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A leader responds only if it has appended the command.
+    /// Returns this member's response to a request to extend timers. A leader first appends the
+    /// command, and returns `None` if it cannot.
     fn take_extension(&mut self, message: ExtendTimers) -> Option<ExtendTimersReply> {
         let ExtendTimers { boot, number, command } = message;
         if self.node.role() == RoleKind::Leader {
             let decoded = command::decode::<M>(&command, self.allowed_level());
             let is_valid = matches!(decoded, Ok((id, Body::Machine(it))) if id.attempt == 0 && (M::CAPABILITIES.is_valid)(&it));
             is_valid.then(|| self.node.propose(self.now, command).ok())??;
-            // Its event may not have been polled yet.
+            // The `BecameLeader` event may not have been polled yet.
             self.extensions.on_elected(self.node.current_term());
         }
         let Extensions { voted_term, led_term, .. } = self.extensions;
         // The leader that wrote the last entry may have been elected under an earlier
-        // configuration, without a vote of today's quorum.
+        // configuration, without a vote from the current quorum.
         let voted_term = voted_term.max(self.node.log().last().term);
         let applied_time = self.node.log().applied_time();
         let voters_hash = voters_hash(self.node.configuration());
@@ -136,7 +142,8 @@ impl<M: StateMachine> Replica<M> {
         let has_winner = replies
             .values()
             .any(|it| Some(it.led_term) == latest_term && it.voters_hash == own_voters);
-        // If only this member's disk stalls, its clients are better off elsewhere.
+        // If only this member's disk stalls, the request fails, so that its clients move to another
+        // member.
         let tolerated_us = self
             .node
             .log()
@@ -158,7 +165,8 @@ impl<M: StateMachine> Replica<M> {
     }
 }
 
-/// Equal for configurations with the same quorums.
+/// Returns a checksum of a configuration's voters, which is equal for configurations with the same
+/// quorums.
 fn voters_hash(configuration: &Configuration) -> u32 {
     let voters = configuration.voters.clone();
     let old_voters = configuration.old_voters.clone();

@@ -1,5 +1,5 @@
-//! Upkeep of the files of checkpoints: the state machine adopts new ones, the scrub finds damaged
-//! ones, and checkpoints that are taken only for that purpose replace damaged and obsolete ones.
+//! Maintenance of checkpoint files: the state machine adopts new data files, the scrub finds
+//! damaged files, and extra checkpoints replace damaged and obsolete files.
 
 use std::collections::BTreeSet;
 
@@ -13,22 +13,23 @@ use crate::machine::{FileId, Garbage, StateMachine};
 use crate::message::Repair;
 use crate::state::State;
 
-/// The first pass of the scrub begins at most this long after the start: a start does not read the
-/// data files.
+/// The maximum delay of the scrub's first pass after the start, in microseconds. It is short
+/// because recovery does not verify the data files.
 const FIRST_SCRUB_US: u64 = 10_000_000;
-/// The pause between two steps of a mebibyte each.
+/// The pause between two steps of the scrub, which read 1 MiB each, in microseconds.
 const SCRUB_PAUSE_US: u64 = 50_000;
 
-/// What is to be done about files.
+/// The pending maintenance of checkpoint files, and the schedule of the scrub.
 #[derive(Clone, Debug)]
 pub(super) struct Upkeep<M> {
     /// The fork that the last checkpoint has saved, until the state machine has adopted its files.
     pub(super) saved: Option<Box<State<M>>>,
-    /// The worker needs another checkpoint.
+    /// Whether another checkpoint is needed to replace damaged files or delete obsolete files.
     pub(super) needs_checkpoint: bool,
-    /// See [`Replica::report_damage`].
+    /// The data files reported with [`Replica::report_damage`] since the last checkpoint began.
     pub(super) damaged: BTreeSet<FileId>,
-    /// While a checkpoint waits for a new entry, when the leader is asked for one again.
+    /// The next time to request a new entry from the leader, while a needed checkpoint waits for
+    /// one.
     ask_at: Option<Time>,
     scrub_at: Time,
 }
@@ -53,8 +54,8 @@ impl<M> Upkeep<M> {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// The application could not read a file of the state machine. The next checkpoint, which is
-    /// taken soon, lists it as [damaged](crate::FileInfo::is_damaged).
+    /// Reports that the application could not read a data file of the state machine. A checkpoint
+    /// is taken soon, and lists the file as [damaged](crate::FileInfo::is_damaged).
     pub fn report_damage(&mut self, id: FileId) {
         self.upkeep.damaged.insert(id);
         self.upkeep.needs_checkpoint = true;
@@ -66,26 +67,29 @@ impl<M: StateMachine> Replica<M> {
             || self.slot.machine().is_some_and(M::CAPABILITIES.needs_snapshot)
     }
 
-    /// Whether a checkpoint is being written, or its files are not adopted yet. A fork that is made
-    /// meanwhile has the old files.
+    /// Whether a checkpoint is being written, or the state machine has not adopted its files yet. A
+    /// fork that is made during this time would have the old files.
     pub(super) fn is_saving(&self) -> bool {
         self.checkpoint.is_running() || self.upkeep.saved.is_some()
     }
 
-    /// Not while the apply worker has a fork, which is about to replace the state.
+    /// Lets the state machine adopt the files of the fork that the last checkpoint has saved. Waits
+    /// while the apply worker has a fork, because that fork is about to replace the state.
     pub(super) fn adopt_files(&mut self) {
         if !self.applying.is_running
             && let Some(state) = self.slot.state_mut()
             && let Some(saved) = self.upkeep.saved.take()
         {
-            // What the machine lets go of is freed with this fork, in the background.
+            // This fork keeps the data that the machine releases alive, so that it is freed in the
+            // background.
             let before = state.machine.fork();
             (M::CAPABILITIES.adopt_files)(&mut state.machine, &saved.machine);
             self.jobs.push_back(Job::Discard(Garbage::new((before, saved))));
         }
     }
 
-    /// Returns whether it may have proposed an entry.
+    /// Starts the next step of the scrub when it is due, and requests a checkpoint if the files
+    /// need one. Returns whether an entry may have been proposed.
     pub(super) fn maintain_files(&mut self) -> bool {
         if self.upkeep.scrub_at <= self.now {
             self.upkeep.scrub_at = Time::NEVER;

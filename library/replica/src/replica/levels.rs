@@ -1,5 +1,5 @@
-//! The feature level that the log may use (see [`FeatureLevel`]): how it is raised, what may be
-//! proposed until then, and which members must stop.
+//! The cluster's feature level (see [`FeatureLevel`]): raising it, restricting proposals to it, and
+//! halting members that do not support it.
 
 use bytes::Bytes;
 use tenure_raft::{NodeId, RoleKind};
@@ -13,8 +13,8 @@ use crate::request::Failure;
 use crate::{FeatureLevel, MemberInfo};
 
 impl<M: StateMachine> Replica<M> {
-    /// The highest level of a command that may be proposed. A new cluster uses everything that its
-    /// first leader understands.
+    /// The highest feature level of a command that may be proposed. Until the cluster has a level,
+    /// this is the member's own level, because a new cluster adopts the level of its first leader.
     pub(super) fn allowed_level(&self) -> FeatureLevel {
         match self.slot.cluster().level {
             0 => self.options.feature_level,
@@ -22,8 +22,11 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Whether commands can be [fitted](Self::fit_to_level). After a start the level may still be
-    /// in the part of the log that is not applied. A predecessor's log has no levels.
+    /// Whether the cluster's feature level is known well enough to [re-encode commands for
+    /// it](Self::fit_to_level).
+    ///
+    /// After a start, the entry that raised the level may not be applied yet. A member that is
+    /// still inheriting does not wait, because the predecessor's log has no levels.
     pub(super) fn knows_level(&self) -> bool {
         let level = self.slot.cluster().level;
         M::FEATURE_LEVEL == 1
@@ -32,7 +35,8 @@ impl<M: StateMachine> Replica<M> {
             || self.is_inheriting()
     }
 
-    /// An encoded command as every member can execute it, or the reason why some cannot.
+    /// Re-encodes a command for the cluster's feature level, so that every member can execute it.
+    /// The error explains why the command needs a higher level.
     pub(super) fn fit_to_level(&self, command: Bytes) -> Result<Bytes, String> {
         let (_, conditions) = command::decode_header(&command, self.allowed_level())
             .map_err(|error| error.to_string())?;
@@ -46,7 +50,8 @@ impl<M: StateMachine> Replica<M> {
         command::restrict::<M>(command, &schema.command).map_err(|error| error.to_string())
     }
 
-    /// Fits the writes that were taken before the level was known.
+    /// Re-encodes the writes that were accepted before the cluster's feature level was known, once
+    /// it is. Writes that need a higher level fail.
     pub(super) fn fit_early_writes(&mut self) {
         if self.early_writes.is_empty() || !self.knows_level() {
             return;
@@ -69,10 +74,11 @@ impl<M: StateMachine> Replica<M> {
         self.slot.cluster().level
     }
 
-    /// As the leader, raises the level to the one that all members have published. Returns whether
-    /// the core may have something to do.
+    /// As the leader, proposes to raise the cluster's feature level to the level that all members
+    /// have published. Returns whether an entry was appended.
     pub(super) fn raise_level(&mut self) -> bool {
-        // A restored cluster has a level, and gets the id of its history from such an entry too.
+        // A restored cluster already has a level, but needs such an entry too, to get its history
+        // id.
         let current = self.feature_level();
         let has_history = self.slot.cluster().history_id.is_some();
         if current >= self.options.feature_level.0 && has_history {
@@ -103,9 +109,11 @@ impl<M: StateMachine> Replica<M> {
         true
     }
 
-    /// The highest level that every member has published; 0 if there is none. A level's schema is
-    /// that of the leader's release. So if there is one, all members must run that release: two
-    /// builds may have the same level and different types.
+    /// The highest feature level that every member has published; 0 if a member has published none.
+    ///
+    /// The schema of a new level is taken from the leader's release. If that release has a schema,
+    /// only members that run the same release count, because two builds may have the same level and
+    /// different types.
     fn published_level(&self) -> FeatureLevel {
         let configuration = self.node.configuration();
         let own_hash = self.own_info().and_then(|info| info.schema_hash);
@@ -119,7 +127,7 @@ impl<M: StateMachine> Replica<M> {
         lowest.unwrap_or(FeatureLevel(0)).min(self.options.feature_level)
     }
 
-    /// A member whose release does not fit the cluster's level must stop.
+    /// Halts this member if its release is incompatible with the cluster's feature level.
     pub(super) fn check_level(&mut self) {
         let ClusterState { level, schema, .. } = self.slot.cluster();
         if *level > self.checked_level {

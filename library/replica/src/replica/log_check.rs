@@ -1,12 +1,14 @@
-//! Whether the entries that a follower has applied are those of its leader.
+//! Checks that the entries which a follower has applied are the same as its leader's.
 //!
-//! Raft guarantees that (State Machine Safety, paper §5.4.3), unless a member forgets its vote. A
-//! member that was rolled back can form a quorum before it meets a witness. Then there are two
-//! logs, whose entries may even have the same indexes and terms, so that the consistency check of
-//! AppendEntries passes. Writes are lost either way, but the two must not go on as one cluster.
+//! Raft guarantees that they are (State Machine Safety, paper §5.4.3), unless a member forgets its
+//! vote. A member that was rolled back can join a quorum before it meets a peer that would detect
+//! the rollback. There are then two logs, whose entries may even have the same indexes and terms,
+//! so that the consistency check of AppendEntries passes. Writes are lost either way, but the two
+//! sides must not continue as one cluster.
 //!
-//! The state has a hash of all entries that were applied. A follower reports it to its leader,
-//! which returns a report that contradicts its own log. This never delays a write.
+//! The state contains a hash of all applied entries. A follower reports this hash to its leader. If
+//! the report contradicts the leader's log, the leader sends it back, and the follower stops. The
+//! check never delays a write.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,22 +20,23 @@ use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::message::{LogHash, PeerMessage};
 
-/// How far a follower may be behind for its report to be checked. One that is further behind
-/// reports again when it catches up.
+/// The number of recent log hashes that are kept, which is how many entries a follower may lag for
+/// its report to be checked. A follower that lags further is checked when it catches up.
 const MAX_HASHES: usize = 4096;
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct LogCheck {
-    /// The hashes after the latest entries that were applied, up to `last`.
+    /// The log hashes after the most recently applied entries, ending at the index `last`.
     hashes: VecDeque<u64>,
     last: Index,
-    /// This member's latest report.
+    /// The latest report that this member has sent to a leader.
     sent: Option<LogHash>,
-    /// When it was sent, or the member has started.
+    /// The time at which the latest report was sent, or the member's start if none was.
     sent_at: Time,
-    /// Whether that report may not have arrived.
+    /// Whether the latest report may have been lost, and must be resent.
     is_lost: bool,
-    /// As the leader, the reports about entries that it has not applied yet.
+    /// As the leader, the followers' reports that cannot be checked until this member has applied
+    /// their entries.
     early: BTreeMap<NodeId, LogHash>,
 }
 
@@ -64,8 +67,9 @@ impl LogCheck {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// What this member has applied. None while a worker has the state, or a snapshot is being
-    /// installed.
+    /// Returns this member's report of the entries that it has applied. Returns `None` while the
+    /// state is lent to a worker, while a snapshot is being installed, or before the history has an
+    /// id.
     fn log_hash(&self) -> Option<LogHash> {
         let state = self.slot.state()?;
         let log = self.node.log();
@@ -75,7 +79,8 @@ impl<M: StateMachine> Replica<M> {
         Some(LogHash { term: self.node.current_term(), applied, hash })
     }
 
-    /// The report that the leader has not got yet, and when to send it.
+    /// Returns the leader, the report that it has not received yet, and the time to send that
+    /// report. Returns `None` if there is nothing to send.
     fn next_report(&self) -> Option<(NodeId, LogHash, Time)> {
         let leader = self.node.leader_id().filter(|&id| id != self.node.id())?;
         let report = self.log_hash()?;
@@ -99,7 +104,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A follower's report has arrived, or the leader has returned this member's.
+    /// Handles a log hash report. A leader checks the follower's report against its own log. A
+    /// follower whose own report is sent back stops permanently.
     pub(super) fn on_log_hash(&mut self, from: NodeId, report: LogHash) {
         let leader = self.node.leader_id().filter(|_| report.term == self.node.current_term());
         if leader == Some(from) && self.log_check.sent == Some(report) {

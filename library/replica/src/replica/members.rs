@@ -1,8 +1,9 @@
-//! Changes of the members at a replica: as the asked member it sends requests to the leader, and as
-//! the leader it makes the changes.
+//! The replica's handling of membership changes: it forwards clients' requests to the leader, and
+//! carries out the changes when it is the leader.
 //!
-//! Both keep their requests in [`ChangeRequests`](crate::membership::requests::ChangeRequests);
-//! [`changes`](crate::membership::changes) decides what the next configuration is.
+//! Both roles keep their requests in
+//! [`ChangeRequests`](crate::membership::requests::ChangeRequests). The module
+//! [`changes`](crate::membership::changes) computes the next configuration.
 
 use bytes::Bytes;
 use tenure_raft::{ChangeError, Configuration, NodeId, RoleKind, Time};
@@ -16,34 +17,41 @@ use crate::message::{ChangeMembers, MembersChanged, PeerMessage};
 use crate::request::{ChangeFailure, Changed, Failure, Reply, RequestId};
 use crate::{Identity, MemberInfo};
 
-/// What this member publishes about itself.
+/// The attributes that this member publishes about itself, and the progress of publishing them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Publication {
     info: Option<MemberInfo>,
-    /// The request that publishes it, while it is pending.
+    /// The pending request that publishes the attributes, if any.
     request: Option<RequestId>,
-    /// When the last one began.
+    /// The time at which the last such request began.
     began_at: Option<Time>,
-    /// The version of the members at which nothing was left to publish.
+    /// The membership version at which the configuration was last found to have the current
+    /// attributes.
     done_in: Option<u64>,
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Publishes this member's name, its addresses for clients and its data directory.
+    /// Publishes this member's name, client URLs and directory id in the configuration, together
+    /// with its feature level and schema hash. The replica retries until the configuration has
+    /// them.
     pub fn publish(&mut self, info: MemberInfo) {
         let feature_level = Some(self.options.feature_level);
         let schema_hash = self.release.schema.hash();
         self.publication.info = Some(MemberInfo { feature_level, schema_hash, ..info });
     }
 
-    /// What this member publishes about itself.
+    /// The attributes that this member publishes about itself; `None` until
+    /// [`publish`](Self::publish) is called.
     pub fn own_info(&self) -> Option<&MemberInfo> {
         self.publication.info.as_ref()
     }
 
-    /// Requests a membership change. Always answered by a [`Job::Reply`]. With `force` the change
-    /// is made even if the reachable members would not be a quorum afterwards. The leader passes
-    /// `caller` to the state machine's `may_change_members`.
+    /// Requests a membership change. The result always arrives as a [`Job::Reply`] with the
+    /// returned id.
+    ///
+    /// With `force`, the change is made even if the reachable members would not form a quorum
+    /// afterwards. The leader passes the credentials `caller` to the state machine's
+    /// `may_change_members`.
     pub fn change_members(
         &mut self,
         now: Time,
@@ -59,15 +67,15 @@ impl<M: StateMachine> Replica<M> {
         {
             self.reply(request, Reply::Change(Err(Failure::TooManyRequests.into())));
         } else {
-            // It begins as a linearizable read. Without that, a deposed leader that does not know
-            // it yet could be asked, and answer from a stale configuration.
+            // The change begins with a linearizable read. Otherwise the request could reach a
+            // deposed leader, which would respond based on a stale configuration.
             self.reads.insert(deadline, request);
         }
         request
     }
 
-    /// Whether this member was removed from the cluster, and knows it. (With
-    /// [`Replica::change_membership`] it may have been added again since.)
+    /// Whether this member has applied its own removal from the cluster, and has not been added
+    /// again since, as [`Replica::change_membership`] allows.
     pub fn is_removed(&self) -> bool {
         let id = self.identity.member_id;
         self.slot.cluster().is_removed(id) && !self.applied_configuration().is_member(id)
@@ -78,21 +86,23 @@ impl<M: StateMachine> Replica<M> {
         self.slot.cluster().removed()
     }
 
-    /// The members as of the last entry that this member has applied.
+    /// The configuration as of the last entry that this member has applied.
     pub fn applied_configuration(&self) -> &Configuration {
         let log = self.node.log();
         log.configuration_at(log.last_applied())
     }
 
-    /// Grows whenever the members, or what is known about them, may have changed.
+    /// A counter that increases whenever the configuration or the cluster's metadata may have
+    /// changed.
     pub fn membership_version(&self) -> u64 {
         self.membership_version
     }
 
-    // ---- The asked member -----------------------------------------------------------------------
+    // ---- The member that received the request ---------------------------------------------------
 
-    /// The read that precedes a change has finished: everything that was committed before the
-    /// request is applied here. Returns whether the read belongs to a change.
+    /// Lets a membership change proceed after its linearizable read has finished, so that
+    /// everything committed before the request is applied here. Returns false if `request` is an
+    /// ordinary read.
     pub(super) fn begin_change(&mut self, request: RequestId) -> bool {
         let Some(change) = self.change_requests.allow(request).cloned() else { return false };
         if let Some(why) = self.is_stale_noop(&change) {
@@ -102,8 +112,8 @@ impl<M: StateMachine> Replica<M> {
         true
     }
 
-    /// A change that was already done before the request arrived is refused: "done" would mean that
-    /// this request did it.
+    /// Returns a refusal for a removal or promotion that was already in effect before the request
+    /// arrived. A success would wrongly imply that this request made the change.
     fn is_stale_noop(&self, change: &MemberChange) -> Option<ChangeRefusal> {
         match *change {
             MemberChange::Remove { id }
@@ -123,7 +133,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Publishes what the cluster does not know about this member yet.
+    /// Requests a change that publishes this member's attributes, if the configuration does not
+    /// have them yet.
     pub(super) fn publish_if_needed(&mut self) {
         let Some(info) = &self.publication.info else { return };
         let id = self.identity.member_id;
@@ -142,7 +153,7 @@ impl<M: StateMachine> Replica<M> {
         }
         let mut info = info.clone();
         if self.node.follows_predecessor() {
-            // Its log has no place for them.
+            // The predecessor's log cannot store these attributes.
             (info.directory_id, info.feature_level, info.schema_hash) = (None, None, None);
         }
         let known = MemberInfo::of(configuration, id);
@@ -158,7 +169,7 @@ impl<M: StateMachine> Replica<M> {
             deadline,
             ChangeTask { change, force: false, caller: None },
         ) {
-            // No client waits for the response, so a stale one does no harm.
+            // The linearizable read is skipped: no client waits, so a stale response does no harm.
             self.change_requests.allow(request);
             self.publication.request = Some(request);
             self.publication.began_at = Some(self.now);
@@ -213,7 +224,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A change is finished: one that a client requested, or the publication of this member.
+    /// Completes a membership change, and responds to its client. This member's own publication has
+    /// no client, and gets no response.
     pub(super) fn end_change(
         &mut self,
         request: RequestId,
@@ -228,8 +240,8 @@ impl<M: StateMachine> Replica<M> {
 
     // ---- The leader -----------------------------------------------------------------------------
 
-    /// A member, perhaps this one, asks the leader for a change. Servers that are not members get
-    /// no response.
+    /// As the leader, handles a membership change request from a member, which may be this member.
+    /// Requests from servers that are not members are ignored.
     pub(super) fn on_change_members(&mut self, from: NodeId, asked: ChangeMembers) {
         let ChangeMembers { term, boot, number, change, force, caller } = asked;
         let leads = self.node.role() == RoleKind::Leader && self.node.current_term() == term;
@@ -245,11 +257,12 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Advances every change that this leader was asked for. Returns whether an entry was appended.
+    /// Advances every membership change that this member has received as the leader. Returns
+    /// whether an entry was appended.
     pub(super) fn run_change_tasks(&mut self) -> bool {
         let last_before = self.node.log().last_index();
-        // Also after stepping down: a leader that removed itself can still report that this is
-        // done.
+        // Tasks run even after stepping down, so that a leader that has removed itself can still
+        // report the success.
         let term = self.node.current_term();
         for (requester, task) in self.change_requests.take_tasks(term) {
             match self.advance(&task) {
@@ -263,12 +276,13 @@ impl<M: StateMachine> Replica<M> {
         self.node.log().last_index() > last_before
     }
 
-    /// Does the next step of a change. Returns the response if it is finished.
+    /// Runs the next step of a membership change. Returns the response once the change is complete
+    /// or rejected.
     fn advance(&mut self, task: &ChangeTask) -> Option<ChangeResponse> {
         let node = &self.node;
         let log = self.node.log();
-        // Only an applied configuration is certain to stay, and the state knows the members that it
-        // removed.
+        // Wait until the configuration is applied: only then is it certain to stay, and the cluster
+        // state lists the members that it removed.
         if log.configuration_index() > log.last_applied() || node.configuration().is_joint() {
             return None;
         }
@@ -287,11 +301,11 @@ impl<M: StateMachine> Replica<M> {
         match next {
             Ok(None) => Some(ChangeResponse::Done(log.last_applied())),
             Ok(Some(next)) => self.configure(&next, task.force),
-            // A server that has stepped down may have missed later changes. The next leader is
-            // asked.
+            // A server that has stepped down may have missed later changes, so it must not reject
+            // the request. The request is resent to the next leader.
             Err(_) if node.role() != RoleKind::Leader => None,
-            // Until an entry of this term is committed, what an earlier leader appended for the
-            // request may still be.
+            // Until an entry of this term is committed, an entry that an earlier leader appended
+            // for this request may still be committed.
             Err(_) if log.term_at(log.last_applied()) != Some(node.current_term()) => None,
             Err(why) => Some(ChangeResponse::Refused(why)),
         }
@@ -299,8 +313,8 @@ impl<M: StateMachine> Replica<M> {
 
     fn configure(&mut self, next: &Configuration, force: bool) -> Option<ChangeResponse> {
         let refusal = match self.node.change_membership(self.now, next, force) {
-            // The task continues when the entry is applied, when the obstacle is gone, or at the
-            // next leader.
+            // The task continues when the entry is applied, when Raft can accept the change, or at
+            // the next leader.
             Ok(_)
             | Err(
                 ChangeError::NotLeader { .. }

@@ -1,5 +1,4 @@
-//! Messages from peers: which of them a member listens to, and where each goes. Also what follows
-//! when one of its own is lost.
+//! Filters and dispatches the messages from peers, and handles the loss of outgoing messages.
 
 use tenure_raft::{Message, NodeId, Term, Time};
 
@@ -8,7 +7,7 @@ use crate::machine::StateMachine;
 use crate::message::PeerMessage;
 
 impl<M: StateMachine> Replica<M> {
-    /// A message from `from` has arrived.
+    /// Handles a message from the peer `from`.
     pub fn on_peer(&mut self, now: Time, from: NodeId, message: PeerMessage) {
         self.observe(now);
         if !self.listens_to(now, from, &message) {
@@ -44,10 +43,12 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Whether a message from `from` is accepted. The sender must be a member, or possibly one that
-    /// this member does not know yet because it is too far behind (thesis §4.2.2). A member that
-    /// has a leader learns of new members from it. So an unknown server is accepted only after a
-    /// long time without a leader, and only its Raft messages.
+    /// Whether a message from `from` would be accepted.
+    ///
+    /// The sender must be a member, or possibly a member that this one does not know yet because
+    /// its log is too far behind (thesis §4.2.2). A member that has a leader learns of new members
+    /// from that leader. So an unknown server is accepted only while this member is joining or
+    /// after a long time without a leader, and only its Raft messages.
     pub fn listens_to(&self, now: Time, from: NodeId, message: &PeerMessage) -> bool {
         if self.start.bootstrap.is_some() || self.is_unsafe_election(message) {
             return false;
@@ -61,15 +62,15 @@ impl<M: StateMachine> Replica<M> {
                 || self.node.leaderless_us(now) >= self.options.unknown_peer_timeout_us())
     }
 
-    /// A joining server knows only the members that it was told of. If it was told of none, any
-    /// server may be a member.
+    /// Whether this server is still joining, and `from` is one of its contacts. If it was given no
+    /// contacts, any server qualifies.
     fn is_invited(&self, from: NodeId) -> bool {
         let is_waiting = self.node.configuration().is_empty() && self.node.leader_id().is_none();
         let contacts = &self.peers.record.contacts;
         is_waiting && (contacts.is_empty() || contacts.contains_key(&from))
     }
 
-    /// The connection to a peer broke.
+    /// Reports that the connection to a peer has broken.
     pub fn on_unreachable(&mut self, now: Time, peer: NodeId) {
         self.observe(now);
         self.update_pins();
@@ -87,8 +88,7 @@ impl<M: StateMachine> Replica<M> {
             PeerMessage::Forward(forward) => self.on_forward_not_sent(&forward),
             PeerMessage::Raft(envelope) => self.node.on_not_sent(self.now, &envelope),
             PeerMessage::LogHash(_) => self.log_check.on_leader_unreachable(),
-            // The sender of a refused write or of a change asks again, and so does a member that
-            // lacks a response.
+            // These messages need no action: requests are retried, and reports are repeated.
             PeerMessage::ForwardRefused(_)
             | PeerMessage::ForwardProbe(_)
             | PeerMessage::ForwardMissing(_)

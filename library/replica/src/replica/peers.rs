@@ -1,9 +1,9 @@
-//! The handshake with peers, and what the member's [record](MemberRecord) keeps of it.
+//! The handshake with peers, and the pins that it stores in the member's [record](MemberRecord).
 //!
-//! A peer is pinned when this member has connected *to* it, and not when it connects here. Messages
-//! flow only from the side that has connected, so a process can vote or acknowledge only after it
-//! was pinned. And a copy of a member that runs at another address is never pinned, so it cannot
-//! displace the original.
+//! A peer is pinned when this member connects *to* it, not when the peer connects here. Messages
+//! flow only from the side that opened a connection, so a process can vote or acknowledge only
+//! after it was pinned. A copy of a member that runs at another address is never pinned, so it
+//! cannot displace the original.
 
 use std::collections::BTreeSet;
 
@@ -17,17 +17,18 @@ use crate::identity::{
 use crate::job::Job;
 use crate::machine::StateMachine;
 
-/// Beyond this many pins, those of servers that are not members are dropped.
+/// The number of pins at which the pins of servers that are no longer members are dropped.
 const MAX_PINS: usize = 256;
 
-/// The record, and how far it is saved.
+/// The member's record, and the state of saving its changes.
 #[derive(Clone, Debug)]
 pub(super) struct Peers {
     pub(super) record: MemberRecord,
-    /// If the record has changed since the last job, the peers that may not be sent anything until
-    /// it is saved.
+    /// `Some` if the record has changes that no job is saving yet. The set has the peers with a new
+    /// pin, which must not be sent anything until it is saved.
     unsaved: Option<BTreeSet<NodeId>>,
-    /// The peers that may not be sent anything until the job in progress has saved the record.
+    /// `Some` while a job is saving the record. The set has the peers that must not be sent
+    /// anything until that job is done.
     saving: Option<BTreeSet<NodeId>>,
 }
 
@@ -42,12 +43,12 @@ impl Peers {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// The record of its data directory, with changes that are not saved yet.
+    /// The member's record, including changes that are not saved yet.
     pub fn record(&self) -> &MemberRecord {
         &self.peers.record
     }
 
-    /// This member's first message on a connection with `to`, in either direction.
+    /// Returns this member's handshake message for a connection with `to`, in either direction.
     pub fn hello(&self, to: NodeId) -> Hello {
         let record = &self.peers.record;
         Hello {
@@ -59,15 +60,15 @@ impl<M: StateMachine> Replica<M> {
             initial_state: record.initial_state,
             history_id: record.history_id,
             to,
-            // A new member has relied on no peer. The one that it has seen may have been started on
-            // the wrong directory.
+            // A new member sends no pin, because it has relied on no peer yet. The peer that it has
+            // pinned may have been started on the wrong directory.
             pin: self.pin_of(to).filter(|_| !self.is_new()),
             is_removed: self.slot.cluster().is_removed(to) && !self.node.knows(to),
         }
     }
 
-    /// A peer's hello has arrived, on a connection in either direction. After [`Verdict::Stop`] the
-    /// member [halts](Self::halt).
+    /// Judges a peer's hello, received on a connection in either direction. After [`Verdict::Stop`]
+    /// the member [halts](Self::halt).
     pub fn on_hello(&mut self, peer: &Hello) -> Verdict {
         if let Some(fault) = &self.peers.record.fault {
             return Verdict::Stop(fault.clone());
@@ -82,7 +83,8 @@ impl<M: StateMachine> Replica<M> {
         let verdict = judge(&self.hello(peer.from), data, peer);
         match &verdict {
             Verdict::Accept => {
-                // From now on it helps no empty member to bootstrap a second cluster.
+                // Once a new member has the history id, it no longer helps empty members to
+                // bootstrap a second cluster.
                 if self.is_new() && self.history_id().is_none() {
                     self.set_history_id(peer.history_id);
                 }
@@ -95,8 +97,9 @@ impl<M: StateMachine> Replica<M> {
         verdict
     }
 
-    /// This member has connected to a peer at its address, and both have accepted. Nothing may be
-    /// sent on the connection until the peer [is pinned](Self::is_pinned).
+    /// Pins a peer after this member has connected to the peer's address, and both sides have
+    /// accepted the handshake. Nothing may be sent on the connection until the peer [is
+    /// pinned](Self::is_pinned).
     pub fn on_connected(&mut self, peer: &Hello) {
         let known = self
             .peers
@@ -134,12 +137,13 @@ impl<M: StateMachine> Replica<M> {
             .any(|waiting| waiting.contains(&peer))
     }
 
-    /// A [`Job::SaveRecord`] is done.
+    /// Reports that a [`Job::SaveRecord`] has finished.
     pub fn on_record_saved(&mut self) {
         self.peers.saving = None;
     }
 
-    /// The member is about to stop. Its last job saves what it knows of its peers.
+    /// Updates the pins of the peers, and queues a job that saves the record if it has changed.
+    /// Call it when the member is about to stop.
     pub fn save_record(&mut self) {
         self.update_pins();
         if self.peers.unsaved.take().is_some() {
@@ -167,8 +171,8 @@ impl<M: StateMachine> Replica<M> {
         self.save_record();
     }
 
-    /// What is known of a peer. The directory that it has published outranks this member's own
-    /// sight of it.
+    /// Returns the current pin for a peer. The directory id that the peer has published in the
+    /// configuration takes precedence over the id that this member has seen in a handshake.
     fn pin_of(&self, peer: NodeId) -> Option<Pin> {
         let seen = self.peers.record.pins.get(&peer).copied();
         let published = MemberInfo::of(self.node.configuration(), peer).directory_id;
@@ -179,8 +183,9 @@ impl<M: StateMachine> Replica<M> {
         Some(Pin { directory_id, incarnation: seen.and_then(|pin| pin.incarnation), acknowledged })
     }
 
-    /// Has the record keep how much of the log the others have. That changes with every write, so
-    /// it is done only when a connection breaks, with each checkpoint, and at the end.
+    /// Updates the pins in the record with each peer's acknowledged index. Those indexes change
+    /// with every write, so this is done only when a connection breaks, after each checkpoint, and
+    /// at shutdown.
     pub(super) fn update_pins(&mut self) {
         let others =
             self.node.configuration().members().filter(|&id| id != self.identity.member_id);
@@ -200,7 +205,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Takes the history from the state, and saves the record if it has changed.
+    /// Copies the history id from the applied state to the record, and queues a job that saves the
+    /// record if it has changed.
     pub(super) fn maintain_record(&mut self) {
         let generation = |id: Option<HistoryId>| id.map(HistoryId::generation);
         let applied = self.slot.cluster().history_id;

@@ -1,9 +1,9 @@
-//! Clients' writes on their way into the leader's log: proposed by this member or forwarded, and
-//! those that other members forward to it.
+//! Gets clients' writes into the leader's log: a member appends or forwards its own clients'
+//! writes, and a leader handles the writes that other members forward.
 //!
-//! [`pending`](crate::proposal::pending) tracks what is known about each write, and
-//! [`forward_dedup`](crate::proposal::forward_dedup) makes sure that a forwarded write is executed
-//! at most once.
+//! [`pending`](crate::proposal::pending) tracks the stage of each write, and
+//! [`forward_dedup`](crate::proposal::forward_dedup) ensures that a forwarded write is executed at
+//! most once.
 
 use bytes::Bytes;
 use tenure_raft::{NodeId, ProposeError, RoleKind, Term};
@@ -19,12 +19,13 @@ use crate::proposal::forward_dedup::ForwardStatus;
 use crate::proposal::pending::Attempt;
 use crate::request::{Failure, Reply, RequestId};
 
-/// How many bytes of clients' writes may wait (one more write is accepted). The leader has a lower
-/// bound of its own for uncommitted entries.
+/// The total size of pending writes at which further writes are rejected, in bytes. The leader has
+/// its own, lower limit on uncommitted entries.
 const MAX_WAITING_BYTES: usize = 256 << 20;
 
 impl<M: StateMachine> Replica<M> {
-    /// Accepts a write, or returns why not: then it is certainly not executed.
+    /// Admits and encodes a client's write, and adds it to the pending writes. After an error the
+    /// write is certainly not executed.
     pub(super) fn take_write(
         &mut self,
         request: RequestId,
@@ -62,7 +63,7 @@ impl<M: StateMachine> Replica<M> {
             self.fit_to_level(command)
                 .map_err(|reason| self.explain(request, Failure::Unsupported, reason))?
         } else {
-            // The oldest time out first.
+            // Drop the ids of writes that have timed out, which are the oldest.
             self.early_writes.drain(..self.early_writes.len().saturating_sub(self.writes.len()));
             self.early_writes.push_back(request);
             command
@@ -72,20 +73,22 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// Takes the details of a write that this member has rejected as [`Failure::Unsupported`] or
-    /// [`Failure::Undecodable`], such as the path of a field. Call it when the reply is polled.
+    /// Removes and returns the details of why this member rejected a write with
+    /// [`Failure::Unsupported`] or [`Failure::Undecodable`], such as the path of a field. Call it
+    /// after polling the reply.
     pub fn take_failure_reason(&mut self, request: RequestId) -> Option<String> {
         self.failure_reasons.remove(&request)
     }
 
-    /// Keeps the reason for a failure, and returns the failure.
+    /// Stores the details of a failure for [`Replica::take_failure_reason`], and returns the
+    /// failure.
     pub(super) fn explain(
         &mut self,
         request: RequestId,
         failure: Failure,
         reason: String,
     ) -> Failure {
-        // The caller does not have to take the reasons.
+        // The map is bounded, because the caller may never take the reasons.
         if self.failure_reasons.len() >= self.options.max_requests {
             self.failure_reasons.pop_first();
         }
@@ -93,12 +96,14 @@ impl<M: StateMachine> Replica<M> {
         failure
     }
 
-    /// The member that writes are offered to, if they do not have to wait.
+    /// The leader to offer writes to. `None` if there is no leader, or writes must wait for the
+    /// settlement or the feature level.
     pub(super) fn leader_for_writes(&self) -> Option<NodeId> {
         self.node.leader_id().filter(|_| !self.is_settling() && self.early_writes.is_empty())
     }
 
-    /// Offers parked writes to the leader: this member, or another.
+    /// Appends the parked writes if this member leads. Otherwise forwards them to the leader, and
+    /// probes for lost attempts when that is due.
     pub(super) fn offer_writes(&mut self) {
         self.fit_early_writes();
         let Some(leader_id) = self.leader_for_writes() else { return };
@@ -124,7 +129,7 @@ impl<M: StateMachine> Replica<M> {
     fn append(&mut self, attempt: &Attempt) {
         match self.node.propose(self.now, attempt.command.clone()) {
             Ok(_) => {}
-            // It did not enter the log: certainly not executed, and it may be tried again.
+            // The write did not enter the log, so it is certainly not executed, and can be retried.
             Err(ProposeError::NotLeader { .. } | ProposeError::TransferInProgress { .. }) => {
                 let later = self.now.after(self.options.forward_retry_us);
                 self.writes.refused(attempt.number, later);
@@ -172,7 +177,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A member forwards writes to this one, as the leader of a term.
+    /// Handles writes that a peer has forwarded to this member as the leader of a term.
     pub(super) fn on_forward(&mut self, from: NodeId, forward: Forward) {
         let Forward { term, boot, oldest_attempt, commands } = forward;
         let leads = self.node.role() == RoleKind::Leader && self.node.current_term() == term;
@@ -195,8 +200,8 @@ impl<M: StateMachine> Replica<M> {
         self.refuse_forwards(from, term, boot, &refused);
     }
 
-    /// Appends a forwarded write to the log unless that was done before. Returns the reason if it
-    /// is refused. The response for an attempt never changes.
+    /// Appends a forwarded write to the log, unless it is a duplicate. Returns the reason if the
+    /// write is rejected. A duplicate always has the same outcome as the original.
     fn take_forwarded(
         &mut self,
         proposal: ProposalId,
@@ -216,8 +221,8 @@ impl<M: StateMachine> Replica<M> {
             self.forwards.refuse(member, attempt, why);
             return Some(why);
         }
-        // The term that it was for is over here: the attempt is not meant for a later term, even if
-        // this member leads again.
+        // An attempt is valid for one term only. If that term is over, the attempt is rejected even
+        // if this member leads a later term.
         let proposed = if leads { Some(self.node.propose(self.now, command)) } else { None };
         let why = match proposed {
             Some(Ok(_)) => {
@@ -236,13 +241,13 @@ impl<M: StateMachine> Replica<M> {
         Some(why)
     }
 
-    /// Why the leader refuses a command that every member would have to execute. The sender has
-    /// checked it by its own limits, which may differ.
+    /// Validates a forwarded command, and returns the reason if the leader must reject it. The
+    /// sender has validated it too, but may run another release or have other limits.
     fn why_refused(&self, command: &Bytes) -> Option<ForwardRefusal> {
         match command::decode::<M>(command, self.allowed_level()) {
             Ok((_, Body::Machine(decoded))) if (M::CAPABILITIES.is_valid)(&decoded) => {
-                // The sender knows of full disks, too, and has taken care of repeated writes
-                // (`take_write`).
+                // A command with a `without_space` substitute is accepted: the sender knows of full
+                // disks too, and has already substituted it if necessary (`take_write`).
                 let is_refused = (M::CAPABILITIES.needs_space)(&decoded)
                     && self.refuses_puts()
                     && (M::CAPABILITIES.without_space)(&decoded).is_none();
@@ -252,7 +257,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A member asks which of its attempts this leader lacks.
+    /// Handles a peer's probe: responds with the attempts that this leader has not received, and
+    /// those that it has rejected.
     pub(super) fn on_forward_probe(&mut self, from: NodeId, probe: ForwardProbe) {
         let ForwardProbe { term, boot, oldest_attempt, attempts } = probe;
         let leads = self.node.role() == RoleKind::Leader && self.node.current_term() == term;
@@ -268,7 +274,7 @@ impl<M: StateMachine> Replica<M> {
             match self.forwards.status(from, attempt) {
                 ForwardStatus::New if leads => lacked.push(attempt),
                 ForwardStatus::New if self.forwards.has_space(from, self.options.max_requests) => {
-                    // It was for a term that is over here.
+                    // The attempt is for a term that this member no longer leads.
                     self.forwards.refuse(from, attempt, ForwardRefusal::NotLeader);
                     refused.push((attempt, ForwardRefusal::NotLeader));
                 }
@@ -285,7 +291,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// The leader lacks some of this member's attempts.
+    /// Resends the attempts that the leader has reported as missing.
     pub(super) fn on_forward_missing(&mut self, from: NodeId, lacked: &ForwardMissing) {
         let is_leader =
             self.node.leader_id() == Some(from) && self.node.current_term() == lacked.term;
@@ -319,7 +325,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Definite: the attempts did not enter any log and never will.
+    /// Handles the rejection of forwarded attempts, which proves that they are in no log and never
+    /// will be. A write is retried if the receiver was not the leader, and fails otherwise.
     pub(super) fn on_forward_refused(&mut self, refused: &ForwardRefused) {
         if refused.boot != self.identity.boot {
             return;
@@ -337,7 +344,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A message with these writes was certainly not sent.
+    /// Handles a forward that was certainly not sent, so that its writes are retried after a delay.
     pub(super) fn on_forward_not_sent(&mut self, forward: &Forward) {
         let later = self.now.after(self.options.forward_retry_us);
         for proposal in forward.commands.iter().filter_map(command::decode_id) {

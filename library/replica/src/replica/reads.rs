@@ -1,5 +1,5 @@
-//! Linearizable reads: all that wait share one read index, and are served when it is applied
-//! (thesis §6.4).
+//! Linearizable reads: all waiting reads share one read index, and are served once that index is
+//! applied (thesis §6.4).
 
 use tenure_raft::Time;
 
@@ -8,7 +8,8 @@ use crate::machine::StateMachine;
 use crate::request::{Failure, Reply, RequestId};
 
 impl<M: StateMachine> Replica<M> {
-    /// Starts a linearizable read. Always answered by a [`Job::Reply`](crate::Job::Reply).
+    /// Starts a linearizable read. The result always arrives as a [`Job::Reply`](crate::Job::Reply)
+    /// with the returned id.
     pub fn read(&mut self, now: Time) -> RequestId {
         self.observe(now);
         let request = self.next_request();
@@ -28,8 +29,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A request that is due already was refused by the core, and is tried again after the next
-    /// input.
+    /// The time at which the next read index request is due. A request that is already due was
+    /// rejected by Raft, and is retried after the next input, so it sets no deadline.
     pub(super) fn next_read_request(&self) -> Time {
         let due = self.reads.next_request_at(&self.options.raft);
         if due > self.now { due } else { Time::NEVER }

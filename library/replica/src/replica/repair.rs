@@ -1,11 +1,13 @@
-//! Repairs a damaged state from the other members, and pauses apply while it needs what is damaged.
+//! Repairs a damaged state from the other members, and pauses apply while the next entry needs
+//! damaged data.
 //!
-//! What is damaged, and how it is requested, is up to the state machine. If the pause lasts, the
-//! peers may have discarded the data as obsolete. Then a snapshot from the leader takes this member
+//! The state machine detects the damage, and defines the repair requests. If the pause lasts, the
+//! peers may have discarded the data as obsolete. A snapshot from the leader then takes this member
 //! past the entry that it cannot apply.
 //!
-//! If no voter has the data, the member keeps asking. But it then sends snapshots without the
-//! damaged files, so that others can still catch up, and ask for the rest themselves.
+//! If no voter has the data, the member keeps requesting it. But it then sends snapshots without
+//! the damaged files, so that followers can still catch up, and request the missing data
+//! themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,29 +20,31 @@ use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::message::{PeerMessage, Repair};
 
-/// For how many election timeouts a member waits between two transfers of its leadership. If no
-/// member can apply an entry, it would otherwise be passed around all the time.
+/// The minimum time between two leadership transfers by a member that cannot apply an entry, in
+/// election timeouts. If no member can apply the entry, leadership would otherwise move constantly.
 const TRANSFER_INTERVAL: u64 = 4;
-/// After how many requests in a row have repaired nothing the repair is overdue.
+/// The number of consecutive fruitless repair requests beyond which a repair is overdue.
 const OVERDUE_REQUESTS: u64 = 10;
 
-/// The repairs of this member, and those that it helps with.
+/// The state of this member's repairs, and of the repair requests that it serves for peers.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Repairs {
     attempt: u64,
-    /// How many requests were made since anything was last repaired.
+    /// The number of repair requests that were sent since anything was last repaired.
     failed_requests: u64,
-    /// The members that have responded without any data, with that number at the time.
+    /// The members that have responded without data, each with the value of `failed_requests` at
+    /// its last such response.
     responders: BTreeMap<NodeId, u64>,
-    /// While something is damaged, when the request is repeated.
+    /// The time to send the next repair request; `None` if nothing is damaged.
     request_at: Option<Time>,
-    /// The latest response of each member, until the state machine can take it.
+    /// The latest response from each member, kept until the state machine is available to process
+    /// it.
     responses: BTreeMap<NodeId, Bytes>,
-    /// The members whose requests the worker has.
+    /// The members whose repair requests the checkpoint worker is serving.
     serving: BTreeSet<NodeId>,
-    /// While apply is paused, when it is tried again.
+    /// The time to resume apply; `None` unless apply is paused.
     resume_at: Option<Time>,
-    /// The entry that could not be applied last, and since when.
+    /// The index of the last entry that could not be applied, and the time of its first failure.
     blocked: Option<(Index, Time)>,
     transfer_at: Time,
 }
@@ -52,7 +56,8 @@ impl Repairs {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// The state machine cannot read what the next entry needs.
+    /// Pauses apply because the next entry cannot be applied, and schedules a retry. If the failure
+    /// persists, a follower requests a snapshot, and a leader transfers its leadership.
     pub(super) fn pause_apply(&mut self) {
         let now = self.now;
         let index = self.node.log().last_applied().next();
@@ -73,13 +78,15 @@ impl<M: StateMachine> Replica<M> {
             }
         } else if since < now && self.repairs.transfer_at <= now {
             self.repairs.transfer_at = now.after(TRANSFER_INTERVAL * timeout_us);
-            // Without a successor it stays the leader.
+            // If there is no successor, this member stays the leader.
             let _ = self.transfer_leadership(now, self.next_voter());
         }
     }
 
-    /// The next voter in the order of the ids that is caught up. Two members that cannot apply an
-    /// entry may each be the other's best successor; this way the leadership reaches one that can.
+    /// Returns the next caught-up voter after this member, in the cyclic order of ids.
+    ///
+    /// Two members that cannot apply an entry may each be the other's best successor. With this
+    /// order, leadership eventually reaches a member that can apply it.
     fn next_voter(&self) -> Option<NodeId> {
         let own = self.node.id();
         let configuration = self.node.configuration();
@@ -87,15 +94,14 @@ impl<M: StateMachine> Replica<M> {
         others.filter(|&id| self.node.is_caught_up(id)).min_by_key(|&id| (id < own, id))
     }
 
-    /// Whether the state machine has [requested a
-    /// repair](crate::capability::Repair::repair_request) for some seconds without getting
-    /// anything.
+    /// Whether the state machine's [repair requests](crate::capability::Repair::repair_request)
+    /// have repaired nothing for several seconds.
     pub fn is_repair_overdue(&self) -> bool {
         self.repairs.failed_requests > OVERDUE_REQUESTS
     }
 
-    /// Whether all other voters have lately responded that they lack the data too. Until then, a
-    /// snapshot without it could replace the last copy.
+    /// Whether the repair is overdue, and all other voters have recently responded that they lack
+    /// the data too. Until then, a snapshot without the data could overwrite the last good copy.
     pub(super) fn is_repair_hopeless(&self) -> bool {
         let Repairs { responders, failed_requests, .. } = &self.repairs;
         let configuration = self.node.configuration();
@@ -106,8 +112,8 @@ impl<M: StateMachine> Replica<M> {
             && others.all(|id| responders.get(&id).is_some_and(|at| at + 1 >= *failed_requests))
     }
 
-    /// A chunk of a snapshot has arrived. If apply were tried again now, Raft might decline the
-    /// rest.
+    /// Extends a pause of apply after a snapshot chunk has arrived. If apply resumed now, Raft
+    /// might reject the remaining chunks.
     pub(super) fn prolong_pause(&mut self) {
         let until = self.now.after(self.options.raft.election_timeout_us);
         self.repairs.resume_at = self.repairs.resume_at.map(|_| until);
@@ -152,7 +158,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Sends a request to the leader, which may be this member.
+    /// Sends a repair message to the leader, or handles it directly if this member leads.
     pub(super) fn ask_leader(&mut self, request: Repair) {
         match self.node.leader_id() {
             Some(to) if to == self.node.id() => self.on_repair(to, request),
@@ -190,7 +196,7 @@ impl<M: StateMachine> Replica<M> {
                 self.node.send_snapshot(self.now, from);
             }
             Repair::NeedsSnapshot(index) if index <= log.last_applied() => self.checkpoint.ask(),
-            // A member that no longer leads is asked again.
+            // An error means that this member no longer leads, and the sender retries.
             Repair::NeedsEntry(index) if index == log.last_index() => {
                 let _ = self.node.propose_nothing(self.now);
             }

@@ -1,14 +1,14 @@
-//! A member's part in the [settlement](crate::settlement) of an inherited state, and what it does
-//! with a state that is wrong.
+//! A member's part in the [settlement](crate::settlement) of an inherited state, and its handling
+//! of a state that turns out to be wrong.
 //!
 //! ```text
 //! entries of the predecessor │ no-op │ reports are collected │ Settle │ commands
 //! ```
 //!
-//! Between the no-op and `Settle` no member proposes a command or serves a linearizable read, so
-//! all report the same point of the log. A member does not apply a `Settle` that names another
-//! state than its own. It pauses apply there, and gets a snapshot like any member that [cannot
-//! apply an entry](super::repair).
+//! Between the no-op and `Settle`, no member proposes a command or serves a linearizable read, so
+//! all members report their state at the same point of the log. A member does not apply a `Settle`
+//! that overrules its own state. It pauses apply there, and gets a snapshot like any member that
+//! [cannot apply an entry](super::repair).
 
 use std::collections::BTreeMap;
 
@@ -21,53 +21,57 @@ use crate::membership::cluster_state::{ClusterCommand, Inheritance};
 use crate::message::PeerMessage;
 use crate::settlement::{Choice, StateReport, choose};
 
-/// For how many election timeouts a new leader waits for reports that it can do without.
+/// The time that a new leader waits for more reports than it strictly needs, in election timeouts.
 const WAIT_TIMEOUTS: u64 = 2;
 
-/// How far the state that this member has inherited is settled.
+/// The status of the state that this member has inherited from a predecessor.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Settlement {
     /// The members have not compared their states yet.
     Pending,
-    /// The state is wrong. The member serves nothing, and waits for a snapshot.
+    /// This member's state is wrong. The member serves no requests, and waits for a snapshot.
     Rejected(Rejection),
-    /// A snapshot has replaced the state, which may have gone back. The member serves nothing until
-    /// it is started again.
+    /// A snapshot has replaced this member's inherited state, so its data may have gone back in
+    /// time. The member serves no requests until it is restarted.
     Replaced,
-    /// Its data differs from the cluster's, and no quorum confirms either. It keeps its own.
+    /// This member's data differs from the chosen state, and no quorum confirms either version. The
+    /// member keeps its own data.
     Disputed,
-    /// It is the cluster's state, or nothing was inherited.
+    /// This member has the cluster's state, or nothing was inherited.
     #[default]
     Settled,
 }
 
-/// What is wrong with an inherited state.
+/// The reason why a member rejects its own inherited state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rejection {
-    /// The entry at this index is one that only the predecessor can execute.
+    /// The log has an entry, at this index, that only the predecessor can execute.
     UnknownEntry(Index),
-    /// See [`Replica::reject_state`].
+    /// The caller has found that the state differs from the predecessor's: see
+    /// [`Replica::reject_state`].
     DiffersFromPredecessor,
-    /// Its [data](crate::Digest::data_hash) differs from a quorum's.
+    /// The state's [data](crate::Digest::data_hash) differs from the data that a quorum agrees on.
     DataDiffers,
-    /// Something else differs from the state that was chosen.
+    /// The state has the same data as the chosen state, but differs in the rest.
     RestDiffers,
 }
 
-/// What a member knows of the settlement, besides the replicated [`Inheritance`].
+/// A member's local state for the settlement, in addition to the replicated [`Inheritance`].
 #[derive(Clone, Default, Debug)]
 pub(super) struct Settling {
     pub(super) status: Settlement,
-    /// See [`Replica::has_seen_candidate`].
+    /// Whether a peer has requested a pre-vote for a term above the fence: see
+    /// [`Replica::has_seen_candidate`].
     pub(super) has_candidate: bool,
-    /// For the members that have reported after an unconfirmed choice, the term in which they did,
-    /// and whether their data agrees.
+    /// The members that have reported after an unconfirmed choice, each with the term of its report
+    /// and whether its data agrees.
     pub(super) examined: BTreeMap<NodeId, (Term, bool)>,
-    /// The term and the leader that the other fields are for.
+    /// The term and the leader that the other fields apply to. All fields but `status` are reset
+    /// when either changes.
     round: (Term, Option<NodeId>),
-    /// When the leader stops waiting for reports that it can do without.
+    /// The time at which the leader stops waiting for more reports than it strictly needs.
     wait_until: Time,
-    /// When this member reports next. The leader tries to choose as often.
+    /// The next time at which this member reports its state or, as the leader, tries to choose one.
     next_at: Option<Time>,
     reports: BTreeMap<NodeId, StateReport>,
     is_proposed: bool,
@@ -90,32 +94,35 @@ impl Settling {
         matches!(self.status, Settlement::Rejected(_))
     }
 
-    /// Whether not even a stale read may be served.
+    /// Whether the state was rejected or replaced, so that not even a stale read may be served.
     pub(super) fn is_unusable(&self) -> bool {
         self.is_rejected() || self.status == Settlement::Replaced
     }
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// How far the inherited state is settled.
+    /// The status of this member's inherited state.
     pub fn settlement(&self) -> Settlement {
         self.settling.status
     }
 
-    /// Whether the member follows a predecessor, or has or may still get an inherited state that is
-    /// not settled.
+    /// Whether the inheritance from a predecessor is still in progress: the member follows the
+    /// predecessor, has applied nothing of an inherited log yet, or has a state that is pending,
+    /// rejected or replaced.
     pub fn is_inheriting(&self) -> bool {
         let is_empty = self.options.raft.inherits_log && self.node.log().last_applied() == Index(0);
         let is_settled = matches!(self.settling.status, Settlement::Settled | Settlement::Disputed);
         self.node.follows_predecessor() || is_empty || !is_settled
     }
 
-    /// Whether another member has asked for a pre-vote to switch.
+    /// Whether another member has requested a pre-vote for a term above the fence, to switch from
+    /// the predecessor's protocol.
     pub fn has_seen_candidate(&self) -> bool {
         self.settling.has_candidate
     }
 
-    /// While the inherited state is not settled, the member whose database it descends from.
+    /// The member whose database this member's inherited state descends from; `None` once a state
+    /// has been chosen, or if nothing was inherited.
     pub fn origin(&self) -> Option<NodeId> {
         if let Inheritance::Unsettled { origin, .. } = self.slot.cluster().inheritance {
             Some(origin)
@@ -129,29 +136,31 @@ impl<M: StateMachine> Replica<M> {
         &self.settling.reports
     }
 
-    /// The caller has found that the state differs from the predecessor's. Unless the state is
-    /// settled, the member stops applying entries. It needs a snapshot, from the predecessor or
-    /// after the switch.
+    /// Reports that this member's state differs from the predecessor's.
+    ///
+    /// If the settlement is still pending, the member stops applying entries. It then needs a
+    /// snapshot, from the predecessor or after the switch. Otherwise the call has no effect.
     pub fn reject_state(&mut self) {
         if self.settling.status == Settlement::Pending {
             self.settling.status = Settlement::Rejected(Rejection::DiffersFromPredecessor);
         }
     }
 
-    /// Whether commands and linearizable reads have to wait.
+    /// Whether commands and linearizable reads must wait for the settlement.
     pub(super) fn is_settling(&self) -> bool {
         self.settling.is_unusable() || self.origin().is_some() && !self.node.follows_predecessor()
     }
 
-    /// Whether no snapshot is sent now. A state is compared before it is copied, unless the
-    /// comparison needs the receiver.
+    /// Whether this member must not send snapshots now. A rejected state is never sent. An
+    /// unsettled state is withheld so that it is compared before it is copied, but only until
+    /// `wait_until`, because the comparison may need the receiver's report.
     pub(super) fn withholds_snapshots(&self) -> bool {
         self.settling.is_rejected()
             || self.origin().is_some() && self.now < self.settling.wait_until
     }
 
-    /// The first entry of the log is about to be applied. A member that executes all of the
-    /// predecessor's log is its own origin.
+    /// Marks the state as inherited and unsettled, if the log is inherited and its first entry is
+    /// about to be applied. A member that executes the predecessor's whole log is its own origin.
     pub(super) fn inherit_empty_state(&mut self) {
         if let Some(state) = self.slot.state_mut().filter(|_| self.options.raft.inherits_log) {
             state.cluster.inheritance =
@@ -160,14 +169,14 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A command of the cluster is the next entry, at `index`. Returns whether it may be applied to
-    /// this member's state.
+    /// Checks this member's state against the cluster command at `index`, which is the next entry,
+    /// and updates the settlement status. Returns whether the command may be applied.
     pub(super) fn admits(&mut self, index: Index, command: &ClusterCommand) -> bool {
         let own = self.own_report();
         self.settling.status = match (command, own) {
             (ClusterCommand::Unknown, _) => Settlement::Rejected(Rejection::UnknownEntry(index)),
             (&ClusterCommand::Settle { hash, data_hash, is_confirmed }, Some(own)) => {
-                // So that a restart without a quorum finds a settled state.
+                // Take a checkpoint soon, so that a restart without a quorum finds a settled state.
                 self.checkpoint.ask();
                 if own.digest.hash == hash {
                     Settlement::Settled
@@ -185,7 +194,8 @@ impl<M: StateMachine> Replica<M> {
         !self.settling.is_rejected()
     }
 
-    /// A snapshot is about to replace the state by one with this inheritance.
+    /// Updates the settlement status when a snapshot with the given inheritance is about to replace
+    /// the state.
     pub(super) fn on_state_replaced(&mut self, inheritance: Inheritance) {
         self.settling.status = match self.settling.status {
             Settlement::Pending | Settlement::Rejected(_) | Settlement::Replaced => {
@@ -195,10 +205,10 @@ impl<M: StateMachine> Replica<M> {
         };
     }
 
-    /// Reports this member's state and, as the leader, chooses one. Returns whether Raft may have
-    /// something to do.
+    /// Reports this member's inherited state to the leader or, as the leader, chooses among the
+    /// reports. Returns whether Raft may have new effects.
     pub(super) fn settle(&mut self) -> bool {
-        // An incremental snapshot would keep whatever is wrong with this member's own.
+        // An incremental snapshot would preserve any errors in this member's own state.
         self.node.require_whole_snapshots(self.origin().is_some());
         if self.origin().is_none() || self.node.follows_predecessor() {
             self.settling.next_at = None;
@@ -248,7 +258,9 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// As the leader, proposes its own state, or hands over to a member with the right one.
+    /// As the leader, chooses a state from the reports. Proposes `Settle` if its own state is
+    /// chosen, and otherwise transfers leadership to a member with the chosen state. Returns
+    /// whether it did either.
     fn choose_state(&mut self, own: StateReport) -> bool {
         let Settling { reports, wait_until, is_proposed: false, .. } = &self.settling else {
             return false;
@@ -257,7 +269,7 @@ impl<M: StateMachine> Replica<M> {
             choose(reports, self.node.configuration(), self.node.id(), *wait_until <= self.now);
         let Some(Choice { source, is_confirmed }) = choice else { return false };
         if source != self.node.id() {
-            // It reports again if it still runs.
+            // The source may be down. If it still runs, it reports again.
             self.settling.reports.remove(&source);
             return self.node.transfer_leadership(self.now, source).is_ok();
         }

@@ -1,9 +1,9 @@
-//! The first moments of a start: whether this member may take part in Raft, and whether it may show
+//! The checks after a start: whether this member may take part in Raft, and whether it may serve
 //! its state.
 //!
-//! To itself, a member that has lost its data looks like one of a new cluster. Only its
-//! [peers](super::peers) know better. So a new founder takes no part in Raft until it has heard
-//! from every other founder, or they have been silent for some seconds.
+//! A member that has lost its data cannot distinguish itself from a member of a new cluster. Only
+//! its [peers](super::peers) can. A new founder therefore takes no part in Raft until it has had a
+//! handshake with every other founder, or the bootstrap timeout has expired.
 
 use std::collections::BTreeSet;
 
@@ -15,16 +15,17 @@ use crate::identity::is_first;
 use crate::machine::StateMachine;
 use crate::message::PeerMessage;
 
-/// What is known of this start.
+/// The state of the current start: the bootstrap wait, and the progress of catching up.
 #[derive(Clone, Debug)]
 pub(super) struct StartState {
-    /// While there is one, Raft gets no input.
+    /// The wait for the other founders, if it is in progress. Raft gets no input until it ends.
     pub(super) bootstrap: Option<Bootstrap>,
-    /// The last entry in the log at the start. Nothing beyond it was applied before.
+    /// The last entry that the log had at the start. No later entry can have been applied before
+    /// the start.
     recovered_last: EntryId,
     pub(super) has_caught_up: bool,
-    /// The members that this one has accepted in a handshake, so they know of nothing that it has
-    /// lost.
+    /// The members that this member has accepted in a handshake, which shows that they know of no
+    /// data that it has lost.
     accepted: BTreeSet<NodeId>,
 }
 
@@ -34,19 +35,21 @@ pub(super) struct Bootstrap {
     silent: BTreeSet<NodeId>,
     earliest: Time,
     latest: Time,
-    /// What Raft is started with afterwards, and its seed.
+    /// The recovered data with which Raft is started, using `seed`, when the wait ends.
     restored: Restored,
     seed: u64,
 }
 
 impl Bootstrap {
-    /// When the wait is over, unless more peers respond.
+    /// The time at which the wait ends: `earliest` once all other founders have responded,
+    /// otherwise `latest`.
     fn deadline(&self) -> Time {
         if self.silent.is_empty() { self.earliest } else { self.latest }
     }
 }
 
-/// Whether a log that ends with `last` has only the initial state: nothing, or a backup.
+/// Whether a log with the last index `last`, after a checkpoint at `last_included`, holds only the
+/// initial state: an empty state or a restored backup.
 fn is_initial(last_included: EntryId, last: Index) -> bool {
     last == last_included.index && (last <= Index(1) || is_first(last_included))
 }
@@ -72,7 +75,8 @@ impl StartState {
             restored: restored.clone(),
             seed,
         });
-        // A new directory may have replaced one that had more.
+        // A new member has not caught up, because its directory may have replaced one with more
+        // data.
         StartState {
             bootstrap,
             recovered_last,
@@ -81,7 +85,7 @@ impl StartState {
         }
     }
 
-    /// A handshake has given a peer the chance to object to this member.
+    /// Records a handshake with `peer`, in which the peer had the chance to object to this member.
     pub(super) fn hear(&mut self, peer: NodeId, is_accepted_member: bool) {
         if let Some(bootstrap) = &mut self.bootstrap {
             bootstrap.silent.remove(&peer);
@@ -91,47 +95,49 @@ impl StartState {
         }
     }
 
-    /// Whether an entry may have been applied before this start.
+    /// Whether the entry at `index` may have been applied before this start.
     pub(super) fn is_recovered(&self, index: Index) -> bool {
         index <= self.recovered_last.index
     }
 
-    /// The state is now the one after this entry. It has everything that was applied before this
-    /// start if it is the end of the recovered log; or if it is of a later term, whose leader has
-    /// all earlier committed entries (paper §5.4.1).
+    /// Records that the state now includes `entry`.
+    ///
+    /// The member has caught up if the entry is the last of the recovered log or later, or has a
+    /// later term, whose leader has all earlier committed entries (paper §5.4.1).
     pub(super) fn on_applied(&mut self, entry: EntryId) {
         self.has_caught_up |= entry >= self.recovered_last;
     }
 
-    /// A linearizable read was served.
+    /// Records that a linearizable read was served, which proves that the member has caught up.
     pub(super) fn on_read(&mut self) {
         self.has_caught_up = true;
     }
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Whether the state is certain to contain all that this member has shown before this start.
-    /// The commit index is not stored, so a member that starts without a quorum has only its last
-    /// checkpoint.
+    /// Whether the state certainly contains everything that this member exposed to clients before
+    /// this start. The commit index is not stored, so a member that starts without a quorum has
+    /// only the state of its last checkpoint.
     pub fn has_caught_up(&self) -> bool {
         self.start.has_caught_up && !self.settling.is_unusable()
     }
 
-    /// Whether it has no entries.
+    /// Whether this member has no entries beyond the cluster's initial state.
     fn is_empty(&self) -> bool {
         is_initial(self.node.log().snapshot().last_included, self.node.log().last_index())
     }
 
-    /// Whether it has neither voted nor followed a leader.
+    /// Whether this member has neither voted nor followed a leader.
     pub(super) fn is_new(&self) -> bool {
         self.is_empty() && self.node.current_term() == self.node.log().snapshot().last_included.term
     }
 
-    /// Whether a message belongs to an election in which this member must take no part, because it
-    /// is empty and may have been wiped. Its vote could elect a member that lacks entries which it
-    /// had acknowledged (paper §5.4.1 needs every voter's log).
+    /// Whether a message belongs to an election in which this member must not take part, because
+    /// its log is empty and its data may have been wiped. Its vote could elect a candidate that
+    /// lacks entries which this member had acknowledged (paper §5.4.1 relies on every voter's log).
     pub(super) fn is_unsafe_election(&self, message: &PeerMessage) -> bool {
-        // A predecessor adds voters that have no entries, and may need their vote to send them any.
+        // A predecessor adds voters with empty logs, and may need their votes before it can send
+        // them entries.
         let is_guarded = self.options.bootstrap_timeout_us > 0 && !self.node.follows_predecessor();
         let PeerMessage::Raft(envelope) = message else { return false };
         if !is_guarded || !self.is_empty() {
@@ -143,12 +149,13 @@ impl<M: StateMachine> Replica<M> {
             Message::PreVote { last, .. } | Message::RequestVote { last, .. }
                 if last.index > self.node.log().last_index() =>
             {
-                // A founder is known not to be wiped once it has met all others. A server that
-                // joins begins as a learner, and is not asked before it has entries.
+                // A founder knows that it was not wiped once it has had a handshake with all other
+                // founders. A joining server begins as a learner, so its vote is not needed before
+                // it has entries.
                 let is_met = |id| id == self.node.id() || self.start.accepted.contains(&id);
                 let is_known_new = !founders.is_empty() && founders.members().all(is_met);
-                // One that has voted took part in the first election, whose winner may have failed
-                // after its first entry.
+                // A member that has already voted took part in the first election, whose winner may
+                // have failed after its first entry.
                 !is_known_new && self.node.voted_for().is_none()
             }
             // A cluster with a history has entries, so an empty candidate could only begin a second
@@ -161,7 +168,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Starts Raft when a new member has waited enough. Its election timeout begins only now.
+    /// Ends a new founder's wait if it is due, and recreates the Raft node, so that its election
+    /// timeout begins now.
     pub(super) fn end_bootstrap_if_due(&mut self) {
         let is_due =
             |bootstrap: &mut Bootstrap| bootstrap.deadline() <= self.now && self.halt.is_none();
@@ -173,7 +181,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// When Raft, or the wait before it, needs the time.
+    /// The next deadline of Raft, or of the bootstrap wait while that is in progress.
     pub(super) fn next_raft_deadline(&self) -> Time {
         match &self.start.bootstrap {
             Some(_) if self.halt.is_some() => Time::NEVER,

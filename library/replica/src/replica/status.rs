@@ -1,4 +1,4 @@
-//! What a member tells of itself.
+//! The status that a member reports about itself.
 
 use tenure_raft::{Configuration, Index, NodeId, Status};
 
@@ -11,48 +11,50 @@ use crate::machine::StateMachine;
 pub struct ReplicaStatus {
     /// The Raft status.
     pub raft: Status,
-    /// The members as of the last applied entry, or of the last one in the log until the member has
-    /// caught up. [`MemberInfo::of`](crate::MemberInfo::of) reads what is known about each.
+    /// The configuration as of the last applied entry, or the latest configuration in the log while
+    /// the member has not caught up. [`MemberInfo::of`](crate::MemberInfo::of) reads each member's
+    /// attributes from it.
     pub configuration: Configuration,
-    /// The last entry that is in a checkpoint.
+    /// The index of the last entry that the newest checkpoint includes.
     pub checkpoint_index: Index,
-    /// At the leader: how far each follower is behind.
+    /// The replication lag of each follower; empty unless this member leads.
     pub lags: Vec<Lag>,
-    /// See [`Space::size_bytes`](crate::capability::Space::size_bytes).
+    /// The approximate size of the state in bytes: see
+    /// [`Space::size_bytes`](crate::capability::Space::size_bytes).
     pub state_bytes: u64,
     /// The quota on the size of the state, in bytes.
     pub quota_bytes: Option<u64>,
-    /// The size of the entries that are in memory.
+    /// The size of the log entries that are held in memory, in bytes.
     pub recent_log_bytes: usize,
-    /// The members whose disks are low on space, or whose state is larger than allowed, as far as
-    /// is known here.
+    /// The members that are known to be low on disk space, or to have a state above the quota.
     pub short: Vec<NodeId>,
-    /// Whether clients' puts are refused for lack of space.
+    /// Whether commands that need space are rejected, because no quorum has space.
     pub refuses_puts: bool,
-    /// How many writes of clients are pending.
+    /// The number of pending client writes.
     pub pending_writes: usize,
-    /// How many reads of clients are pending.
+    /// The number of pending client reads.
     pub pending_reads: usize,
 }
 
 /// A follower's replication lag.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lag {
-    /// The follower.
+    /// The id of the follower.
     pub follower: NodeId,
-    /// The number of entries that it lacks.
+    /// The number of the leader's entries that the follower has not acknowledged.
     pub entries: u64,
-    /// The approximate size of those that the leader has applied, and still has in its log.
+    /// The approximate size of those entries in bytes, counting only entries that the leader has
+    /// applied and still has in its log.
     pub bytes: u64,
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Checks what must hold whenever [`Replica::poll_job`] has returned none. It takes time for
-    /// each pending request, and is for tests.
+    /// Checks the invariants that hold whenever [`Replica::poll_job`] has returned `None`. The
+    /// check is meant for tests, because its cost grows with the number of pending requests.
     ///
     /// # Panics
     ///
-    /// With the invariant that is broken.
+    /// Panics if an invariant is broken, with a message that names it.
     pub fn check_invariants(&self) {
         self.writes.check_invariants();
         self.reads.check_invariants();
@@ -72,18 +74,18 @@ impl<M: StateMachine> Replica<M> {
         );
     }
 
-    /// The size of the state as a percentage of the quota; none without a quota.
+    /// The size of the state as a percentage of the quota; `None` if there is no quota.
     pub fn quota_percent(&self) -> Option<u64> {
         let quota = self.options.quota_bytes?;
         Some(self.slot.size_bytes().saturating_mul(100) / quota.max(1))
     }
 
-    /// How many writes and how many reads of clients are pending.
+    /// The numbers of pending client writes and of pending client reads, in that order.
     pub fn pending(&self) -> (usize, usize) {
         (self.writes.len(), self.reads.len())
     }
 
-    /// The current status.
+    /// Returns the member's current status.
     pub fn status(&self) -> ReplicaStatus {
         let (pending_writes, pending_reads) = self.pending();
         let log = self.node.log();

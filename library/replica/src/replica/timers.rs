@@ -1,42 +1,45 @@
 //! The commands that a leader proposes for its state machine: when a timer expires, and at the
 //! beginning of its term.
 //!
-//! A timer never acts early. The leader proposes a command when it believes that the time has come;
-//! the state machine checks that by the entry's own time. So a renewal that comes earlier in the
-//! log counts, whichever member proposed it, and the entry of a deposed leader is never applied.
+//! A timer never fires early. The leader proposes a command when the timer is due by its clock, and
+//! the state machine checks that again with the entry's timestamp. A renewal that is earlier in the
+//! log therefore counts, whichever member proposed it. The entry of a deposed leader is never
+//! applied.
 
 use tenure_raft::{EntryId, RoleKind, Time};
 
 use super::Replica;
 use crate::machine::StateMachine;
 
-/// While there is a timer, an entry with the current time is written at least this often: a restart
-/// of all members loses the time since the last entry.
+/// The maximum time between two entries while a timer is set, in microseconds. A restart of all
+/// members loses the cluster time since the last entry.
 const CLOCK_INTERVAL_US: u64 = 1_000_000;
-/// A failed proposal is repeated after this time.
+/// The delay before a failed proposal is retried, in microseconds.
 const RETRY_US: u64 = 10_000;
 
-/// The leader's work on timers.
+/// The leader's state for firing the state machine's timer.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Timers {
-    /// The last entry for an expired timer; it may not be applied yet.
+    /// The last entry that was proposed for an expired timer. The timer does not fire again in this
+    /// term until the entry is applied.
     proposed: EntryId,
-    /// Nothing is proposed before this time.
+    /// The earliest time to retry after a failed proposal.
     not_before: Time,
-    /// See [`Replica::take_timer_delay_us`].
+    /// The lateness of the last firing, in microseconds: see [`Replica::take_timer_delay_us`].
     delay_us: Option<u64>,
 }
 
-/// What is due next.
+/// The kind of entry that the leader must propose next for timers.
 enum Due {
-    /// The timer expires.
+    /// The state machine's command for its expired timer.
     Timer,
-    /// The log needs an entry with the current time.
+    /// An empty entry that records the current cluster time.
     Clock,
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// As the leader, proposes what is due. Returns whether an entry was appended.
+    /// As the leader, proposes the command for an expired timer, or an empty entry with the current
+    /// time, if either is due. Returns whether an entry was appended.
     pub(super) fn run_timers(&mut self) -> bool {
         if self.timers.not_before > self.now {
             return false;
@@ -60,19 +63,21 @@ impl<M: StateMachine> Replica<M> {
         is_proposed
     }
 
-    /// If the leader has acted on the timer since the last call, how long ago that had expired, in
-    /// microseconds. That grows if its command is refused, or does not move it.
+    /// Returns how long the timer had been expired when this leader last acted on it, in
+    /// microseconds, or `None` if it has not acted since the last call. The delay keeps growing if
+    /// the timer's command is rejected, or does not move the timer.
     pub fn take_timer_delay_us(&mut self) -> Option<u64> {
         self.timers.delay_us.take()
     }
 
-    /// When [`Replica::run_timers`] has something to do.
+    /// The next time at which [`Replica::run_timers`] has an entry to propose.
     pub(super) fn next_timer_deadline(&self) -> Time {
         let Some((at_us, _)) = self.timer_due() else { return Time::NEVER };
         self.now.after(at_us.saturating_sub(self.cluster_time().0)).max(self.timers.not_before)
     }
 
-    /// What is due next, and at which time of the cluster's clock.
+    /// Returns the cluster time, in microseconds, and the kind of the next entry to propose for
+    /// timers. Returns `None` if this member does not lead, or no timer is set.
     fn timer_due(&self) -> Option<(u64, Due)> {
         if self.node.role() != RoleKind::Leader {
             return None;
