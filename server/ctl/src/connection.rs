@@ -23,10 +23,13 @@ use super::dial::Dialer;
 use super::options::Options;
 use super::{Failure, exit};
 
-/// How long to wait before all endpoints are tried again.
+/// The delay before a request is retried after its endpoints were unavailable.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// grpc-go's minimum, which applies to etcdctl. etcd closes a connection with pings that are less
-/// than 5 s apart, and a waiting `lock` then loses its position in the queue.
+/// The minimum interval between keep-alive pings. It equals grpc-go's minimum, which applies to
+/// etcdctl.
+///
+/// etcd closes a connection whose pings are less than 5 s apart, and a waiting `lock` would then
+/// lose its position in the queue.
 const MIN_PING_INTERVAL: Duration = Duration::from_secs(10);
 
 mod lasting;
@@ -34,19 +37,20 @@ mod preface;
 
 pub(crate) use lasting::Lasting;
 
-/// Whether a request without a response may have been executed.
+/// The kind of a request, which determines whether it may be retried on another endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// It changes nothing: it is sent to the next endpoint when one is unavailable.
+    /// A request that is safe to repeat. If an endpoint is unavailable, the request is retried on
+    /// the next endpoint.
     Read,
-    /// It is sent once; if the response is lost, the outcome is unknown.
+    /// A request that is sent only once. If the response is lost, the outcome is unknown.
     Write,
 }
 
 /// A connection to an endpoint, authenticated as a user if the options name one.
 pub(crate) type Connection = InterceptedService<Channel, Token>;
 
-/// Adds a user's token to each request.
+/// An interceptor that adds the user's auth token, if there is one, to each request.
 #[derive(Clone, Debug)]
 pub(crate) struct Token(Option<AsciiMetadataValue>);
 
@@ -59,7 +63,8 @@ impl Interceptor for Token {
     }
 }
 
-/// Authenticates, if the options name a user. That is not needed if authentication is disabled.
+/// Authenticates on `channel` if the options name a user. If the cluster has authentication
+/// disabled, returns a connection without a token.
 async fn sign_in(options: &Options, channel: Channel) -> Result<Connection, Status> {
     let Some((name, password)) = options.credentials() else {
         return Ok(InterceptedService::new(channel, Token(None)));
@@ -79,17 +84,17 @@ async fn sign_in(options: &Options, channel: Channel) -> Result<Connection, Stat
     Ok(InterceptedService::new(channel, Token(token)))
 }
 
-/// Connects to exactly this endpoint, and authenticates.
+/// Connects to `endpoint`, without failover, and authenticates.
 pub(crate) async fn open(options: &Options, endpoint: &str) -> Result<Connection, Status> {
     let channel = connect(options, endpoint).await.map_err(Status::unavailable)?;
     with_deadline(options.command_timeout, sign_in(options, channel)).await
 }
 
-/// A call whose response goes elsewhere. With it, connecting, authenticating and retrying are
-/// compiled once, not for each command.
+/// A type-erased call, which stores its response instead of returning it. Erasing the type lets the
+/// code that connects, authenticates and retries be compiled once, not once per command.
 type Call<'a> = dyn Fn(Connection) -> Pin<Box<dyn Future<Output = Result<(), Status>> + 'a>> + 'a;
 
-/// The [`Call`] that leaves the response of `call` in `response`.
+/// Wraps `call` in a [`Call`] that stores its response in `response`.
 fn erase<'a, T>(
     call: &'a impl AsyncFn(Connection) -> Result<T, Status>,
     response: &'a Cell<Option<T>>,
@@ -127,8 +132,10 @@ async fn try_endpoints(options: &Options, kind: Kind, call: &Call<'_>) -> Result
     Err(Failure::new(exit::ERROR, nobody_answers(&failures)))
 }
 
-/// Makes a call without a timeout, on one endpoint after another while they are unavailable. It
-/// fails only if no endpoint was ever reached.
+/// Makes a call without a timeout, and retries it on one endpoint after another for as long as they
+/// are unavailable.
+///
+/// Fails if a server rejects the call, or if no endpoint is reachable in the first round.
 pub(crate) async fn persist<T>(
     options: &Options,
     mut call: impl AsyncFnMut(Connection) -> Result<T, Status>,
@@ -157,7 +164,7 @@ pub(crate) async fn persist<T>(
     }
 }
 
-/// Sends a request to exactly this endpoint, or returns why there is no response.
+/// Sends a request to `endpoint`, without failover. An error is a message for the user.
 pub(crate) async fn request_of<T>(
     options: &Options,
     endpoint: &str,
@@ -186,10 +193,11 @@ pub(super) async fn with_deadline<T>(
     tokio::time::timeout(timeout, call).await.map_err(too_late)?
 }
 
-/// A connection on which the server has begun to speak HTTP/2, or why there is none.
+/// Connects to `endpoint`, and waits for the server's HTTP/2 preface. An error is a message for the
+/// user.
 async fn connect(options: &Options, endpoint: &str) -> Result<Channel, String> {
     let dialer = Dialer::new(options, endpoint, b"h2")?;
-    // The connection, including TLS, is established below HTTP, which is unaware of it.
+    // The dialer establishes the connection, including TLS, so tonic always sees `http://`.
     let builder = Endpoint::from_shared(format!("http://{}", dialer.authority()));
     let mut builder = builder.map_err(|error| root_cause(&error))?;
     if !options.keepalive_time.is_zero() && !options.keepalive_timeout.is_zero() {
@@ -211,7 +219,7 @@ async fn connect(options: &Options, endpoint: &str) -> Result<Channel, String> {
         Ok(channel) => channel.map_err(|error| root_cause(&error))?,
         Err(_) => return Err(format!("no connection within {:?}", options.dial_timeout)),
     };
-    // A busy server gets as much time for this as for a request.
+    // A busy server gets as much time to send its preface as to respond to a request.
     let timeout = options.dial_timeout.max(options.command_timeout);
     match tokio::time::timeout(timeout, preface).await {
         Ok(Ok(result)) => result.map(|()| channel),
@@ -220,7 +228,8 @@ async fn connect(options: &Options, endpoint: &str) -> Result<Channel, String> {
     }
 }
 
-/// The innermost cause: "Connection refused" where tonic says "transport error".
+/// Returns the message of an error's innermost source, such as "Connection refused" for tonic's
+/// "transport error".
 fn root_cause(error: &dyn Error) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {
@@ -238,7 +247,7 @@ fn nobody_answers(failures: &[String]) -> String {
     )
 }
 
-/// The text that etcdctl shows for a status, followed by the reason if the server gave one.
+/// Formats a status as etcdctl does, followed by the reason if the server gave one.
 pub(super) fn describe(status: &Status) -> String {
     let reason = status.metadata().get(REASON).and_then(|reason| reason.to_str().ok());
     let text = describe_as_etcdctl(status);
@@ -246,7 +255,7 @@ pub(super) fn describe(status: &Status) -> String {
 }
 
 fn describe_as_etcdctl(status: &Status) -> String {
-    // Errors with etcd's prefix have names in etcd's own client, which shows them without the code.
+    // etcd's client recognizes the errors with this prefix, and prints them without the gRPC code.
     let is_named = ApiError::from_message(status.message()).is_some();
     if is_named && status.message().starts_with("etcdserver: ") {
         status.message().to_owned()
@@ -275,7 +284,7 @@ fn refused(endpoint: &str, kind: Kind, status: &Status) -> Failure {
     Failure::new(exit_code(status), message)
 }
 
-/// Every failed login has these words in its error.
+/// Returns the exit code for a failed request. A failed login is recognized by its message.
 fn exit_code(status: &Status) -> u8 {
     if status.message().contains("authentication failed") {
         exit::BAD_CONNECTION
@@ -284,7 +293,8 @@ fn exit_code(status: &Status) -> u8 {
     }
 }
 
-/// Whether the server timed out: then the write may be in the log.
+/// Whether `status` reports that the server timed out or stopped, in which case a write may still
+/// be in the log.
 fn is_timeout(status: &Status) -> bool {
     matches!(
         ApiError::from_message(status.message()),

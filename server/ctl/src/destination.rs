@@ -1,4 +1,5 @@
-//! Another cluster that a command writes to, besides the one in `--endpoints`.
+//! The connection options for a destination cluster, which a command writes to while it reads from
+//! the cluster in `--endpoints`.
 
 use std::sync::OnceLock;
 
@@ -32,8 +33,8 @@ pub(crate) struct DestinationOptions {
 }
 
 impl DestinationOptions {
-    /// The options for requests to the destination: the timeouts and limits are those of the
-    /// source.
+    /// Builds the options for requests to the destination at the comma-separated `endpoints`. The
+    /// timeouts and size limits are copied from `source`.
     pub(crate) fn options(self, endpoints: &str, source: &Options) -> Options {
         Options {
             endpoints: endpoints.split(',').map(str::to_owned).collect(),

@@ -11,12 +11,12 @@ use tonic::codegen::http::uri::Authority;
 
 use super::options::Options;
 
-/// A connection of either kind.
+/// A TCP or Unix socket.
 type Socket = Either<TcpStream, UnixStream>;
 /// A connection that uses TLS if the endpoint requires it.
 pub type Stream = Either<Socket, TlsStream<Socket>>;
 
-/// Connects to one endpoint.
+/// A connector for one endpoint: its address and its TLS settings.
 #[derive(Clone)]
 pub struct Dialer {
     place: Address,
@@ -32,9 +32,12 @@ enum Address {
 }
 
 impl Dialer {
-    /// For connections with this ALPN protocol: `h2`, or `http/1.1`.
+    /// Creates a dialer for `endpoint`. `protocol` is the ALPN protocol for TLS: `h2` or
+    /// `http/1.1`.
+    ///
+    /// Fails with a message for the user if the endpoint or the TLS options are invalid.
     pub fn new(options: &Options, endpoint: &str, protocol: &[u8]) -> Result<Dialer, String> {
-        // As in etcd's client, the first endpoint decides for those without a scheme.
+        // As in etcd's client, an endpoint without a scheme uses TLS if the first endpoint does.
         let is_first_encrypted = options
             .endpoints
             .first()
@@ -63,7 +66,7 @@ impl Dialer {
         self.tls.is_some()
     }
 
-    /// Connects, and verifies the server's certificate.
+    /// Connects to the endpoint. With TLS, also performs the handshake.
     pub async fn dial(self) -> io::Result<Stream> {
         let socket = match &self.place {
             Address::Network(authority) => {
@@ -83,7 +86,7 @@ impl Dialer {
     }
 }
 
-/// Describes a TLS handshake error, and names the flag that helps.
+/// Rewords a TLS handshake error for the user, and suggests `--cacert` if the CA is unknown.
 fn explain(error: io::Error) -> io::Error {
     let error = tenure_tls::in_words(error);
     if !error.to_string().ends_with("unknown authority") {
@@ -93,8 +96,8 @@ fn explain(error: io::Error) -> io::Error {
 }
 
 impl Address {
-    /// The host, as certificates name it. For a Unix socket, as in etcd, the file's name up to a
-    /// colon.
+    /// The host name to expect in the server's certificate. For a Unix socket this is, as in etcd,
+    /// the file name without a `:port` suffix.
     fn host(&self) -> &str {
         match self {
             Address::Network(authority) => authority.host().trim_matches(['[', ']']),
@@ -106,8 +109,10 @@ impl Address {
     }
 }
 
-/// The address of an endpoint, and whether it uses TLS: `host:port`, `http://host:port`,
-/// `https://host:port`, `unix://path` or `unixs://path`.
+/// Parses an endpoint into its address and whether it uses TLS.
+///
+/// An endpoint is `host:port`, `http://host:port`, `https://host:port`, `unix://path` or
+/// `unixs://path`. `is_tls_wanted` decides for an endpoint without a scheme.
 fn place(endpoint: &str, is_tls_wanted: bool) -> Result<(Address, bool), String> {
     let endpoint = endpoint.trim();
     for (scheme, is_encrypted) in [("unix:", false), ("unixs:", true)] {
@@ -128,7 +133,7 @@ fn place(endpoint: &str, is_tls_wanted: bool) -> Result<(Address, bool), String>
     };
     let address = address.split('/').next().unwrap_or_default();
     let authority: Authority = address.parse().map_err(|error| format!("{error}"))?;
-    // HTTP's default port, 80, is never intended.
+    // Require a port: HTTP's default, 80, is never what the user intends.
     if authority.port_u16().is_none_or(|port| port == 0) {
         return Err("the port is missing: expected host:port".to_owned());
     }

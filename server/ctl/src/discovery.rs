@@ -1,4 +1,4 @@
-//! `--discovery-srv`: the endpoints are those that a domain lists in DNS.
+//! The option `--discovery-srv`, which takes the endpoints from a domain's SRV records.
 
 use std::sync::OnceLock;
 
@@ -40,7 +40,8 @@ pub(crate) struct DiscoveryOptions {
 }
 
 impl DiscoveryOptions {
-    /// The endpoints of the domain; none without a domain. DNS is queried once.
+    /// Returns the endpoints that the domain lists, or an empty list if no domain is set. DNS is
+    /// queried only on the first call.
     pub(super) fn endpoints(&self) -> Result<&[String], Failure> {
         if self.domain.is_empty() {
             return Ok(&[]);
@@ -57,7 +58,8 @@ impl DiscoveryOptions {
         }
     }
 
-    /// Forged DNS responses could send clients anywhere, so only TLS endpoints are trusted.
+    /// Drops the endpoints without TLS, unless `--insecure-discovery` is set. A forged DNS response
+    /// could direct the client to any host, and only TLS would detect that.
     fn trusted(&self, endpoints: Vec<String>) -> Vec<String> {
         let is_trusted = |endpoint: &String| {
             let is_trusted = self.is_insecure || endpoint.starts_with("https://");
@@ -69,7 +71,8 @@ impl DiscoveryOptions {
         endpoints.into_iter().filter(is_trusted).collect()
     }
 
-    /// The host that the servers' certificates must have, whatever the records say.
+    /// The host name that the servers' certificates must have: the domain itself, not the hosts in
+    /// its records. `None` without discovery, or with `--insecure-discovery`.
     pub(super) fn trusted_host(&self) -> Option<&str> {
         (!self.domain.is_empty() && !self.is_insecure).then_some(&self.domain)
     }

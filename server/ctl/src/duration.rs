@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-/// `time.ParseDuration`, in nanoseconds: `1h30m`, `1.5s`, `-5ms`, `0`.
+/// Parses a duration such as `1h30m`, `1.5s`, `-5ms` or `0` into nanoseconds, like Go's
+/// `time.ParseDuration`. Returns `None` if `text` is invalid or out of range.
 pub fn parse_ns(text: &str) -> Option<i64> {
     const UNITS: [(&str, i128); 8] = [
         ("ns", 1),
@@ -32,7 +33,7 @@ pub fn parse_ns(text: &str) -> Option<i64> {
             return None;
         }
         let whole: i128 = if whole.is_empty() { 0 } else { whole.parse::<i64>().ok()?.into() };
-        // More digits than these are less than a nanosecond of an hour.
+        // Further digits amount to less than a nanosecond, even if the unit is hours.
         let digits = &fraction[..fraction.len().min(18)];
         let part: i128 = if digits.is_empty() { 0 } else { digits.parse::<i64>().ok()?.into() };
         total += whole * unit_ns + part * unit_ns / 10_i128.pow(digits.len() as u32);
@@ -49,7 +50,7 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| format!("expected a duration such as 5s, 300ms or 1m30s, not {text:?}"))
 }
 
-/// A duration in Go's notation: `1m30s`, `1.5s`, `2.345ms`, `12µs`.
+/// Formats a duration in Go's notation: `1m30s`, `1.5s`, `2.345ms`, `12µs`.
 pub(crate) fn text(duration: Duration) -> String {
     let secs = duration.as_secs();
     let ns = u64::from(duration.subsec_nanos());

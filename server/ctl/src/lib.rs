@@ -2,12 +2,12 @@
 //! `watch lease lock elect`, `status members hash endpoint member move-leader`,
 //! `alarm defrag snapshot`, `check make-mirror`, `auth user role`.
 //!
-//! They work with any server of the etcd v3 API. Two things differ from etcdctl: an endpoint
-//! without a listening server is reported at once instead of after the command's timeout, and
-//! errors say what to do next.
+//! The commands work with any server of the etcd v3 API. Two things differ from etcdctl: an
+//! endpoint without a listening server is reported at once instead of after the command's timeout,
+//! and errors say what to do next.
 //!
-//! This crate does not know the server: a change there does not rebuild it, and it is compiled for
-//! size (ADR 34).
+//! This crate does not depend on the server, so a change to the server does not rebuild it. It is
+//! compiled for size (ADR 34).
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -43,7 +43,8 @@ pub use options::Format;
 use options::Options;
 use tenure_api::pb::etcdserverpb::downgrade_request::DowngradeAction;
 
-/// Executes `snapshot restore`; an error is a message for the user.
+/// The implementation of `snapshot restore`, which the binary supplies. An error is a message for
+/// the user.
 pub type Restore = fn(RestoreArguments) -> Pin<Box<dyn Future<Output = Result<(), String>>>>;
 
 /// The exit codes of etcdctl.
@@ -54,13 +55,13 @@ pub mod exit {
     pub const ERROR: u8 = 1;
     /// Authentication failed: the user name or the password is wrong.
     pub const BAD_CONNECTION: u8 = 2;
-    /// The transaction on standard input is invalid.
+    /// The input is invalid, such as a malformed transaction on standard input.
     pub const INVALID_INPUT: u8 = 3;
-    /// A known option with a value that is not supported.
+    /// A known option has a value that is not supported.
     pub const BAD_FEATURE: u8 = 4;
     /// A watch was cancelled by the server.
     pub const INTERRUPTED: u8 = 5;
-    /// Arguments that cannot be combined.
+    /// The arguments are invalid, or cannot be combined.
     pub const BAD_ARGUMENTS: u8 = 128;
 }
 
@@ -273,7 +274,7 @@ pub struct WithOptions<A: Args> {
     pub options: Options,
 }
 
-/// Why a command failed, and the exit code.
+/// The failure of a command: an exit code and, unless already reported, an error message.
 #[derive(Debug)]
 pub struct Failure {
     exit_code: u8,
@@ -285,12 +286,12 @@ impl Failure {
         Self { exit_code, message: Some(message.into()) }
     }
 
-    /// Adds a description of the failed operation.
+    /// Prefixes the message with `what`, a description of the failed operation.
     fn within(self, what: &str) -> Self {
         Self { message: self.message.map(|message| format!("{what} ({message})")), ..self }
     }
 
-    /// For a failure that has been reported already.
+    /// Creates a failure without a message, for an error that has already been printed.
     fn silent(exit_code: u8) -> Self {
         Self { exit_code, message: None }
     }
@@ -302,7 +303,8 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Runs the command: output to standard output, errors to standard error.
+/// Runs a client command, and returns its exit code. Results are printed to standard output, and
+/// errors to standard error.
 pub fn main(command: ClientCommand, restore: Restore) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -493,7 +495,7 @@ async fn run_role(command: RoleCommand) -> Result<(), Failure> {
     }
 }
 
-/// Writes a command's output in one go.
+/// Writes a command's output to standard output, all at once.
 fn print(output: &[u8]) -> Result<(), Failure> {
     let cannot = |error| Failure::new(exit::ERROR, format!("cannot write the output: {error}"));
     stdout::write(output).map_err(cannot)

@@ -1,5 +1,5 @@
-//! The operations `put`, `get` and `del`, as commands and in transactions: from etcdctl's arguments
-//! to requests.
+//! The arguments of the operations `put`, `get` and `del`, and their conversion to requests. Both
+//! the commands of these names and `txn` use them.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -12,7 +12,7 @@ use tenure_api::pb::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest}
 
 use super::{Failure, exit};
 
-/// The range end that means "all keys from the key on".
+/// The `range_end` that selects all keys greater than or equal to the range's first key.
 pub(super) const NO_END: &[u8] = b"\0";
 
 /// Arguments of `put`.
@@ -116,7 +116,7 @@ pub struct DelArguments {
     pub(super) range: bool,
 }
 
-/// `--consistency`.
+/// The consistency of a read: the value of `--consistency`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Consistency {
     Linearizable,
@@ -154,7 +154,8 @@ enum SortBy {
 }
 
 impl PutArguments {
-    /// The request; `read_value` provides the value if it is not among the arguments.
+    /// Validates the arguments, and builds the put request. `read_value` provides the value if it
+    /// is not among the arguments.
     pub(crate) fn into_request(
         self,
         read_value: impl FnOnce() -> Option<Vec<u8>>,
@@ -188,7 +189,7 @@ impl PutArguments {
 }
 
 impl GetArguments {
-    /// The request.
+    /// Validates the arguments, and builds the range request.
     pub(crate) fn into_request(self) -> Result<RangeRequest, Failure> {
         if self.range.is_empty() {
             let message =
@@ -223,7 +224,7 @@ impl GetArguments {
 }
 
 impl DelArguments {
-    /// The request.
+    /// Validates the arguments, and builds the delete request.
     pub(crate) fn into_request(self) -> Result<DeleteRangeRequest, Failure> {
         if self.keys.is_empty() || self.keys.len() > 2 {
             let message =
@@ -253,8 +254,8 @@ fn sort(order: Option<Order>, sort_by: Option<SortBy>) -> (SortOrder, SortTarget
     };
     let order = match order {
         None => SortOrder::None,
-        // The default order of keys: if it were sent, a server would fetch all keys before applying
-        // the limit.
+        // Ascending by key is the default order. If it were requested explicitly, a server would
+        // fetch all keys before applying the limit.
         Some(Order::Ascend) if target == SortTarget::Key => SortOrder::None,
         Some(Order::Ascend) => SortOrder::Ascend,
         Some(Order::Descend) => SortOrder::Descend,
@@ -262,7 +263,8 @@ fn sort(order: Option<Order>, sort_by: Option<SortBy>) -> (SortOrder, SortTarget
     (order, target)
 }
 
-/// The range given by the words and flags, in the API's convention.
+/// Converts the positional arguments and the flags `--prefix` and `--from-key` into the `key` and
+/// `range_end` of a request.
 pub(super) fn key_range(
     words: Vec<OsString>,
     prefix: bool,
@@ -290,7 +292,7 @@ pub(super) fn key_range(
     }
 }
 
-/// The first key after all keys that begin with `prefix`.
+/// Returns the `range_end` that selects all keys that begin with `prefix`.
 pub(super) fn prefix_end(prefix: &[u8]) -> Bytes {
     match prefix.iter().rposition(|&byte| byte < u8::MAX) {
         Some(last) => {

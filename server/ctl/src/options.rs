@@ -1,4 +1,5 @@
-//! The options of all client commands, from the command line or else the environment.
+//! The options that all client commands share. They come from the command line, or else from the
+//! environment.
 
 use std::env;
 use std::sync::OnceLock;
@@ -12,7 +13,8 @@ use crate::prompt;
 use crate::tls::TlsOptions;
 use crate::{Failure, duration};
 
-/// The environment variables that can replace an option: ours before etcdctl's.
+/// The id of each option, and the environment variables that can set it. Tenure's variable takes
+/// precedence over etcdctl's.
 const ENVIRONMENT: [(&str, [&str; 2]); 19] = [
     ("endpoints", ["TENURE_ENDPOINTS", "ETCDCTL_ENDPOINTS"]),
     ("discovery_srv", ["TENURE_DISCOVERY_SRV", "ETCDCTL_DISCOVERY_SRV"]),
@@ -88,9 +90,9 @@ pub struct Options {
 }
 
 impl Options {
-    /// The limit for requests that 0 stands for, as in etcdctl.
+    /// The size limit for requests if `--max-request-bytes` is 0, as in etcdctl.
     const DEFAULT_MAX_REQUEST_BYTES: usize = 2 * 1024 * 1024;
-    /// The limit for responses that 0 stands for, as in etcdctl.
+    /// The size limit for responses if `--max-recv-bytes` is 0, as in etcdctl.
     const DEFAULT_MAX_RECV_BYTES: usize = i32::MAX as usize;
 
     /// The default options, ignoring the environment.
@@ -99,7 +101,8 @@ impl Options {
         Options::from_arg_matches(&matches).expect("every option has a default")
     }
 
-    /// The endpoints: those that were discovered, or else the given ones.
+    /// Returns the endpoints from DNS discovery if there are any, and otherwise those of
+    /// `--endpoints`. Fails if the discovery fails.
     pub fn endpoints(&self) -> Result<&[String], Failure> {
         let discovered = self.discovery.endpoints()?;
         Ok(if discovered.is_empty() { &self.endpoints } else { discovered })
@@ -126,7 +129,7 @@ impl Options {
         Some(user.split_once(':').unwrap_or_else(asked))
     }
 
-    /// The largest request to send.
+    /// The maximum size of a request, in bytes.
     pub(crate) fn send_limit_bytes(&self) -> usize {
         if self.max_request_bytes == 0 {
             Self::DEFAULT_MAX_REQUEST_BYTES
@@ -135,27 +138,28 @@ impl Options {
         }
     }
 
-    /// The largest response to accept.
+    /// The maximum size of a response, in bytes.
     pub(crate) fn receive_limit_bytes(&self) -> usize {
         if self.max_recv_bytes == 0 { Self::DEFAULT_MAX_RECV_BYTES } else { self.max_recv_bytes }
     }
 }
 
-/// Takes options that are not on the command line from the environment.
+/// Makes the client commands in `definition` take the options that are not on the command line from
+/// the environment. Empty variables are ignored.
 pub fn with_environment(definition: Command) -> Command {
     with_variables(definition, &|variable| {
         env::var_os(variable).is_some_and(|value| !value.is_empty())
     })
 }
 
-/// Whether an environment variable can replace an option of the client commands.
+/// Whether `name` is an environment variable that sets an option of the client commands.
 pub fn is_variable(name: &str) -> bool {
     ENVIRONMENT.iter().any(|(_, variables)| variables.contains(&name))
 }
 
 fn with_variables(mut definition: Command, is_set: &dyn Fn(&str) -> bool) -> Command {
     let has = |id| definition.get_arguments().any(|argument| argument.get_id() == id);
-    // Only client commands have all of them; `bench` has endpoints too.
+    // A client command is recognized by having all these options: `bench` also has `--endpoints`.
     if ENVIRONMENT.iter().all(|(id, _)| has(*id)) {
         for (id, variables) in ENVIRONMENT {
             if let Some(variable) = variables.into_iter().find(|variable| is_set(variable)) {

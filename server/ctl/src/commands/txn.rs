@@ -88,8 +88,8 @@ fn read_part<T>(
             .read_line(&mut line)
             .map_err(|error| invalid(format!("cannot read the input: {error}")))?;
         if !line.ends_with('\n') {
-            // An input without the final empty line may have been cut off, and half a transaction
-            // is a different one.
+            // Input without the final empty line may have been truncated, and part of a transaction
+            // must not be executed.
             return Err(invalid(
                 "EOF: each of the three parts must end with an empty line, even the last",
             ));
@@ -101,7 +101,7 @@ fn read_part<T>(
     }
 }
 
-/// `mod("key") > "0"`.
+/// Parses a comparison such as `mod("key") > "0"`.
 fn parse_compare(line: &str) -> Result<Compare, Failure> {
     let malformed = || {
         invalid(format!(
@@ -154,7 +154,7 @@ fn parse_operand(
         "c" | "create" => (CompareTarget::Create, TargetUnion::CreateRevision(number(10)?)),
         "m" | "mod" => (CompareTarget::Mod, TargetUnion::ModRevision(number(10)?)),
         "val" | "value" => (CompareTarget::Value, TargetUnion::Value(operand.into())),
-        // In hexadecimal, as everywhere on the command line. (etcdctl 3.7 panics here.)
+        // Lease ids are hexadecimal, as everywhere on the command line. (etcdctl 3.7 panics here.)
         "lease" => (CompareTarget::Lease, TargetUnion::Lease(number(16)?)),
         other => {
             return Err(invalid(format!("malformed comparison: {line} (unknown target {other})")));
@@ -181,7 +181,8 @@ fn parse_request(line: &str) -> Result<RequestOp, Failure> {
         invalid(format!("invalid txn request: {line} ({reason})"))
     })?;
     let request = match operation {
-        // The rest of standard input is the rest of the transaction, not a value.
+        // Standard input holds the rest of the transaction, so a put cannot read its value from
+        // there.
         Operation::Put(put) => Request::RequestPut(put.into_request(|| None)?),
         Operation::Get(get) => Request::RequestRange(get.into_request()?),
         Operation::Del(del) => Request::RequestDeleteRange(del.into_request()?),
@@ -189,7 +190,8 @@ fn parse_request(line: &str) -> Result<RequestOp, Failure> {
     Ok(RequestOp { request: Some(request) })
 }
 
-/// A request has the same syntax as the command.
+/// Rewrites the words of a request into the form that clap accepts, so that a request has the same
+/// flag syntax as the command of the same name.
 fn plain_operation(words: Vec<OsString>) -> Vec<OsString> {
     let definition = Operation::command();
     let Some(operation) = words.first().and_then(|name| definition.find_subcommand(name)) else {
@@ -201,7 +203,8 @@ fn plain_operation(words: Vec<OsString>) -> Vec<OsString> {
     plain
 }
 
-/// Splits a line into words: unquoted, in single quotes, or in double quotes with escapes.
+/// Splits a line into words at whitespace. A word may be in single quotes, or in double quotes with
+/// escapes.
 pub(crate) fn split_words(line: &str) -> Result<Vec<OsString>, Failure> {
     let unclosed = || invalid(format!("unterminated quoted string or invalid escape: {line}"));
     let mut words = Vec::new();

@@ -132,7 +132,8 @@ async fn call<T>(
     Ok(connection::request(options, kind, call).await?.into_inner())
 }
 
-/// `tenure auth enable`. If the user `root` lacks the role `root`, that is granted first.
+/// Runs `tenure auth enable`. If the user `root` lacks the role `root`, creates and grants the role
+/// first.
 pub(crate) async fn enable(options: &Options) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
     let enabled = call(options, Kind::Write, async |mut auth| {
@@ -154,7 +155,7 @@ pub(crate) async fn enable(options: &Options) -> Result<(), Failure> {
     print(&printer.done(enabled.await?.header.as_ref(), "Authentication Enabled"))
 }
 
-/// `tenure auth disable`.
+/// Runs `tenure auth disable`.
 pub(crate) async fn disable(options: &Options) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
     let disable =
@@ -163,14 +164,14 @@ pub(crate) async fn disable(options: &Options) -> Result<(), Failure> {
     print(&printer.done(response.header.as_ref(), "Authentication Disabled"))
 }
 
-/// `tenure auth status`.
+/// Runs `tenure auth status`.
 pub(crate) async fn status(options: &Options) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
     let status = async |mut auth: AuthClient<_>| auth.auth_status(pb::AuthStatusRequest {}).await;
     print(&printer.status(&call(options, Kind::Read, status).await?))
 }
 
-/// `tenure user add`.
+/// Runs `tenure user add`.
 pub(crate) async fn add(options: &Options, arguments: &AddArguments) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
     let AddArguments { name, new_user_password, no_password, interactive } = arguments;
@@ -194,7 +195,7 @@ pub(crate) async fn add(options: &Options, arguments: &AddArguments) -> Result<(
     print(&printer.done(response.header.as_ref(), &format!("User {name} created")))
 }
 
-/// `tenure user delete`.
+/// Runs `tenure user delete`.
 pub(crate) async fn delete(options: &Options, arguments: &UserArguments) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
     let name = &arguments.name;
@@ -205,7 +206,7 @@ pub(crate) async fn delete(options: &Options, arguments: &UserArguments) -> Resu
     print(&printer.done(response.header.as_ref(), &format!("User {name} deleted")))
 }
 
-/// `tenure user get`.
+/// Runs `tenure user get`.
 pub(crate) async fn get(options: &Options, arguments: &GetArguments) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
     let name = &arguments.user.name;
@@ -223,7 +224,7 @@ pub(crate) async fn get(options: &Options, arguments: &GetArguments) -> Result<(
     Ok(())
 }
 
-/// `tenure user list`.
+/// Runs `tenure user list`.
 pub(crate) async fn list(options: &Options) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
     let list = async |mut auth: AuthClient<_>| auth.user_list(pb::AuthUserListRequest {}).await;
@@ -231,7 +232,7 @@ pub(crate) async fn list(options: &Options) -> Result<(), Failure> {
     print(&printer.names(response.header.as_ref(), "users", &response.users))
 }
 
-/// `tenure user passwd`.
+/// Runs `tenure user passwd`.
 pub(crate) async fn change_password(
     options: &Options,
     arguments: &PasswordArguments,
@@ -248,7 +249,7 @@ pub(crate) async fn change_password(
     print(&printer.done(response.header.as_ref(), "Password updated"))
 }
 
-/// `tenure user grant-role`.
+/// Runs `tenure user grant-role`.
 pub(crate) async fn grant_role(
     options: &Options,
     arguments: &GrantArguments,
@@ -264,7 +265,7 @@ pub(crate) async fn grant_role(
     )
 }
 
-/// `tenure user revoke-role`.
+/// Runs `tenure user revoke-role`.
 pub(crate) async fn revoke_role(
     options: &Options,
     arguments: &GrantArguments,
@@ -281,7 +282,7 @@ pub(crate) async fn revoke_role(
     )
 }
 
-/// `tenure role add`.
+/// Runs `tenure role add`.
 pub(crate) async fn role_add(options: &Options, arguments: &RoleArguments) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
     let name = &arguments.role;
@@ -291,7 +292,7 @@ pub(crate) async fn role_add(options: &Options, arguments: &RoleArguments) -> Re
     print(&printer.done(response.header.as_ref(), &format!("Role {name} created")))
 }
 
-/// `tenure role delete`.
+/// Runs `tenure role delete`.
 pub(crate) async fn role_delete(
     options: &Options,
     arguments: &RoleArguments,
@@ -305,7 +306,7 @@ pub(crate) async fn role_delete(
     print(&printer.done(response.header.as_ref(), &format!("Role {role} deleted")))
 }
 
-/// `tenure role get`.
+/// Runs `tenure role get`.
 pub(crate) async fn role_get(options: &Options, arguments: &RoleArguments) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
     let role = &arguments.role;
@@ -315,7 +316,7 @@ pub(crate) async fn role_get(options: &Options, arguments: &RoleArguments) -> Re
     print(&printer.role(role, &response))
 }
 
-/// `tenure role list`.
+/// Runs `tenure role list`.
 pub(crate) async fn role_list(options: &Options) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
     let list = async |mut auth: AuthClient<_>| auth.role_list(pb::AuthRoleListRequest {}).await;
@@ -323,7 +324,7 @@ pub(crate) async fn role_list(options: &Options) -> Result<(), Failure> {
     print(&printer.names(response.header.as_ref(), "roles", &response.roles))
 }
 
-/// `tenure role grant-permission`.
+/// Runs `tenure role grant-permission`.
 pub(crate) async fn grant_permission(
     options: &Options,
     arguments: &GrantPermissionArguments,
@@ -342,7 +343,7 @@ pub(crate) async fn grant_permission(
     print(&printer.done(response.header.as_ref(), &format!("Role {name} updated")))
 }
 
-/// `tenure role revoke-permission`.
+/// Runs `tenure role revoke-permission`.
 pub(crate) async fn revoke_permission(
     options: &Options,
     arguments: &RevokePermissionArguments,
@@ -360,7 +361,8 @@ pub(crate) async fn revoke_permission(
     print(&printer.done(response.header.as_ref(), &text))
 }
 
-/// Prompts for a new password, twice; or reads it from a line of standard input.
+/// Reads a new password: by prompting twice if `is_interactive`, and otherwise from one line of
+/// standard input.
 fn new_password(user: &str, is_interactive: bool) -> Result<String, Failure> {
     if !is_interactive {
         return read_line();

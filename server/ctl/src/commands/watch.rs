@@ -84,8 +84,8 @@ impl WatchArguments {
     }
 }
 
-/// `tenure watch`: prints the events until the server cancels the watch. `progress` changes when a
-/// progress notification is requested.
+/// Runs `tenure watch`: prints the events until the server cancels the watch. Each change of
+/// `progress` requests a progress notification.
 pub(crate) async fn watch(
     options: &Options,
     arguments: WatchArguments,
@@ -99,10 +99,13 @@ pub(crate) async fn watch(
     Err(Failure::new(exit::INTERRUPTED, "watch is canceled by the server"))
 }
 
-/// Passes the responses of a watch to `take`, until the server cancels it; returns the reason. When
-/// an endpoint fails, the watch resumes on another one, after the last revision received. That
-/// includes the revision of a progress notification, since earlier ones may be compacted.
-/// Notifications are only passed to `take` if they were requested.
+/// Passes each response of a watch to `take` until the server cancels the watch, and returns the
+/// reason for the cancellation.
+///
+/// When an endpoint fails, the watch resumes on another endpoint, after the last revision received.
+/// Progress notifications are always enabled and advance that revision, so that an idle watch does
+/// not resume at a compacted revision. They are passed to `take` only if the caller has requested
+/// them.
 pub(crate) async fn follow(
     options: &Options,
     mut request: WatchCreateRequest,
@@ -117,7 +120,7 @@ pub(crate) async fn follow(
                 response = responses.message() => response?,
                 () = change(&mut progress) => {
                     let ask = RequestUnion::ProgressRequest(WatchProgressRequest {});
-                    // If the stream is broken, the next message reports it.
+                    // If the stream is broken, the next read of a response reports the error.
                     let _ = requests.send(WatchRequest { request_union: Some(ask) });
                     continue;
                 }
@@ -144,7 +147,8 @@ pub(crate) async fn follow(
     .await?
 }
 
-/// Waits until the value changes; forever if there is none.
+/// Waits until `value` changes. Never completes if there is no receiver, or if its sender has been
+/// dropped.
 async fn change(value: &mut Option<watch::Receiver<()>>) {
     if let Some(value) = value
         && value.changed().await.is_ok()
@@ -154,14 +158,16 @@ async fn change(value: &mut Option<watch::Receiver<()>>) {
     future::pending::<()>().await;
 }
 
-/// The request stream, which ends the watch stream when it is dropped, and the watch stream.
+/// The two halves of a watch stream: the sender of requests, and the responses. Dropping the sender
+/// ends the watch.
 type Stream = (mpsc::UnboundedSender<WatchRequest>, tonic::Streaming<WatchResponse>);
 
 async fn open(connection: Connection, create: WatchCreateRequest) -> Result<Stream, Status> {
     let (requests, stream) = mpsc::unbounded_channel();
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     requests.send(create).map_err(|_| Status::internal("the watch stream is closed"))?;
-    // A member without a leader reports it, and the watch fails over to another one.
+    // With `hasleader`, a member without a leader fails the stream, and the watch fails over to
+    // another member.
     let mut request = Request::new(UnboundedReceiverStream::new(stream));
     request
         .metadata_mut()
@@ -170,7 +176,7 @@ async fn open(connection: Connection, create: WatchCreateRequest) -> Result<Stre
     Ok((requests, client.watch(request).await?.into_inner()))
 }
 
-/// The id in a response about all watches of a stream.
+/// The watch id in a response that applies to all watches of a stream.
 const ALL_WATCHES: i64 = -1;
 
 /// Whether a response is only a progress notification.
@@ -178,15 +184,16 @@ fn is_progress(response: &WatchResponse) -> bool {
     !response.created && !response.canceled && response.events.is_empty()
 }
 
-/// Where a watch from `start` resumes after this response, if its stream breaks.
+/// Returns the revision at which to resume a watch if its stream breaks after `response`. `start`
+/// is the revision at which it would have resumed before `response`.
 fn next_revision(start: i64, response: &WatchResponse) -> i64 {
     let last = response.events.last().and_then(|event| event.kv.as_ref());
     match (last, &response.header) {
         (Some(last), _) => last.mod_revision + 1,
-        // The watch is for new events: it resumes after the current revision. A watch from a past
-        // revision has received nothing yet.
+        // A watch for new events resumes after the revision at which it was created. A watch from a
+        // past revision has received nothing yet, and keeps its start.
         (None, Some(header)) if start == 0 && response.created => header.revision + 1,
-        // A watch for future events only may be notified of a revision before them.
+        // A watch that starts at a future revision may be notified of an earlier revision.
         (None, Some(header)) if is_progress(response) => start.max(header.revision + 1),
         (None, _) => start,
     }

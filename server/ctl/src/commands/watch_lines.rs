@@ -1,5 +1,5 @@
-//! `watch --interactive`: each line of standard input starts another watch, or requests the
-//! progress of all watches.
+//! The command `watch --interactive`: each line of standard input starts another watch, or requests
+//! a progress notification for all watches.
 
 use std::ffi::OsString;
 use std::rc::Rc;
@@ -23,7 +23,7 @@ struct Line {
     arguments: WatchArguments,
 }
 
-/// Reads lines until there are no more, which is an error, as in etcdctl.
+/// Runs `tenure watch --interactive`. As in etcdctl, the end of the input is an error.
 pub(crate) async fn watch_lines(options: &Options) -> Result<(), Failure> {
     let options = Rc::new(options.clone());
     let mut lines = lines()?;
@@ -43,7 +43,7 @@ pub(crate) async fn watch_lines(options: &Options) -> Result<(), Failure> {
     LocalSet::new().run_until(read).await
 }
 
-/// Starts a watch that prints its events beside the others.
+/// Parses a `watch` line, and spawns a task that prints the events of the new watch.
 fn begin(
     options: &Rc<Options>,
     words: Vec<OsString>,
@@ -66,7 +66,8 @@ fn begin(
     Ok(())
 }
 
-/// The lines of standard input. Reading them blocks a thread, which ends with the process.
+/// Returns a channel with the lines of standard input. They are read on a separate thread, which
+/// may stay blocked until the process exits.
 fn lines() -> Result<mpsc::Receiver<String>, Failure> {
     let (sender, lines) = mpsc::channel(1);
     let read = move || {

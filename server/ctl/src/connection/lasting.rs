@@ -12,7 +12,7 @@ use crate::options::Options;
 pub(crate) struct Lasting<'a> {
     options: &'a Options,
     connection: Connection,
-    /// The number of reconnections.
+    /// The number of attempts to reconnect so far, which selects the next endpoint.
     replaced: usize,
 }
 
@@ -23,8 +23,8 @@ impl Lasting<'_> {
         Ok(Lasting { options, connection, replaced: 0 })
     }
 
-    /// Retries a request until it gets a response, on one endpoint after another. It may be
-    /// executed twice, so it must be idempotent.
+    /// Sends a request, and retries it on one endpoint after another until it gets a response. The
+    /// request may be executed more than once, so it must be idempotent.
     pub(crate) async fn request<T>(
         &mut self,
         call: impl AsyncFn(Connection) -> Result<T, Status>,
@@ -32,7 +32,7 @@ impl Lasting<'_> {
         self.respond(call).await?.map_err(|status| failure(&status))
     }
 
-    /// Like [`Self::request`], but returns the status of a rejected request.
+    /// Like [`Self::request`], but returns the status of a rejected request as the inner error.
     pub(crate) async fn respond<T>(
         &mut self,
         call: impl AsyncFn(Connection) -> Result<T, Status>,
@@ -51,7 +51,7 @@ impl Lasting<'_> {
         self.replaced += 1;
         match open(self.options, &endpoints[self.replaced % endpoints.len()]).await {
             Ok(connection) => self.connection = connection,
-            // The old connection may work again.
+            // Keep the old connection, which may recover.
             Err(status) if is_passing(&status) => {}
             Err(status) => return Err(failure(&status)),
         }
@@ -63,7 +63,8 @@ fn failure(status: &Status) -> Failure {
     Failure::new(exit_code(status), describe(status))
 }
 
-/// Whether the error is transient. A token becomes invalid when its server restarts.
+/// Whether the error is transient. This includes `Unauthenticated`, because an auth token becomes
+/// invalid when its server restarts, and reconnecting obtains a new token.
 fn is_passing(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Unauthenticated)
         || std::error::Error::source(status).is_some()

@@ -1,8 +1,8 @@
 //! Observes the server's connection preface (RFC 9113, §3.4), which tonic does not wait for.
 //!
-//! The kernel accepts a TCP connection also for a server that is frozen, or that expects another
-//! protocol. Such an endpoint must count as unreachable: then a write can safely go to the next
-//! one, and a command that retries lost connections does not do so forever.
+//! The kernel accepts a TCP connection even for a server that is frozen, or that expects another
+//! protocol. Such an endpoint must count as unreachable, so that a write can safely be sent to the
+//! next endpoint, and so that a command that retries lost connections does not retry forever.
 
 use std::io;
 use std::pin::Pin;
@@ -14,15 +14,16 @@ use tokio_util::either::Either;
 
 use crate::dial::Stream;
 
-/// The reason if the connection ends before the preface.
+/// The error message for a connection that is closed before the preface arrives.
 pub(super) const CLOSED: &str = "the server has closed the connection";
 /// The content type of a TLS record with an alert.
 const TLS_ALERT: u8 = 21;
 
-/// Gets the result of the first read: success, or why the server cannot be used.
+/// The channel that reports the result of the first read: success, or the reason why the server
+/// cannot be used.
 type Sender = oneshot::Sender<Result<(), String>>;
 
-/// A connection whose first read is reported.
+/// A stream that reports through `sender` whether its first read looks like an HTTP/2 preface.
 pub(super) struct Observed {
     pub(super) stream: Stream,
     pub(super) sender: Option<Sender>,
@@ -44,7 +45,7 @@ impl AsyncRead for Observed {
             }
             (_, None) if matches!(self.stream, Either::Right(_)) => Err(CLOSED.to_owned()),
             (_, None) => Err(format!("{CLOSED}; if it uses TLS, use https:// or --cacert")),
-            // The high byte of the length of a SETTINGS frame.
+            // The preface is a SETTINGS frame, which begins with the high byte of its length.
             (_, Some(0)) => Ok(()),
             (_, Some(&TLS_ALERT)) => {
                 Err("the server expects TLS: use https:// or --cacert".to_owned())
@@ -56,9 +57,11 @@ impl AsyncRead for Observed {
 }
 
 impl Observed {
-    /// Hides the errors of writes until the first read, which then fails too, but with the reason.
-    /// In TLS 1.3 a server rejects a certificate after the client has finished its handshake and
-    /// begun to write, and the alert is still there to be read.
+    /// Replaces a write error with `success` until the first read has completed. That read then
+    /// fails too, but with the real reason.
+    ///
+    /// In TLS 1.3 a server rejects a client certificate only after the client has finished its
+    /// handshake and begun to write. The write fails, but the server's alert can still be read.
     fn until_read<T>(&self, written: io::Result<T>, success: T) -> Poll<io::Result<T>> {
         Poll::Ready(if self.sender.is_some() { written.or(Ok(success)) } else { written })
     }

@@ -1,5 +1,5 @@
-//! The result of a request when endpoints refuse, hang or break the connection, and the error
-//! message.
+//! Tests of failover and of the error messages, with endpoints that reject requests, hang or do not
+//! speak HTTP/2.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,7 +17,7 @@ use tonic::{Request, Response};
 
 use super::*;
 
-/// How a [`Member`] responds.
+/// The way in which a [`Member`] responds to every request.
 #[derive(Clone, Copy)]
 enum Behaviour {
     Respond,
@@ -34,7 +34,7 @@ struct Member {
 }
 
 impl Member {
-    /// Starts one; its address, and its count.
+    /// Starts a server, and returns its address and its request counter.
     async fn start(behaviour: Behaviour) -> (String, Arc<AtomicUsize>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
@@ -78,7 +78,7 @@ async fn get(options: &Options) -> Result<Response<RangeResponse>, Failure> {
     request(options, Kind::Read, call).await
 }
 
-/// Port 1 of loopback: only root could listen there.
+/// An endpoint that refuses connections: only root could listen on port 1.
 const NOBODY: &str = "127.0.0.1:1";
 
 #[tokio::test]
@@ -121,8 +121,8 @@ async fn request_without_a_response_times_out() {
     assert!(failure.contains("may have been applied"), "{failure}");
 }
 
-/// A server that is not one of HTTP/2: it sends these bytes, and then waits for the client to
-/// leave.
+/// Starts a server that does not speak HTTP/2, and returns its address. The server sends
+/// `response`, and then waits for the client to disconnect.
 async fn other_server(response: &'static [u8]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();

@@ -1,4 +1,4 @@
-//! `-w fields`: every field with its name, one per line.
+//! The output format `-w fields`: every field with its name, one per line.
 
 use std::fmt::{Display, Write};
 
@@ -15,7 +15,8 @@ use crate::output::reports::SnapshotStatus;
 use crate::output::reports::{EndpointResponse, Health};
 use crate::quote::quote;
 
-/// Collects the output. A missing message is shown as zeros, as in protobuf.
+/// A builder of output in the format `fields`. A missing header is shown as zeros, its protobuf
+/// default.
 pub(super) struct Writer {
     hex: bool,
     output: String,
@@ -127,7 +128,8 @@ impl Writer {
         self
     }
 
-    /// The content of a response about leases: the lease, and some numbers.
+    /// Appends a response of the Lease service: its header, the lease id if there is one, and the
+    /// named `numbers`.
     pub(super) fn lease(
         mut self,
         header: Option<&ResponseHeader>,
@@ -201,7 +203,7 @@ impl Writer {
     }
 }
 
-/// Unlike elsewhere, the text is not quoted.
+/// Formats the summary of a snapshot. Unlike other text fields, its version is not quoted.
 pub(super) fn snapshot(status: &SnapshotStatus) -> Vec<u8> {
     let mut writer = Writer::new(false);
     writer.field("Hash", status.hash);

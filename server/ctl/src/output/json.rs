@@ -1,5 +1,6 @@
-//! `-w json`: the messages as Go's encoding/json formats etcd's structures: numbers as numbers,
-//! bytes in base64, zero fields omitted. (Not the protobuf JSON of the HTTP gateway.)
+//! The output format `-w json`, which matches what Go's encoding/json produces for etcd's
+//! structures: numbers as numbers, bytes in base64, and zero fields omitted. This is not the
+//! protobuf JSON of the HTTP gateway.
 
 use std::fmt::Write;
 
@@ -22,7 +23,7 @@ use crate::output::reports::{EndpointResponse, Health};
 /// A JSON value, as text.
 struct Json(String);
 
-/// An object being written. Zero or empty fields are omitted.
+/// A builder of a JSON object, which omits zero or empty fields.
 struct Object(String);
 
 impl Object {
@@ -43,7 +44,7 @@ impl Object {
         self.field(name, (value != 0).then(|| Json(value.to_string())))
     }
 
-    /// A field that is written even if it is zero.
+    /// Adds a field even if its value is zero.
     fn always(self, name: &str, value: impl std::fmt::Display) -> Self {
         self.field(name, Some(Json(value.to_string())))
     }
@@ -75,7 +76,8 @@ fn list<T>(items: &[T], to_json: impl Fn(&T) -> Json) -> Json {
     Json(format!("[{}]", items.join(",")))
 }
 
-/// A string with Go's escapes, which include characters that are special in HTML or JavaScript.
+/// Quotes a string as Go does, which also escapes characters that are special in HTML or
+/// JavaScript.
 fn quoted(text: &str) -> Json {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');
@@ -98,7 +100,7 @@ fn quoted(text: &str) -> Json {
     Json(quoted)
 }
 
-/// The value and the end of its line.
+/// Returns `text` followed by a newline, as bytes.
 pub(super) fn line(text: &str) -> Vec<u8> {
     format!("{text}\n").into_bytes()
 }
@@ -119,8 +121,8 @@ pub(super) fn txn(response: &TxnResponse) -> String {
     txn_json(response).0
 }
 
-/// All members, and the added one, if there is one. `--hex` applies only to ids, and in this
-/// command only here.
+/// Formats the list of members, and the member that was `added`, if any. With `hex`, ids are
+/// hexadecimal strings; no other JSON output is affected by `--hex`.
 pub(super) fn members(
     header: Option<&ResponseHeader>,
     added: Option<&Member>,
@@ -202,7 +204,7 @@ pub(super) fn snapshot(status: &SnapshotStatus) -> String {
         .0
 }
 
-/// The fields of the header are at the same level as the others.
+/// Starts an object that contains the header's fields directly, not nested under `header`.
 fn with_header(header: Option<&ResponseHeader>) -> Object {
     header_fields(Object::new(), &header.copied().unwrap_or_default())
 }
@@ -242,7 +244,7 @@ pub(super) fn leases(response: &LeaseLeasesResponse) -> String {
     with_header(response.header.as_ref()).field("leases", Some(leases)).done().0
 }
 
-/// A response that has only a header.
+/// Formats a response that has only a header.
 pub(super) fn header(header: Option<&ResponseHeader>) -> String {
     Object::new().field("header", header.map(plain_header)).done().0
 }
@@ -252,7 +254,7 @@ pub(super) fn downgrade(response: &DowngradeResponse) -> String {
     object.text("version", &response.version).done().0
 }
 
-/// All users, or some roles.
+/// Formats a list of user names or role names, as the field `kind`.
 pub(super) fn names(header: Option<&ResponseHeader>, kind: &str, names: &[String]) -> String {
     Object::new()
         .field("header", header.map(plain_header))
@@ -416,7 +418,7 @@ mod tests {
 
     #[test]
     fn strings_are_escaped_as_go_escapes_them() {
-        // The right side is the output of Go's json.Marshal.
+        // The expected value is the output of Go's json.Marshal.
         let text = "a\"\\\n\t\u{8}\u{1}<&>\u{2028}é\u{7f}";
         assert_eq!(
             quoted(text).0,

@@ -11,7 +11,7 @@ use super::{Format, fields, json};
 use crate::options::Options;
 use crate::{Failure, exit};
 
-/// The formats for responses about leases.
+/// The output formats that the lease commands support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeaseFormat {
     Simple,
@@ -19,7 +19,7 @@ enum LeaseFormat {
     Fields,
 }
 
-/// Formats responses about leases.
+/// A formatter for the responses of the lease commands.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeasePrinter {
     format: LeaseFormat,

@@ -1,6 +1,7 @@
 //! The output formats of etcdctl, byte for byte.
 //!
-//! Everything here turns a response into text; nothing is printed. Checked against etcdctl 3.7.3.
+//! This module only formats responses, and prints nothing. The output is checked against etcdctl
+//! 3.7.3.
 
 mod fields;
 mod json;
@@ -28,7 +29,7 @@ pub(crate) use snapshots::SnapshotPrinter;
 pub(crate) use users::{UserPrinter, range};
 pub(crate) use watch::WatchPrinter;
 
-/// The formats for responses about keys.
+/// The output formats that the key-value commands support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum KvFormat {
     Simple { values_only: bool },
@@ -37,14 +38,14 @@ enum KvFormat {
     Protobuf,
 }
 
-/// Formats responses about keys.
+/// A formatter for the responses of the key-value commands.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KvPrinter {
     format: KvFormat,
     hex: bool,
 }
 
-/// The formats for responses of endpoints.
+/// The output formats of the commands that query each endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EndpointFormat {
     Simple,
@@ -53,14 +54,14 @@ enum EndpointFormat {
     Table,
 }
 
-/// Formats the response of each endpoint.
+/// A formatter for the commands that query each endpoint: `status`, `hash` and `endpoint health`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EndpointPrinter {
     format: EndpointFormat,
     hex: bool,
 }
 
-/// Formats the members of the cluster.
+/// A formatter for the list of members.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MembersPrinter {
     format: Format,
@@ -68,7 +69,8 @@ pub(crate) struct MembersPrinter {
 }
 
 impl KvPrinter {
-    /// For `put`, `del`, `txn`.
+    /// Creates a printer for the format in `options`. Fails for `table`, which does not apply to
+    /// keys.
     pub(crate) fn new(options: &Options) -> Result<Self, Failure> {
         let format = match options.write_out {
             Format::Simple => KvFormat::Simple { values_only: false },
@@ -85,7 +87,8 @@ impl KvPrinter {
         Ok(Self { format, hex: options.hex })
     }
 
-    /// For `get`, which has options that apply to one format only.
+    /// Creates the printer for `get`. Fails if `count_only` is set and the format is not `fields`,
+    /// or if `values_only` is set and the format is not `simple`.
     pub(crate) fn for_get(
         options: &Options,
         count_only: bool,
@@ -167,7 +170,8 @@ impl EndpointPrinter {
         Ok(Self { format, hex: options.hex })
     }
 
-    /// What is written to standard output and, with `-w simple`, to standard error.
+    /// Formats the results of a health check, and returns the text for standard output and the text
+    /// for standard error. Only `-w simple` uses standard error.
     pub(crate) fn health(self, responses: &[Health]) -> (Vec<u8>, Vec<u8>) {
         let output = match self.format {
             EndpointFormat::Simple => return simple::health(responses),
@@ -224,7 +228,7 @@ impl MembersPrinter {
     }
 }
 
-/// The formats for changes of the cluster.
+/// The output formats of the commands that change the cluster's configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChangeFormat {
     Simple,
@@ -232,7 +236,7 @@ enum ChangeFormat {
     Protobuf,
 }
 
-/// Formats the result of a change of the cluster.
+/// A formatter for the result of a membership change, a leadership transfer or a downgrade.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ChangePrinter {
     format: ChangeFormat,
@@ -240,7 +244,8 @@ pub(crate) struct ChangePrinter {
 }
 
 impl ChangePrinter {
-    /// Refuses unsupported formats, as etcdctl does; but before anything is done.
+    /// Creates a printer for the format in `options`. Rejects the formats that etcdctl rejects, but
+    /// does so before the change is made.
     pub(crate) fn new(options: &Options) -> Result<Self, Failure> {
         let refuse = |name| {
             Err(Failure::new(exit::BAD_FEATURE, format!("{name} not supported as output format")))
@@ -259,7 +264,8 @@ impl ChangePrinter {
         self.format == ChangeFormat::Simple
     }
 
-    /// `what` is the result of the change; `added` is the new member.
+    /// Formats the result of a membership change. `what` describes the change of the member `id`,
+    /// such as "removed from", and `added` is the new member, if any.
     pub(crate) fn change(
         self,
         what: &str,
@@ -289,7 +295,7 @@ impl ChangePrinter {
         }
     }
 
-    /// `action` is what was done.
+    /// Formats the response to a downgrade request. `action` is `validate`, `enable` or `cancel`.
     pub(crate) fn downgrade(self, action: &str, response: &DowngradeResponse) -> Vec<u8> {
         match self.format {
             ChangeFormat::Simple => {

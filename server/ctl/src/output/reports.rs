@@ -1,4 +1,4 @@
-//! The results of commands, other than the members' responses.
+//! The results of commands that print more than a single server response.
 
 use std::time::Duration;
 
@@ -6,9 +6,9 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(crate) struct Health {
     pub(crate) endpoint: String,
-    /// How long the check took.
+    /// The duration of the check's read, including the time to connect.
     pub(crate) took: Duration,
-    /// The reason if it is unhealthy.
+    /// The reason why the endpoint is unhealthy, or `None` if it is healthy.
     pub(crate) error: Option<String>,
 }
 
@@ -25,10 +25,10 @@ pub(crate) struct SnapshotStatus {
     /// CRC-32C of the names of all buckets and their key-values.
     pub(crate) hash: u32,
     pub(crate) revision: i64,
-    /// The keys that exist at that revision.
+    /// The number of keys that exist at the snapshot's revision.
     pub(crate) keys: usize,
-    /// Without the checksum at the end.
+    /// The size of the database in bytes, excluding the checksum at the end of the file.
     pub(crate) size_bytes: u64,
-    /// The version of the format of the records; empty before etcd 3.6.
+    /// The storage version of the database; empty for snapshots of etcd before 3.6.
     pub(crate) version: String,
 }

@@ -1,4 +1,4 @@
-//! `-w simple`: keys and values without quoting, one per line.
+//! The output format `-w simple`: keys and values without quoting, one per line.
 
 use std::fmt::Write as _;
 
@@ -11,7 +11,8 @@ use tenure_api::pb::mvccpb::{Event, KeyValue};
 use crate::duration::text;
 use crate::output::reports::Health;
 
-/// Collects the output. It consists of bytes, because keys and values do.
+/// A builder of output in the format `simple`. The output is bytes, because keys and values need
+/// not be UTF-8.
 pub(super) struct Writer {
     hex: bool,
     values_only: bool,
@@ -95,7 +96,8 @@ impl Writer {
     }
 }
 
-/// Healthy endpoints on standard output, unhealthy ones on standard error.
+/// Formats one line per endpoint. Returns the lines of healthy endpoints, for standard output, and
+/// those of unhealthy endpoints, for standard error.
 pub(super) fn health(responses: &[Health]) -> (Vec<u8>, Vec<u8>) {
     let mut output = String::new();
     let mut errors = String::new();
@@ -117,7 +119,7 @@ pub(super) fn health(responses: &[Health]) -> (Vec<u8>, Vec<u8>) {
     (output.into_bytes(), errors.into_bytes())
 }
 
-/// A table's rows without the frame.
+/// Formats the rows of a table as comma-separated lines, without titles or a frame.
 pub(super) fn rows<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> Vec<u8> {
     rows.iter().map(|row| row.join(", ") + "\n").collect::<String>().into_bytes()
 }

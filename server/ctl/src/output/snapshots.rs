@@ -1,11 +1,11 @@
-//! The output of `snapshot status`, which is etcdutl's.
+//! The output of `snapshot status`, which matches etcdutl's.
 
 use super::{EndpointFormat, EndpointPrinter, fields, json, simple, table};
 use crate::Failure;
 use crate::options::Options;
 use crate::output::reports::SnapshotStatus;
 
-/// Formats the summary of a snapshot, in the same formats as the responses of endpoints.
+/// A formatter for the summary of a snapshot. It supports the same formats as `EndpointPrinter`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SnapshotPrinter(EndpointFormat);
 

@@ -1,4 +1,4 @@
-//! `-w table`, and the rows that it shares with `-w simple`.
+//! The output format `-w table`, and the rows that it shares with `-w simple`.
 
 use tenure_api::pb::etcdserverpb::{HashKvResponse, MemberListResponse, StatusResponse};
 
@@ -86,7 +86,8 @@ pub(super) fn member_rows(response: &MemberListResponse) -> Vec<[String; 6]> {
     rows.collect()
 }
 
-/// A human-readable size, in powers of 1000: two digits below ten, no fraction from ten on.
+/// Formats a size in decimal units (powers of 1000), with one decimal place below ten (`2.1 GB`)
+/// and none from ten on (`16 kB`).
 pub(super) fn size(bytes: i64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     let bytes = bytes.max(0) as u64;
@@ -105,7 +106,7 @@ fn not_in_use(response: &StatusResponse) -> String {
     format!("{}%", 100 - in_use_percent.unwrap_or(100))
 }
 
-/// A table with a frame: titles centred, cells aligned right.
+/// Renders a table with a frame, centred titles and right-aligned cells.
 pub(super) fn render<const COLUMNS: usize>(
     titles: &[&str; COLUMNS],
     rows: &[[String; COLUMNS]],

@@ -1,5 +1,5 @@
-//! Fixed responses and the output of etcdctl 3.7.3 for them, recorded with an etcd 3.7.3 that gave
-//! these responses.
+//! Tests of the output formats. The responses were recorded from etcd 3.7.3, and the expected
+//! output from etcdctl 3.7.3.
 
 use std::time::Duration;
 
