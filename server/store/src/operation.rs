@@ -37,7 +37,11 @@ macro_rules! operation {
 }
 
 operation!(PutRequest => PutResponse, Command::put, Response::Keys(KeyResponse::Put(it)) => it);
-operation!(DeleteRangeRequest => DeleteRangeResponse, Command::delete_range, Response::Keys(KeyResponse::DeleteRange(it)) => it);
+operation!(
+    DeleteRangeRequest => DeleteRangeResponse,
+    Command::delete_range,
+    Response::Keys(KeyResponse::DeleteRange(it)) => it
+);
 operation!(TxnRequest => TxnResponse, Command::txn, Response::Keys(KeyResponse::Txn(it)) => it);
 operation!(KeyCommand => KeyResponse, Command::Keys, Response::Keys(it) => it);
 operation!(LeaseCommand => LeaseResponse, Command::Leases, Response::Leases(it) => it);

@@ -125,7 +125,11 @@ impl Reader {
 
     fn on_header(&mut self, payload: &[u8]) -> Result<(), CheckpointError> {
         let header = Header::parse(payload)?;
-        let base = self.base.take().filter(|_| header.since > 0);
+        // A part with the complete state does not build on the base.
+        if header.since == 0 {
+            self.base = None;
+        }
+        let base = self.base.take();
         let restoring = match (&mut self.restoring, base) {
             (Some(restoring), _) => restoring,
             (None, Some(base)) => self.restoring.insert(Restoring::onto(base)),

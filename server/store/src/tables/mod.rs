@@ -186,7 +186,9 @@ impl Tables {
             }
             Command::Znodes(command) => {
                 let has = |kind| self.cluster.alarms().iter().any(|alarm| alarm.kind == kind);
-                applying.space_bytes.take_if(|_| has(AlarmKind::NoSpace));
+                if has(AlarmKind::NoSpace) {
+                    applying.space_bytes = None;
+                }
                 applying.outcome =
                     Some(self.tree.apply(command, applying, has(AlarmKind::Corrupt)));
                 Ok(Response::Znodes)

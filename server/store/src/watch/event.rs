@@ -92,6 +92,9 @@ impl Found {
     }
 
     pub(super) fn event(&self, prev_kv: bool) -> &Arc<WatchEvent> {
-        self.full.as_ref().filter(|_| prev_kv).unwrap_or(&self.plain)
+        match &self.full {
+            Some(full) if prev_kv => full,
+            _ => &self.plain,
+        }
     }
 }

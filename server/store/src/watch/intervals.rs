@@ -327,8 +327,8 @@ mod tests {
                 let mut found = Vec::new();
                 intervals.for_each_at(&key, &mut |who| found.push(who));
                 found.sort_unstable();
-                let mut expected: Vec<u8> =
-                    list.iter().filter(|(range, _)| range.contains(&key)).map(|&(_, who)| who).collect();
+                let containing = list.iter().filter(|(range, _)| range.contains(&key));
+                let mut expected: Vec<u8> = containing.map(|&(_, who)| who).collect();
                 expected.sort_unstable();
                 prop_assert_eq!(found, expected);
             }

@@ -33,11 +33,11 @@ impl LargeRevision {
         let records =
             changes.from(revision).take_while(|record| record.revision().main == revision);
         let records: Vec<Record> = records.cloned().collect();
-        let previous: Vec<_> = records
-            .iter()
-            .filter(|_| with_previous)
-            .map(|record| changes.previous(record))
-            .collect();
+        let previous: Vec<_> = if with_previous {
+            records.iter().map(|record| changes.previous(record)).collect()
+        } else {
+            Vec::new()
+        };
         let is_sorted = records.is_sorted_by_key(Record::key);
         let by_key = [false, true].map(|is_delete| {
             let of_kind = |&position: &u32| records[position as usize].is_tombstone() == is_delete;
@@ -109,11 +109,12 @@ impl View {
         let all = self.span.clone().zip(&records[self.span.clone()]);
         all.filter(|(_, record)| self.filter.wants(record) && self.range.contains(record.key()))
             .map(|(position, record)| {
-                (
-                    position,
-                    record,
-                    previous.get(position).filter(|_| self.prev_kv).and_then(Option::as_ref),
-                )
+                let superseded = if self.prev_kv {
+                    previous.get(position).and_then(Option::as_ref)
+                } else {
+                    None
+                };
+                (position, record, superseded)
             })
     }
 

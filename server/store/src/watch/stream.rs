@@ -351,7 +351,10 @@ impl Stream {
     /// Whether the stream has at least one watch, and all its watches are live and start no later
     /// than just after `revision`.
     pub(super) fn is_caught_up(&self, revision: i64) -> bool {
-        let is_there = |watch: &Watch| matches!(watch.position, Position::Live { from } if from <= revision + 1);
+        let is_there = |watch: &Watch| match watch.position {
+            Position::Live { from } => from <= revision + 1,
+            Position::Cursor { .. } => false,
+        };
         self.cursors == 0 && !self.watches.is_empty() && self.watches.values().all(is_there)
     }
 

@@ -83,8 +83,10 @@ fn step() -> impl Strategy<Value = Step> {
         8 => proptest::collection::vec((0..5_u8, any::<bool>()), 1..4).prop_map(Step::Write),
         1 => (0..6_i64).prop_map(|kept| Step::Compact { kept }),
         6 => Just(Step::Apply),
-        3 => (stream.clone(), request()).prop_map(|(stream, request)| Step::Create { stream, request }),
-        1 => (stream.clone(), 0..4_usize).prop_map(|(stream, which)| Step::Cancel { stream, which }),
+        3 => (stream.clone(), request())
+            .prop_map(|(stream, request)| Step::Create { stream, request }),
+        1 => (stream.clone(), 0..4_usize)
+            .prop_map(|(stream, which)| Step::Cancel { stream, which }),
         1 => stream.clone().prop_map(|stream| Step::RequestProgress { stream }),
         1 => Just(Step::NotifyProgress),
         6 => (stream, 1..4_usize).prop_map(|(stream, count)| Step::Read { stream, count }),
@@ -345,7 +347,11 @@ fn check_events(
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1_500, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 1_500,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn every_watch_gets_each_event_once_and_in_order(

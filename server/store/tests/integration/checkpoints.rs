@@ -288,7 +288,9 @@ proptest! {
     }
 
     #[test]
-    fn reader_never_panics_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn reader_never_panics_on_arbitrary_bytes(
+        bytes in proptest::collection::vec(any::<u8>(), 0..200),
+    ) {
         prop_assert!(restore(&bytes).is_err());
     }
 }

@@ -73,10 +73,9 @@ fn amplifying() -> impl Strategy<Value = Command> {
                 1 => operations.extend(keys.flat_map(|number| [touch(number), read(0, KEYS)])),
                 2 => operations.push(read(first, count)),
                 _ => {
-                    let (key, range_end) = (key(first), key(first + count));
                     operations.push(RequestOp::DeleteRange(DeleteRangeRequest {
-                        key,
-                        range_end,
+                        key: key(first),
+                        range_end: key(first + count),
                         prev_kv: true,
                     }));
                 }
@@ -104,13 +103,22 @@ fn the_costs_of_an_entry_are_bounded() {
             changes = u64::from(store.apply_lazily(store.applied_index() + 1, &command).changes);
         });
         let added_bytes = store.size_bytes() - before.size_bytes();
-        prop_assert!(added_bytes <= QUOTA_SPACE_BYTES + entry.len() as u64 + changes * RECORD_BYTES);
+        prop_assert!(
+            added_bytes <= QUOTA_SPACE_BYTES + entry.len() as u64 + changes * RECORD_BYTES
+        );
         // A value is copied twice for a moment; each operation has a step in the plan, and a
         // response.
-        let max_bytes = 2 * added_bytes + 40 * entry.len() as u64 + changes * RECORD_BYTES + (512 << 10);
-        prop_assert!(memory.bytes_max <= max_bytes, "{} bytes for an entry of {}", memory.bytes_max, entry.len());
+        let max_bytes =
+            2 * added_bytes + 40 * entry.len() as u64 + changes * RECORD_BYTES + (512 << 10);
+        prop_assert!(
+            memory.bytes_max <= max_bytes,
+            "{} bytes for an entry of {}",
+            memory.bytes_max,
+            entry.len()
+        );
         if is_inline {
-            prop_assert!(changes <= INLINE_KEYS as u64 + 1 && added_bytes <= (INLINE_KEYS as u64 + 1) * 4300);
+            let max_changes = INLINE_KEYS as u64 + 1;
+            prop_assert!(changes <= max_changes && added_bytes <= max_changes * 4300);
         }
     });
 }
@@ -171,11 +179,13 @@ fn a_large_revision_costs_its_watches_plus_its_changes_and_not_their_product() {
             watches.open(stream);
         }
         for (number, &stream) in streams.iter().cycle().take(WATCHES).enumerate() {
-            let (key, range_end, start_revision) = (key(number), key(KEYS), store.revision());
-            watches.create(
-                stream,
-                &WatchRequest { key, range_end, start_revision, ..WatchRequest::default() },
-            );
+            let request = WatchRequest {
+                key: key(number),
+                range_end: key(KEYS),
+                start_revision: store.revision(),
+                ..WatchRequest::default()
+            };
+            watches.create(stream, &request);
         }
         let mut responses = Vec::new();
         let memory = allocation_counter::measure(|| {

@@ -216,7 +216,8 @@ proptest! {
             match what {
                 0 => follower.receive_from(&leader),
                 1..=3 => {
-                    let next = leader.commands.get(follower.store.applied_index() as usize).cloned();
+                    let next =
+                        leader.commands.get(follower.store.applied_index() as usize).cloned();
                     if let Some(command) = next {
                         follower.apply(command);
                     }

@@ -68,8 +68,12 @@ proptest! {
             let heard = all.apply(index, command);
             let later = lazy.apply_lazily(index, command);
             prop_assert_eq!(later.result.map(Response::settled), heard.result.clone().map(Ok));
-            let AppliedSummary { result, revision, changes } = silent.apply_without_response(index, command);
-            prop_assert_eq!((result, revision, changes), (heard.result.map(drop), heard.revision, heard.changes));
+            let AppliedSummary { result, revision, changes } =
+                silent.apply_without_response(index, command);
+            prop_assert_eq!(
+                (result, revision, changes),
+                (heard.result.map(drop), heard.revision, heard.changes)
+            );
             prop_assert_eq!(lazy.state_hash(), all.state_hash());
             prop_assert_eq!(silent.state_hash(), all.state_hash());
             silent.check_invariants();
@@ -123,7 +127,10 @@ proptest! {
     }
 
     #[test]
-    fn a_snapshot_stays_as_it_was(before in vec(usual_command(), 0..30), after in vec(command(), 0..30)) {
+    fn a_snapshot_stays_as_it_was(
+        before in vec(usual_command(), 0..30),
+        after in vec(command(), 0..30),
+    ) {
         let mut store = Store::new();
         let mut model = Model::new();
         for command in &before {
@@ -158,7 +165,10 @@ proptest! {
     }
 
     #[test]
-    fn a_truncated_or_padded_command_fails_to_decode(command in command(), cut in any::<prop::sample::Index>()) {
+    fn a_truncated_or_padded_command_fails_to_decode(
+        command in command(),
+        cut in any::<prop::sample::Index>(),
+    ) {
         let mut encoded = Vec::new();
         command.encode(&mut encoded);
         let cut = cut.index(encoded.len());

@@ -106,14 +106,22 @@ proptest! {
                 let first = store.try_apply(index, command, *is_awaited);
                 file.is_damaged.store(false, Ordering::Relaxed);
                 if let Err(error) = &first {
-                    prop_assert!(needed.iter().any(|it| it.reference == error.value), "{error:?} of {command:?}");
+                    prop_assert!(
+                        needed.iter().any(|it| it.reference == error.value),
+                        "{error:?} of {command:?}"
+                    );
                 }
                 prop_assert!(first.is_ok() || store.state_hash() == before);
-                first.or_else(|_| store.try_apply(index, command, *is_awaited)).expect("the file is intact")
+                first
+                    .or_else(|_| store.try_apply(index, command, *is_awaited))
+                    .expect("the file is intact")
             } else {
                 store.apply_lazily(index, command)
             };
-            prop_assert_eq!((store.state_hash(), store.index_bytes()), (plain.state_hash(), plain.index_bytes()));
+            prop_assert_eq!(
+                (store.state_hash(), store.index_bytes()),
+                (plain.state_hash(), plain.index_bytes())
+            );
             if *is_awaited {
                 prop_assert_eq!(applied.result.map(settled), expected.result.map(settled));
             }
@@ -149,7 +157,12 @@ proptest! {
         let after = before.without_values(&lost);
         prop_assert!(after.records().all(|(revision, _)| !revisions.contains(&revision)));
         let all = |state: &Snapshot, revision| {
-            let request = RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..Default::default() };
+            let request = RangeRequest {
+                key: "\0".into(),
+                range_end: "\0".into(),
+                revision,
+                ..Default::default()
+            };
             state.range(&request).expect("it has the revision").kvs
         };
         let mut expected = all(&before, 0);

@@ -174,8 +174,8 @@ mod tests {
                 let at = revisions.partition_point(|&revision| revision < start);
                 let from: Vec<Revision> = history.iter_from(main).map(Record::revision).collect();
                 prop_assert_eq!(&from, &revisions[at..]);
-                let run: Vec<Revision> =
-                    history.run_from(start).into_iter().flatten().map(|record| record.revision()).collect();
+                let records = history.run_from(start).into_iter().flatten();
+                let run: Vec<Revision> = records.map(|record| record.revision()).collect();
                 let end = history.run_from(start).map_or(start, |run| run.end());
                 prop_assert!(from.starts_with(&run));
                 prop_assert_eq!(run.len(), from.partition_point(|&revision| revision < end));

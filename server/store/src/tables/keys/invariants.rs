@@ -27,7 +27,7 @@ fn check_leased(keys: &Keys) {
     let of =
         |record: &Record| record.lease().map(|lease| (lease, Bytes::copy_from_slice(record.key())));
     let expected: imbl::OrdSet<_> = keys.iter_latest(&Interval::From(b"")).filter_map(of).collect();
-    assert!(expected == keys.leased, "the keys of each lease are those that hang on it");
+    assert!(expected == keys.leased, "the keys of each lease are those attached to it");
 }
 
 fn check_counters(keys: &Keys) {

@@ -305,8 +305,10 @@ impl Record {
         let previous = self.previous();
         let changes_before = previous.map_or(0, |previous| previous.changes_before.wrapping_add(1));
         let is_milestone = changes_before.is_multiple_of(MILESTONE_CHANGES);
-        let milestone =
-            previous.filter(|_| !is_milestone).map_or(revision, |previous| previous.milestone);
+        let milestone = match previous {
+            Some(previous) if !is_milestone => previous.milestone,
+            _ => revision,
+        };
         let data_bytes = if self.is_tombstone() { 0 } else { self.data_bytes() as u32 };
         Previous {
             revision,

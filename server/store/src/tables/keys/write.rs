@@ -132,11 +132,10 @@ impl<'a> Writer<'a> {
         let newest = self.keys.newest(&request.key).cloned();
         let resident_bytes = self.keys.size_bytes() - self.keys.stored_value_bytes();
         let values = &mut self.keys.values;
-        let kept = newest
-            .as_ref()
-            .filter(|_| request.ignore_value)
-            .map(|old| values.read(&old.find_value(values)))
-            .transpose()?;
+        let kept = match &newest {
+            Some(old) if request.ignore_value => Some(values.read(&old.find_value(values))?),
+            _ => None,
+        };
         let lease = if request.ignore_lease {
             newest.as_ref().and_then(Record::lease).unwrap_or(0)
         } else {
@@ -156,10 +155,10 @@ impl<'a> Writer<'a> {
         let previous = newest.as_ref().map(Record::as_previous);
         self.keys.append(Record::new(next, &request.key, change, previous));
         self.changes += 1;
-        let prev_kv = newest
-            .as_ref()
-            .filter(|_| request.prev_kv)
-            .and_then(|old| old.key_value(&self.keys.values));
+        let prev_kv = match &newest {
+            Some(old) if request.prev_kv => old.key_value(&self.keys.values),
+            _ => None,
+        };
         Ok(PutResponse { revision: self.revision(), prev_kv })
     }
 
@@ -180,8 +179,7 @@ impl<'a> Writer<'a> {
 
     /// Deletes the keys that are attached to a lease, in the order of the keys.
     pub(crate) fn delete_leased(&mut self, lease: i64) {
-        let latest =
-            |key: &Bytes| self.keys.latest(key).expect("what hangs on a lease is present").clone();
+        let latest = |key: &Bytes| self.keys.latest(key).expect("a leased key is present").clone();
         let doomed: Vec<_> = self.keys.leased_keys(lease).map(latest).collect();
         self.operations.deletes += doomed.len() as u64;
         self.delete(&doomed);

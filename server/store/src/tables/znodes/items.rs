@@ -255,7 +255,9 @@ impl Table for Tree {
                 );
                 assert_eq!(node.fields().num_children, 0, "{node:?} is ephemeral");
             }
-            if let Some(parent) = parent_path(node.path()).filter(|_| node.path() != b"/") {
+            if node.path() != b"/"
+                && let Some(parent) = parent_path(node.path())
+            {
                 *children.entry(parent).or_default() += 1;
             }
             rebuilt.put(node);

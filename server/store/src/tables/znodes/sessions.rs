@@ -78,7 +78,7 @@ impl Tree {
         effects.extend(result.err().map(Effect::Refused));
         Outcome {
             zxids: (before, self.zxid),
-            connection: connection.filter(|_| is_awaited),
+            connection: if is_awaited { connection } else { None },
             time_ms,
             effects,
         }

@@ -246,7 +246,9 @@ impl Tree {
     /// The earliest cluster time at which [`TreeCommand::Expire`](super::TreeCommand::Expire) may
     /// have something to do, in microseconds.
     pub fn next_expiry_us(&self) -> Option<u64> {
-        let node_us = self.due.get_min().filter(|_| self.importer == 0).map(|(due_us, _)| *due_us);
+        // No znode expires during an import.
+        let node_us =
+            if self.importer == 0 { self.due.get_min().map(|(due_us, _)| *due_us) } else { None };
         self.by_end.get_min().map(|(end_us, _)| *end_us).into_iter().chain(node_us).min()
     }
 }

@@ -130,10 +130,8 @@ impl Execution<'_> {
     /// Returns the parent of `path` if the client has a `wanted` permission on it. As in ZooKeeper,
     /// the parent is looked up before the path is fully validated.
     fn parent(&mut self, path: &[u8], wanted: i32) -> Result<Node, Code> {
-        self.permitted(
-            parent_path(path).filter(|_| !path.contains(&0)).ok_or(Code::BadArguments)?,
-            wanted,
-        )
+        require(!path.contains(&0), Code::BadArguments)?;
+        self.permitted(parent_path(path).ok_or(Code::BadArguments)?, wanted)
     }
 
     pub(super) fn permitted(&mut self, path: &[u8], wanted: i32) -> Result<Node, Code> {

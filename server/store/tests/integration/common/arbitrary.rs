@@ -127,7 +127,13 @@ fn lease_command() -> impl Strategy<Value = LeaseCommand> {
 
 /// Generates changes of a few users and roles, so that commands often concern the same names.
 fn user_command() -> impl Strategy<Value = UserCommand> {
-    let name = || prop_oneof![2 => Just(ROOT.to_owned()), 1 => Just("a".to_owned()), 1 => Just("b".to_owned())];
+    let name = || {
+        prop_oneof![
+            2 => Just(ROOT.to_owned()),
+            1 => Just("a".to_owned()),
+            1 => Just("b".to_owned()),
+        ]
+    };
     let password = || Just(Bytes::from_static(b"hash"));
     let permission = (1..4, key(), range_end()).prop_map(|(kind, key, range_end)| Permission {
         reads: kind & 1 != 0,
@@ -138,16 +144,20 @@ fn user_command() -> impl Strategy<Value = UserCommand> {
     prop_oneof![
         1 => Just(UserCommand::Enable { secret: Bytes::from_static(b"secret") }),
         1 => Just(UserCommand::Disable),
-        8 => (name(), option::of(password())).prop_map(|(name, password)| UserCommand::AddUser { name, password }),
+        8 => (name(), option::of(password()))
+            .prop_map(|(name, password)| UserCommand::AddUser { name, password }),
         1 => name().prop_map(|name| UserCommand::DeleteUser { name }),
-        1 => (name(), password()).prop_map(|(name, password)| UserCommand::ChangePassword { name, password }),
+        1 => (name(), password())
+            .prop_map(|(name, password)| UserCommand::ChangePassword { name, password }),
         8 => (name(), name()).prop_map(|(user, role)| UserCommand::GrantRole { user, role }),
         1 => (name(), name()).prop_map(|(user, role)| UserCommand::RevokeRole { user, role }),
         8 => name().prop_map(|name| UserCommand::AddRole { name }),
         1 => name().prop_map(|name| UserCommand::DeleteRole { name }),
-        8 => (name(), permission).prop_map(|(role, permission)| UserCommand::GrantPermission { role, permission }),
-        1 => (name(), key(), range_end())
-            .prop_map(|(role, key, range_end)| UserCommand::RevokePermission { role, key, range_end }),
+        8 => (name(), permission)
+            .prop_map(|(role, permission)| UserCommand::GrantPermission { role, permission }),
+        1 => (name(), key(), range_end()).prop_map(|(role, key, range_end)| {
+            UserCommand::RevokePermission { role, key, range_end }
+        }),
     ]
 }
 
@@ -170,8 +180,9 @@ pub(crate) fn usual_command() -> impl Strategy<Value = Command> {
             8 => put().prop_map(Command::put),
             4 => delete_range().prop_map(Command::delete_range),
             6 => txn_of(op().boxed()).prop_map(Command::txn),
-            2 => (revision(), any::<bool>())
-                .prop_map(|(revision, physical)| Command::Keys(KeyCommand::Compact { revision, physical })),
+            2 => (revision(), any::<bool>()).prop_map(|(revision, physical)| {
+                Command::Keys(KeyCommand::Compact { revision, physical })
+            }),
             1 => option::of((3..5_u8, any::<u8>())).prop_map(|target| {
                 let target = target.map(|(major, minor)| ApiVersion { major, minor });
                 Command::Cluster(ClusterCommand::Downgrade(target))

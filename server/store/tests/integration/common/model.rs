@@ -209,7 +209,7 @@ impl Model {
             value: kept(request.ignore_value).map_or(request.value.clone().into(), |old| old.value),
             lease: kept(request.ignore_lease).map_or(request.lease, |old| old.lease),
         });
-        PutResponse { revision: before + 1, prev_kv: old.filter(|_| request.prev_kv) }
+        PutResponse { revision: before + 1, prev_kv: if request.prev_kv { old } else { None } }
     }
 
     fn delete(&mut self, before: i64, request: &DeleteRangeRequest) -> DeleteRangeResponse {

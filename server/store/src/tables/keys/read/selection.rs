@@ -167,8 +167,9 @@ impl Iterator for Pairs {
 impl ExactSizeIterator for Pairs {}
 
 fn pair(record: &Record, keys_only: bool, values: Option<&Values>) -> KeyValue {
-    let find = |reference| {
-        values.filter(|_| !keys_only).map(|values| values.get(reference)).unwrap_or_default()
+    let find = |reference| match values {
+        Some(values) if !keys_only => values.get(reference),
+        _ => Value::default(),
     };
     let pair = record.key_value_with(find).expect("only puts are selected");
     if keys_only { KeyValue { value: Value::default(), ..pair } } else { pair }

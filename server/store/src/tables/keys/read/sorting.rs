@@ -70,8 +70,10 @@ mod tests {
     proptest! {
         #[test]
         fn sorting_by_key_is_stable(keys in keys()) {
-            let change = Change::Put { create_revision: 2, version: 1, lease: 0, value: crate::ValueView::Loaded(b"") };
-            let record = |key: &Vec<u8>| Record::new(Revision { main: 2, sub: 0 }, key, change, None);
+            let value = crate::ValueView::Loaded(b"");
+            let change = Change::Put { create_revision: 2, version: 1, lease: 0, value };
+            let revision = Revision { main: 2, sub: 0 };
+            let record = |key: &Vec<u8>| Record::new(revision, key, change, None);
             let records: Vec<Record> = keys.iter().map(record).collect();
             let mut expected: Vec<usize> = (0..keys.len()).collect();
             expected.sort_by_key(|&place| &keys[place]);

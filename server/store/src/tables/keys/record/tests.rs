@@ -60,14 +60,23 @@ proptest! {
     ) {
         let key = vec![b'k'; key_bytes];
         let sub = sub as u32;
-        let before = Record::new(Revision { main: first, sub: sub / 2 }, &key, Change::Delete, None);
+        let before =
+            Record::new(Revision { main: first, sub: sub / 2 }, &key, Change::Delete, None);
         let revision = Revision { main: first + step, sub };
-        let change = Change::Put { create_revision, version: version + 1, lease: sign * lease, value: ValueView::Loaded(b"v") };
+        let change = Change::Put {
+            create_revision,
+            version: version + 1,
+            lease: sign * lease,
+            value: ValueView::Loaded(b"v"),
+        };
         let mut restored = Record::unlinked(revision, &key, change);
         prop_assert_eq!(restored.previous(), None);
         restored.follow(&before);
         for record in [restored, Record::new(revision, &key, change, Some(before.as_previous()))] {
-            prop_assert_eq!((record.revision(), record.key(), record.change()), (revision, &key[..], change));
+            prop_assert_eq!(
+                (record.revision(), record.key(), record.change()),
+                (revision, &key[..], change)
+            );
             prop_assert_eq!(record.previous(), Some(before.as_previous()));
         }
     }

@@ -150,7 +150,8 @@ impl<T: Keyed> Sorted<T> {
 
     /// Recomputes the shared prefix and `heads` from the keys.
     fn read_keys(&mut self) {
-        let (Some(first), Some(last)) = (self.entries.first(), self.entries.last()) else { return };
+        let Some(first) = self.entries.first() else { return };
+        let Some(last) = self.entries.last() else { return };
         self.shared_bytes = common_bytes(first.key(), last.key());
         if let Some(prefix) = self.prefix.get_mut(..self.shared_bytes) {
             prefix.copy_from_slice(&first.key()[..self.shared_bytes]);

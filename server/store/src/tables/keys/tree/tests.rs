@@ -106,7 +106,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn tree_matches_a_btree_map(steps in proptest::collection::vec(step(), 1..12), bounds in any::<(u16, u16)>()) {
+    fn tree_matches_a_btree_map(
+        steps in proptest::collection::vec(step(), 1..12),
+        bounds in any::<(u16, u16)>(),
+    ) {
         let mut tree = Tree::default();
         let mut list = BTreeMap::new();
         for (at, step) in steps.iter().enumerate() {
@@ -117,7 +120,8 @@ proptest! {
                     for (number, created) in numbers(from, count, step).zip(at as i64 * 100..) {
                         let record = record(number, created);
                         let old = tree.insert(record.clone());
-                        prop_assert_eq!(old, list.insert(Bytes::copy_from_slice(record.key()), record));
+                        let expected = list.insert(Bytes::copy_from_slice(record.key()), record);
+                        prop_assert_eq!(old, expected);
                     }
                 }
                 Step::Remove { from, count, step } => {
