@@ -1,4 +1,4 @@
-//! The command line.
+//! The definition and parser of the command line.
 //!
 //! `serve` takes etcd's flags in all their forms, which [`arguments`](crate::serve::arguments)
 //! rewrites first. The client commands take etcdctl's arguments, so that existing scripts still
@@ -88,8 +88,10 @@ const SERVE_ENVIRONMENT: &str = "Every flag has an environment variable: TENURE_
                                  --config-file FILE, etcd's YAML configuration is read instead of all flags \
                                  and variables.";
 
-/// Parses the arguments into a command; if they ask for help or the version, or are invalid, prints
-/// that and returns the exit code.
+/// Parses the arguments into a command.
+///
+/// If they request the help or the version, or are invalid, prints the corresponding text and
+/// returns the exit code as the error.
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, ExitCode> {
     let words: Vec<OsString> = arguments.into_iter().collect();
     match try_parse(words.clone()) {
@@ -109,15 +111,15 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Com
     }
 }
 
-/// The command in the arguments.
+/// The result of parsing the command line: a command to run, or a request for the version.
 #[derive(Debug)]
 enum Parsed {
     Command(Box<Command>),
     Version,
 }
 
-/// A link named `etcd` to the binary runs a member, as etcd does. (One named `etcdctl` needs
-/// nothing.)
+/// Whether the binary was invoked through a link named `etcd`, in which case it runs `serve`. A
+/// link named `etcdctl` needs no special handling.
 fn is_called_etcd(words: &[OsString]) -> bool {
     words.first().is_some_and(|path| Path::new(path).file_name() == Some("etcd".as_ref()))
 }
@@ -156,17 +158,18 @@ fn try_parse(mut words: Vec<OsString>) -> Result<Parsed, clap::Error> {
     Ok(Parsed::Command(Box::new(command)))
 }
 
-/// etcd's lines, which programs parse, and ours.
+/// Returns the output of `--version`: etcd's lines, which other programs parse, followed by
+/// Tenure's own version.
 fn version_lines() -> String {
     let os = std::env::consts::OS;
     let architecture = std::env::consts::ARCH;
-    // The names that Go uses.
+    // etcd prints Go's names for the architectures.
     let architecture = match architecture {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
         other => other,
     };
-    // Set by `packaging/build`. Asking Git from a build script would relink the binary after every
+    // Set by `packaging/build`. A build script that queries Git would relink the binary after every
     // commit.
     let commit = option_env!("TENURE_GIT_SHA").unwrap_or("none");
     format!(
@@ -176,7 +179,7 @@ fn version_lines() -> String {
     )
 }
 
-/// `serve` has a parser of its own, and reads the environment.
+/// Rewrites the flags of `serve` and its environment variables into arguments that clap accepts.
 fn rewrite_serve(
     definition: &mut clap::Command,
     flags: Vec<OsString>,
@@ -186,8 +189,8 @@ fn rewrite_serve(
     serve::arguments::rewrite(serve, flags, std::env::vars_os(), is_elsewhere)
 }
 
-/// The exit code for an error of clap: for a client command etcdctl's, for any other the usual one,
-/// which etcd has too.
+/// Returns the exit code for a clap error. Client commands use etcdctl's codes; the commands in
+/// `OTHERS` use the conventional code 2, as etcd does.
 fn exit_code(error: &clap::Error, words: &[OsString]) -> u8 {
     const OTHERS: [&str; 10] =
         ["serve", "backup", "salvage", "zk", "dev", "bench", "sim", "lab", "completions", "man"];
@@ -203,7 +206,8 @@ fn exit_code(error: &clap::Error, words: &[OsString]) -> u8 {
     }
 }
 
-/// The usage of the command, if the error does not contain it.
+/// Returns the usage of the subcommand that `words` names, unless the error already contains a
+/// usage or is only help text.
 fn missing_usage(error: &clap::Error, words: &[OsString]) -> Option<String> {
     if !error.use_stderr() || error.to_string().contains("Usage:") {
         return None;
@@ -219,7 +223,8 @@ fn missing_usage(error: &clap::Error, words: &[OsString]) -> Option<String> {
     Some(command.render_usage().to_string())
 }
 
-/// The commands and their options, as their manual describes them.
+/// Returns the definition of all commands and options, from which the man pages and completion
+/// scripts are generated.
 pub(crate) fn definition() -> clap::Command {
     Cli::command()
 }

@@ -1,7 +1,6 @@
 //! The `tenure` binary: the server, the simulator and other tools, and the client commands.
 //!
-//! This file only passes the command line to the code that does the work; see [`cli`] for the
-//! parser.
+//! This file only dispatches the parsed command to its implementation; see [`cli`] for the parser.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -25,8 +24,8 @@ use std::process::ExitCode;
 use cli::Command;
 use tenure_ctl::stdout;
 
-/// Memory of all sizes is freed on other threads than it was allocated on, which this allocator
-/// handles well.
+/// The global allocator. Memory of all sizes is allocated on one thread and freed on another, which
+/// mimalloc handles well.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

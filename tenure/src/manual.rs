@@ -1,4 +1,4 @@
-//! The man pages and the completion scripts, from the same definition as `--help`.
+//! Generates the man pages and the completion scripts, from the same definition as `--help`.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -15,7 +15,7 @@ pub(crate) fn print_completions(shell: Shell) -> ExitCode {
     exit_code("the completions", stdout::write(script))
 }
 
-/// Writes a page for each command into a directory: `tenure.1`, `tenure-serve.1`, …
+/// Writes a man page for each command into `directory`: `tenure.1`, `tenure-serve.1`, …
 pub(crate) fn write_pages(directory: &Path) -> ExitCode {
     let written = fs::create_dir_all(directory)
         .and_then(|()| clap_mangen::generate_to(cli::definition(), directory));
@@ -38,11 +38,12 @@ mod tests {
 
     use super::*;
 
-    /// The page of a command, and those below it, must mention every option that its help mentions.
+    /// Asserts that the man pages of a command and its subcommands mention every option in their
+    /// help. Returns the number of pages checked.
     fn check(command: &Command, name: &str, directory: &Path) -> usize {
         let page = fs::read_to_string(directory.join(format!("{name}.1")))
             .unwrap_or_else(|error| panic!("{name}: {error}"));
-        // In a page, a dash that is no hyphen has a backslash before it.
+        // Man pages escape the dashes of options with a backslash.
         let page = page.replace("\\-", "-");
         for argument in command.get_arguments().filter(|argument| !argument.is_hide_set()) {
             if let Some(long) = argument.get_long() {

@@ -1,5 +1,5 @@
-//! `tenure migrate`: the commands around a migration from etcd. The migration itself is
-//! `tenure serve` on etcd's data directory.
+//! `tenure migrate`: the commands that are used before and after a migration from etcd. The
+//! migration itself is done by running `tenure serve` on etcd's data directory.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! `snapshot restore`: makes the data directory of a new member from a snapshot.
+//! `snapshot restore`: creates the data directory of a new member from a snapshot file.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -9,7 +9,7 @@ use tenure_server::{Config, RestoreOptions};
 
 use crate::serve::ServeArguments;
 
-/// Restores a snapshot. An error is a sentence.
+/// Restores a snapshot file into a new data directory. An error is a message for the user.
 pub(crate) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     let config = config(&arguments.member)?;
     let file = File::open(&arguments.file)
@@ -24,7 +24,7 @@ pub(crate) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     write(&config, file, options).await
 }
 
-/// The settings that `serve` would have with the same flags.
+/// Returns the configuration that `serve` would have with the same flags.
 pub(crate) fn config(arguments: &MemberArguments) -> Result<Config, String> {
     let words = [
         ("--data-dir", arguments.data_dir.as_ref()),
@@ -44,7 +44,7 @@ pub(crate) fn config(arguments: &MemberArguments) -> Result<Config, String> {
     config.map_err(|error| error.to_string())
 }
 
-/// Makes the data directory.
+/// Creates the data directory of `config` from `snapshot`, and prints how to start the member.
 pub(crate) async fn write(
     config: &Config,
     snapshot: File,

@@ -1,4 +1,4 @@
-//! `tenure salvage`: saves what can be read of a stopped member's state, as a snapshot.
+//! `tenure salvage`: saves the readable part of a stopped member's state as a snapshot.
 
 use std::fmt::Write;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! `tenure backup log`: a line for each change of a key, as the replay makes it.
+//! `tenure backup log`: prints one line for each change of a key while the backup is replayed.
 
 use std::fmt::Write;
 
@@ -9,14 +9,14 @@ use tenure_store::{Caller, CallerCommand, Command, EventKind, LeaseCommand};
 
 use crate::stdout;
 
-/// A revision shows so many of its changes.
+/// Maximum changes printed for one revision. Further changes are only counted.
 const MAX_LINES: usize = 10;
 
-/// Prints the changes of the keys with a prefix.
+/// A replay observer that prints the changes to keys with a given prefix, from a given time on.
 pub(super) struct ChangeLog<'a> {
     prefix: &'a [u8],
     from: Timestamp,
-    /// That of the state before the next entry.
+    /// The store's revision before the next entry is applied.
     revision: i64,
     text: String,
 }
@@ -27,7 +27,7 @@ impl ChangeLog<'_> {
     }
 
     fn flush(&mut self) {
-        // Nobody reads any more, as after `| head`.
+        // A write fails when the reader has closed the pipe, as `| head` does.
         let _ = stdout::write(std::mem::take(&mut self.text));
     }
 }
@@ -80,7 +80,8 @@ impl Drop for ChangeLog<'_> {
     }
 }
 
-/// The user in whose name an entry was written. The log does not have the address of a client.
+/// Describes the author of an entry: its user, or the expiry of a lease. The log does not record
+/// client addresses.
 fn author(entry: &Entry) -> String {
     let Payload::Command(bytes) = &entry.payload else { return "-".to_owned() };
     match tenure_replica::command_bytes(bytes).and_then(|bytes| Command::decode(&bytes).ok()) {

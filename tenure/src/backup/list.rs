@@ -1,4 +1,4 @@
-//! `tenure backup list`: a line for each range and each gap.
+//! `tenure backup list`: prints a table with one row for each restorable range and each gap.
 
 use tenure_backup::{Branch, Moment, Timestamp};
 use tenure_store::Cursor;
@@ -62,7 +62,7 @@ fn rows(branch: &Branch) -> Vec<Row> {
             "gap".to_owned(),
         ]);
     }
-    // Times in this format sort as text.
+    // Timestamps in this format sort chronologically as strings.
     rows.sort();
     rows
 }
@@ -77,7 +77,8 @@ fn ages(branch: &Branch) -> [String; 3] {
     [age(branch.uploaded().time), verified, replayed]
 }
 
-/// The age of a time, which is negative if a clock is wrong.
+/// Formats the time elapsed since `time`, such as `90s` or `5h`. The age can be negative because of
+/// clock skew.
 fn age(time: Timestamp) -> String {
     let seconds = (now().0 as i64 - time.0 as i64) / 1_000_000;
     match seconds.abs() {

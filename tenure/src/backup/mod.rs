@@ -1,5 +1,5 @@
-//! `tenure backup`: what the continuous backup has, and restores from it. Only `restore --prefix`
-//! needs a cluster.
+//! `tenure backup`: inspects the continuous backup and restores from it. Only `restore --prefix`
+//! needs a running cluster.
 
 mod changes;
 mod list;
@@ -99,14 +99,14 @@ impl Source {
 }
 
 pub(crate) fn main(command: BackupCommand) -> ExitCode {
-    // A replay takes this thread, and its downloads another one.
+    // The replay occupies this thread, so its downloads need a worker thread.
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let result = runtime.map_err(|error| format!("cannot start: {error}")).and_then(|runtime| {
         runtime.block_on(async {
             let mut terminate = signal(SignalKind::terminate())
                 .map_err(|error| format!("cannot start: {error}"))?;
-            // Dropping the command removes its temporary files.
+            // On a signal the command's future is dropped, which removes its temporary files.
             tokio::select! {
                 biased;
                 _ = tokio::signal::ctrl_c() => Err("interrupted".to_owned()),
@@ -161,7 +161,7 @@ fn now() -> Timestamp {
     Timestamp::from_unix(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
 }
 
-/// A time, a revision, a point, or `latest`.
+/// Parses the value of `--to`: a time, a revision, `TIMELINE@INDEX` or `latest`.
 fn target(text: &str) -> Result<Target, String> {
     match text.parse() {
         Ok(revision @ 1..) => Ok(revision_target(revision)),
@@ -172,7 +172,7 @@ fn target(text: &str) -> Result<Target, String> {
     }
 }
 
-/// An error, with the flag that helps.
+/// Formats an error, and appends advice on the flag or command that helps, if there is one.
 #[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
 fn explain(error: ArchiveError) -> String {
     let advice = match &error {

@@ -1,4 +1,4 @@
-//! Shows how far a replay has come, on standard error.
+//! Reports the progress of a replay on standard error.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,8 @@ use tenure_kv::Kv;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// When the last line was written. A short replay has none.
+/// A replay observer that prints the progress at most once per `INTERVAL`, so a short replay prints
+/// nothing. The field is the time of the last line, or of the start.
 pub(super) struct Progress(Instant);
 
 impl Progress {

@@ -1,5 +1,7 @@
-//! `tenure backup restore`. A data directory is made from a snapshot file, so both kinds of restore
-//! treat clients alike.
+//! `tenure backup restore`: point-in-time restore.
+//!
+//! A restore to a data directory goes through a temporary snapshot file, so it has the same effect
+//! on clients as `tenure snapshot restore`.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -16,7 +18,7 @@ use tenure_store::{RangeRequest, Snapshot};
 use super::progress::Progress;
 use super::{Source, explain, print, target};
 
-/// So many keys are read from the restored state at a time.
+/// The number of keys that are read from the restored state at a time.
 const PAGE_KEYS: i64 = 256;
 
 /// The arguments of `backup restore`.
@@ -48,7 +50,7 @@ pub(crate) struct RestoreArguments {
 
 pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     let RestoreArguments { to, source, output, member, prefix, put_back, connection } = arguments;
-    // Mistakes are reported before the replay, which may be long.
+    // Check the arguments before the replay, which may take a long time.
     if let (Target::Point(point), Some(timeline)) = (to, source.timeline)
         && point.timeline != timeline
     {
@@ -114,13 +116,13 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     print(&format!("restore the other members with --to {}\n", moment.point))
 }
 
-/// The path itself if it is a directory, or else the closest one above it. A data directory may be
-/// the only writable volume.
+/// Returns `path` if it is a directory, or else its closest existing ancestor. Temporary files are
+/// kept there, because the data directory may be the only writable volume.
 fn nearest_directory(path: &Path) -> PathBuf {
     path.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new(".")).to_owned()
 }
 
-/// The keys with a prefix, in order.
+/// Iterates over the key-value pairs whose keys have `prefix`, in key order.
 fn pairs(state: &Snapshot, prefix: &[u8]) -> impl Iterator<Item = Result<KeyValue, String>> {
     let mut next = Some(if prefix.is_empty() { vec![0] } else { prefix.to_vec() });
     let pages = std::iter::from_fn(move || {

@@ -1,4 +1,4 @@
-//! `tenure backup verify`: replays every base and the whole log, and looks for gaps.
+//! `tenure backup verify`: replays every base snapshot and the whole log, and reports gaps.
 
 use tenure_backup::{Archive, ArchiveError, Branch, Gap, Moment, ObjectError, Plan, Range};
 use tenure_server::{Recovered, StartError};
@@ -20,7 +20,8 @@ pub(super) async fn verify(source: &Source, record: bool) -> Result<(), String> 
         }
         total += failures + gaps.len();
         if record {
-            // The leader reports gaps itself. In the record, an old gap would hide new damage.
+            // Gaps are not recorded: the leader reports them itself, and in the recorded result an
+            // old gap would hide new damage.
             let recorded = archive.record_replay(branch, now(), failures == 0).await;
             recorded.map_err(|error| format!("cannot record the result: {error}"))?;
         }
@@ -32,7 +33,8 @@ pub(super) async fn verify(source: &Source, record: bool) -> Result<(), String> 
     }
 }
 
-/// Returns the number of failures. An error means that the check itself could not be made.
+/// Replays a branch from each of its base snapshots, and returns the number of replays that failed.
+/// An error means that the verification itself could not run.
 async fn verify_branch(
     source: &Source,
     archive: &Archive,
@@ -78,13 +80,18 @@ async fn verify_branch(
     Ok(failures)
 }
 
-/// The state hash covers the checksums of the values, which are only compared when a value is read.
+/// Reads every value of the replayed state to detect corruption, and returns the moment that the
+/// replay reached.
+///
+/// The state hash covers only the checksums of the values, and a value is compared with its
+/// checksum only when it is read.
 fn read_values(recovered: &Recovered) -> Result<Moment, String> {
     let unreadable = recovered.state().records().find_map(|(_, event)| event.kv.value.read().err());
     unreadable.map_or(Ok(recovered.moment), |error| Err(format!("a value cannot be read: {error}")))
 }
 
-/// Whether the timeline now begins after a base, because the leader has deleted it meanwhile.
+/// Whether the leader has deleted the base snapshot `base` since the catalog was read, so that the
+/// timeline now begins after it.
 async fn has_expired(archive: &Archive, base: Moment) -> Result<bool, String> {
     let catalog = archive.catalog().await.map_err(explain)?;
     let oldest =

@@ -1,7 +1,7 @@
-//! The members as processes: start, monitoring, stop.
+//! Starts, monitors and stops the members' processes.
 //!
-//! The standard input of each member is a pipe, and this process holds the other end. When that is
-//! closed, on purpose or because this process is gone, the member stops cleanly.
+//! The standard input of each member is a pipe whose write end this process holds. When the pipe is
+//! closed, deliberately or because this process has died, the member shuts down gracefully.
 
 use std::env;
 use std::fs::File;
@@ -17,23 +17,26 @@ use tokio::task::JoinSet;
 
 use super::plan::{MemberPlan, Plan};
 
-/// A member that takes longer to stop is killed, which loses no acknowledged write.
+/// Timeout for a graceful shutdown. A member that takes longer is killed, which loses no
+/// acknowledged write.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How much of the end of a log is searched for the last line.
+/// The number of bytes at the end of a log file that are searched for its last line.
 const LOG_TAIL_BYTES: u64 = 4096;
 
 /// The processes of all members.
 pub(crate) struct Members<'a> {
     plan: &'a Plan,
     initial_cluster: String,
-    /// One per member: the pipe that keeps it running, if it runs.
+    /// For each member, the pipe to its standard input, or `None` if it is not running. Closing the
+    /// pipe stops the member.
     lifelines: Vec<Option<ChildStdin>>,
-    /// Wait for the processes, and kill them if this process panics.
+    /// The tasks that wait for the processes to exit. They own the processes, which are therefore
+    /// killed if this process panics.
     waiting: JoinSet<(usize, std::io::Result<ExitStatus>)>,
 }
 
 impl<'a> Members<'a> {
-    /// No member runs yet.
+    /// Creates the members' directories, without starting any member.
     pub(crate) fn new(plan: &'a Plan) -> anyhow::Result<Members<'a>> {
         for member in &plan.members {
             member.create_directory()?;
@@ -47,7 +50,7 @@ impl<'a> Members<'a> {
         })
     }
 
-    /// Starts the members that do not run; prints a line about each.
+    /// Starts the members that are not running, and returns a line to print for each of them.
     pub(crate) fn start_missing(&mut self) -> anyhow::Result<Vec<String>> {
         let mut lines = Vec::new();
         for (position, member) in self.plan.members.iter().enumerate() {
@@ -81,8 +84,8 @@ impl<'a> Members<'a> {
             ])
             .args(["--initial-cluster", &self.initial_cluster])
             .args(["--initial-cluster-token", "tenure-dev"])
-            // Ctrl-C in the terminal is meant only for this process; the members are stopped
-            // through their pipes.
+            // A separate process group keeps the terminal's Ctrl-C from reaching the members, which
+            // are stopped through their pipes.
             .process_group(0)
             .kill_on_drop(true)
             .stdin(Stdio::piped())
@@ -91,7 +94,8 @@ impl<'a> Members<'a> {
         Ok(command)
     }
 
-    /// Waits until a member dies, and reports what is known about it.
+    /// Waits until a member exits, and returns a message with its exit status and the last line of
+    /// its log.
     pub(crate) async fn next_death(&mut self) -> String {
         let Some(ended) = self.waiting.join_next().await else {
             return std::future::pending().await;
@@ -108,12 +112,13 @@ impl<'a> Members<'a> {
         format!("{} died ({how}), its log is {}{last_line}", member.name, path.display())
     }
 
-    /// Whether no member runs any more.
+    /// Whether no member is running.
     pub(crate) fn are_all_dead(&self) -> bool {
         self.lifelines.iter().all(Option::is_none)
     }
 
-    /// Stops all, and waits until they have.
+    /// Stops all members and waits for them to exit. Fails if a member exits with an error or has
+    /// to be killed.
     pub(crate) async fn stop(mut self) -> anyhow::Result<()> {
         self.lifelines.clear();
         let all = async {

@@ -24,9 +24,9 @@ use tenure_ctl::options::Options;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
-/// How often the status is updated, and a dead member is restarted.
+/// Interval between status updates, and between restarts of dead members, while there is a leader.
 const TICK: Duration = Duration::from_secs(1);
-/// How often the status is updated until the first leader is elected.
+/// The shorter interval that replaces `TICK` while there is no leader.
 const FIRST_TICK: Duration = Duration::from_millis(100);
 
 /// `tenure dev`.
@@ -107,7 +107,7 @@ async fn run(arguments: &DevArguments) -> anyhow::Result<()> {
     members.stop().await
 }
 
-/// Resolves when the user wants this to end.
+/// Returns a future that resolves on SIGINT, SIGTERM or SIGHUP.
 fn interrupted() -> io::Result<impl Future<Output = ()>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -121,7 +121,8 @@ fn interrupted() -> io::Result<impl Future<Output = ()>> {
     })
 }
 
-/// The commands to paste into a shell.
+/// Returns the text printed at startup: the members, commands to paste into a shell, and the
+/// console's address.
 fn greeting(plan: &Plan, members: &str, console: &str, restarts: bool) -> String {
     let tenure = program();
     let endpoints = plan.endpoints();
@@ -153,7 +154,7 @@ fn greeting(plan: &Plan, members: &str, console: &str, restarts: bool) -> String
     )
 }
 
-/// The command that starts this program from the current directory.
+/// Returns the name or path by which a shell in the current directory can run this program.
 fn program() -> String {
     let called = env::args_os().next().unwrap_or_default();
     if !called.to_string_lossy().contains('/') {

@@ -7,19 +7,19 @@ use std::{fs, io};
 use anyhow::{Context, bail};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
-/// Each member takes three ports.
+/// The offset of the cluster's last port from its base port. Each member uses three ports.
 const LAST_PORT_OFFSET: u16 = 3 * NAMES.len() as u16 - 1;
-/// The highest first port that leaves enough ports for the others.
+/// The highest base port for which all ports of the cluster are still valid port numbers.
 pub(crate) const LAST_BASE_PORT: u16 = u16::MAX - LAST_PORT_OFFSET;
 
-/// The whole cluster.
+/// The data directory, ports and members of the development cluster.
 pub(crate) struct Plan {
     pub(crate) data: PathBuf,
     base_port: u16,
     pub(crate) members: Vec<MemberPlan>,
 }
 
-/// One member.
+/// The name, directory and ports of one member.
 pub(crate) struct MemberPlan {
     pub(crate) name: &'static str,
     pub(crate) directory: PathBuf,
@@ -40,7 +40,8 @@ impl Plan {
         Plan { data: data.to_owned(), base_port, members: members.collect() }
     }
 
-    /// One error here is better than the same error in three logs.
+    /// Checks that all ports are free, so that a conflict is reported once here instead of in three
+    /// log files.
     pub(crate) fn check_ports(&self) -> anyhow::Result<()> {
         for member in &self.members {
             for port in [member.client_port, member.peer_port, member.zookeeper_port] {
@@ -55,8 +56,11 @@ impl Plan {
         Ok(())
     }
 
-    /// The members use the peer addresses with which their data was created, whatever the flags
-    /// say.
+    /// Checks that existing data was created with the same base port, and records the port for a
+    /// new cluster.
+    ///
+    /// Members keep the peer addresses with which they were bootstrapped, regardless of their
+    /// flags.
     pub(crate) fn check_base_port(&self) -> anyhow::Result<()> {
         let data = self.data.display();
         let base_port = self.base_port;
@@ -76,21 +80,21 @@ impl Plan {
         }
     }
 
-    /// The address for clients.
+    /// The members' addresses for etcd clients, separated by commas.
     pub(crate) fn endpoints(&self) -> String {
         let endpoints =
             self.members.iter().map(|member| format!("127.0.0.1:{}", member.client_port));
         endpoints.collect::<Vec<_>>().join(",")
     }
 
-    /// The address for ZooKeeper's clients.
+    /// The members' addresses for ZooKeeper clients, separated by commas.
     pub(crate) fn connect_string(&self) -> String {
         let addresses =
             self.members.iter().map(|member| format!("127.0.0.1:{}", member.zookeeper_port));
         addresses.collect::<Vec<_>>().join(",")
     }
 
-    /// `--initial-cluster`.
+    /// The value of `--initial-cluster`.
     pub(crate) fn initial_cluster(&self) -> String {
         tenure_launcher::initial_cluster(
             self.members.iter().map(|member| (member.name, member.peer_url())),
@@ -107,12 +111,12 @@ impl MemberPlan {
         format!("http://127.0.0.1:{}", self.peer_port)
     }
 
-    /// The file of the member's log.
+    /// The path of the file that receives the member's standard error.
     pub(crate) fn log_path(&self) -> PathBuf {
         self.directory.join("log")
     }
 
-    /// Creates the directory, if it does not exist.
+    /// Creates the member's directory, if it does not exist.
     pub(crate) fn create_directory(&self) -> anyhow::Result<()> {
         let directory = &self.directory;
         fs::create_dir_all(directory)

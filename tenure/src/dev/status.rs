@@ -1,5 +1,5 @@
 //! The status of the cluster, in one line of less than 80 characters: the leader, the term, the
-//! commit index, its growth, and the members that do not answer.
+//! commit index, the revision, the write rate, and the members that do not respond.
 
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
@@ -13,7 +13,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::plan::Plan;
 
-/// A member that does not answer within this time is shown as silent.
+/// Timeout for a status request. A member that exceeds it is shown as unresponsive.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The minimum interval between lines if the output is not a terminal and only numbers have
 /// changed.
@@ -26,7 +26,7 @@ pub(crate) struct Watcher {
     has_leader: bool,
 }
 
-/// Their responses.
+/// The status of the cluster, combined from the members' responses to one poll.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Seen {
     leader: Option<&'static str>,
@@ -58,7 +58,7 @@ impl Watcher {
         self.has_leader
     }
 
-    /// Polls all members at once.
+    /// Polls all members concurrently, and returns the combined status.
     pub(crate) async fn look(&mut self) -> Seen {
         let mut asking = JoinSet::new();
         for (position, (_, client)) in self.members.iter().enumerate() {
@@ -79,8 +79,8 @@ impl Watcher {
 
     fn rate(&mut self, revision: i64) -> f64 {
         let now = Instant::now();
-        // Without a leader nothing is written: an increase then is only what a restarted member has
-        // recovered.
+        // Without a leader nothing is written: the revision then rises only because a restarted
+        // member has recovered its state.
         let last = self.has_leader.then_some((now, revision));
         match (std::mem::replace(&mut self.last, last), last) {
             (Some((then, before)), Some(_)) if revision > before => {
@@ -132,7 +132,7 @@ impl fmt::Display for Seen {
     }
 }
 
-/// The output of the status: one line that is updated on a terminal, several lines elsewhere.
+/// Prints the status. On a terminal it updates one line in place; elsewhere it appends lines.
 pub(crate) struct Display {
     is_terminal: bool,
     shown: Option<(Instant, Seen)>,
@@ -143,7 +143,7 @@ impl Display {
         Display { is_terminal: io::stdout().is_terminal(), shown: None }
     }
 
-    /// Shows the status, if it is worth a line.
+    /// Prints the status. If the output is not a terminal, does so only after a significant change.
     pub(crate) fn show(&mut self, seen: &Seen) {
         if self.is_terminal {
             write(&format!("\r\x1b[K{seen}"));
@@ -160,14 +160,14 @@ impl Display {
             || (shown.revision != seen.revision && when.elapsed() >= LINE_INTERVAL)
     }
 
-    /// Writes a permanent line.
+    /// Prints a message that the next status line does not overwrite.
     pub(crate) fn note(&self, text: &str) {
         let start = if self.is_terminal { "\r\x1b[K" } else { "" };
         write(&format!("{start}{text}\n"));
     }
 }
 
-/// A closed standard output is no reason to stop the members.
+/// Writes to standard output and ignores errors: a closed output is no reason to stop the members.
 fn write(text: &str) {
     let mut stdout = io::stdout().lock();
     let _ = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());

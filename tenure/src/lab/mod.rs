@@ -1,7 +1,8 @@
-//! `tenure lab`: the laboratory, as a page on this machine, as a directory, or one run as a file.
+//! `tenure lab`: serves the laboratory's page on this machine, exports it as a static site, or
+//! records one run as an HTML file.
 //!
-//! The engine is `tenure-lab`, which plays scenes in the simulator. This module adds the socket and
-//! the files.
+//! The engine is `tenure-lab`, which plays scenes in the simulator. This module adds the HTTP
+//! server and the file I/O.
 
 mod server;
 
@@ -18,7 +19,7 @@ use crate::stdout::{tell, write};
 
 const USUAL_PORT: u16 = 22333;
 
-/// Where the page is, unless another port is chosen.
+/// Returns the URL of the laboratory's page on the default port.
 pub(crate) fn usual_address() -> String {
     format!("http://{}:{USUAL_PORT}/", Ipv4Addr::LOCALHOST)
 }
@@ -62,7 +63,7 @@ pub(crate) struct LabArguments {
     list: bool,
 }
 
-/// Runs the command.
+/// Runs `tenure lab`.
 pub(crate) fn main(arguments: &LabArguments) -> ExitCode {
     let result = if arguments.list {
         for scene in scenes() {
@@ -90,7 +91,8 @@ pub(crate) fn main(arguments: &LabArguments) -> ExitCode {
 }
 
 impl LabArguments {
-    /// A scene by its name, or a seed.
+    /// Builds the description of the run to play from `run`, which is a scene name or a seed, and
+    /// from `--do` and `--set`.
     fn order(&self, run: &str) -> Result<Order, OrderError> {
         let source = if run.bytes().all(|byte| byte.is_ascii_digit()) { "seed" } else { "scene" };
         Order::parse([(source, run), ("do", &self.added), ("set", &self.set)])
@@ -112,7 +114,8 @@ fn tell_run(order: &Order) -> anyhow::Result<()> {
     write(text).context("cannot print")
 }
 
-/// When it was decided: a line for each moment, with the share of the branches that fail.
+/// Implements `--decide`: branches a failing run at many points in time, and prints for each point
+/// the percentage of branches that fail. The curve shows when the failure became inevitable.
 fn print_curve(order: &Order) -> anyhow::Result<()> {
     const ROUNDS: u64 = 20;
     let mut shares: BTreeMap<u64, (usize, usize)> = BTreeMap::new();
@@ -164,7 +167,7 @@ fn serve(port: u16) -> anyhow::Result<()> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start")?;
     runtime.block_on(async {
-        // Loopback only: what is served needs no protection from the people at this machine.
+        // Loopback only. Nothing that is served needs protection from local users.
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let listener = TcpListener::bind(address)
             .await

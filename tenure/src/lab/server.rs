@@ -1,8 +1,8 @@
-//! The page and its data, over HTTP, for browsers on this machine.
+//! The HTTP server for the laboratory's page and its data, for browsers on this machine.
 //!
-//! Pages of other origins can neither read nor start anything
-//! ([`local_page`](tenure_console::local_page)). Only the page itself may be opened from anywhere,
-//! because links to it are made to be sent.
+//! Pages of other origins can neither read data nor start a run
+//! ([`local_page`](tenure_console::local_page)). Only the page itself may be opened from any
+//! origin, because links to it are meant to be shared.
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,7 +16,7 @@ use tenure_lab::{Question, catalogue, page_file};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
-/// How many runs are played at the same time.
+/// Maximum concurrent simulation runs.
 const MAX_RUNS: usize = 2;
 
 struct Lab {
@@ -25,7 +25,7 @@ struct Lab {
     catalogue: OnceLock<String>,
 }
 
-/// Serves until the process ends.
+/// Serves the page and its data on `listener` until the process exits.
 pub(super) async fn run(listener: TcpListener, port: u16) -> std::io::Result<()> {
     let lab = Lab {
         names: OwnNames::at(port),
@@ -65,7 +65,8 @@ async fn ask(
 }
 
 impl Lab {
-    /// Responds with JSON that takes a while to make, or with the reason why there is none.
+    /// Runs `make` on the blocking pool, and responds with the JSON or the error message that it
+    /// returns. Rejects cross-origin requests.
     async fn work(
         &self,
         headers: &HeaderMap,
