@@ -1,7 +1,7 @@
 //! `tenure sim`: runs the simulator, with one seed to examine or many seeds to find one that fails.
 //!
-//! The simulator has one thread and no clock. This module adds threads, with one run on each at a
-//! time, the choice of seeds, the progress bar and the exit code.
+//! The simulator has one thread and no clock. This module adds parallel runs (one per thread), the
+//! choice of seeds, the progress bar and the exit code.
 
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
@@ -18,9 +18,9 @@ use tenure_sim::{
 use crate::lab;
 use crate::stdout::tell;
 
-/// How often the progress bar is updated.
+/// Interval between updates of the progress bar.
 const REDRAW: Duration = Duration::from_millis(200);
-/// The default number of seeds.
+/// The default number of seeds to run.
 const DEFAULT_SEEDS: u64 = 100;
 
 /// The arguments of `sim`.
@@ -115,7 +115,10 @@ impl Changes {
         plan
     }
 
-    /// How to replay `seed`, and how to look at it. The laboratory draws the plan of a seed itself.
+    /// Returns instructions for reproducing the run of `seed`.
+    ///
+    /// They include a link to the laboratory only if nothing is overridden, because the laboratory
+    /// derives the plan from the seed alone.
     fn how_to_see(&self, seed: u64) -> String {
         let Changes { mix, members, seconds, settings } = self;
         let is_plain =
@@ -128,7 +131,7 @@ impl Changes {
         }
     }
 
-    /// The command that replays `seed`.
+    /// Returns the shell command that replays `seed` with a trace.
     fn replay(&self, seed: u64) -> String {
         let mut command = format!("cargo run --release -- sim --seed {seed} --trace");
         match self.mix {
@@ -148,7 +151,7 @@ impl Changes {
     }
 }
 
-/// Runs the command.
+/// Runs `tenure sim`.
 pub(crate) fn main(arguments: &SimArguments) -> ExitCode {
     if let Some(name) = &arguments.exhaustive {
         return search_all(name);
@@ -192,7 +195,7 @@ fn play_one(arguments: &SimArguments, seed: u64) -> ExitCode {
     let outcome = if trace || short {
         let detail = if trace { Detail::Full } else { Detail::Short };
         let mut out = std::io::BufWriter::new(std::io::stdout());
-        // If the reader (a pager) closes the pipe, it has seen enough.
+        // Write errors are ignored: a pager may close the pipe early.
         run_traced(plan, detail, Box::new(move |line| drop(writeln!(out, "{line}"))))
     } else {
         run(plan)
@@ -215,7 +218,7 @@ fn play_one(arguments: &SimArguments, seed: u64) -> ExitCode {
     }
 }
 
-/// Looks for a smaller run that fails in the same way, and prints how to play it.
+/// Searches for a smaller run that fails in the same way, and prints how to reproduce it.
 fn shrink_failure(arguments: &SimArguments, failure: Failure) {
     std::panic::set_hook(Box::new(|_| {}));
     let seed = failure.seed;
@@ -286,7 +289,7 @@ fn play_many(arguments: &SimArguments) -> ExitCode {
         "seeds {first} to {} on {jobs} threads",
         first.saturating_add(count).saturating_sub(1)
     ));
-    // A failed assertion is reported as the failure of its seed.
+    // Silence the panic hook: a failed assertion is reported as the failure of its seed.
     std::panic::set_hook(Box::new(|_| {}));
     let began = Instant::now();
     let totals = play_on_threads(arguments, first, count, jobs, began);
@@ -349,7 +352,8 @@ fn play_on_threads(
     totals
 }
 
-/// Plays one seed after the other until none is left, or a failure stops all threads.
+/// Runs seeds on one worker thread, taking each from the shared counter, until none is left or
+/// `stop` is set.
 fn play_seeds(
     changes: &Changes,
     first: u64,
@@ -376,7 +380,7 @@ fn draw_bar(totals: &Totals, count: u64, took: Duration) {
     let _ = std::io::stderr().flush();
 }
 
-/// A different seed for each call, short enough to type.
+/// Returns an arbitrary seed, derived from the clock and short enough to type.
 fn fresh_seed() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     (since.as_millis() as u64).wrapping_mul(1_000) % 1_000_000_000_000

@@ -1,12 +1,13 @@
-//! Rewrites what etcd's parser (Go's `flag`) and the environment accept into what clap accepts.
+//! Rewrites flags in the syntax of etcd's parser (Go's `flag`), environment variables and the
+//! configuration file into arguments that clap accepts.
 //!
-//! `-name x`, `--name x`, `--name=x` are equivalent; a boolean flag never takes the next word; the
-//! last of repeated flags counts. A variable `ETCD_…` or `TENURE_…` replaces a missing flag; both
-//! together are an error, since one of them must be a mistake. A variable that matches no flag only
-//! causes a warning, since Kubernetes sets variables that begin with `ETCD_CLIENT_` for a service
-//! named `etcd-client`.
+//! `-name x`, `--name x` and `--name=x` are equivalent; a boolean flag never consumes the next
+//! word; if a flag is repeated, the last value wins. A variable `ETCD_…` or `TENURE_…` sets a flag
+//! that is not on the command line. Setting both the flag and its variable is an error, since one
+//! of them must be a mistake. A variable that matches no flag only causes a warning, since
+//! Kubernetes sets variables that begin with `ETCD_CLIENT_` for a service named `etcd-client`.
 //!
-//! [`etcd_flags`] says how flags of etcd that Tenure does not have are treated.
+//! [`etcd_flags`] defines how to treat the etcd flags that Tenure does not have.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -21,35 +22,35 @@ use super::config_file::{self, Settings};
 use super::etcd_flags::{self, Effect, EtcdFlag};
 use super::go;
 
-/// The result of the rewriting.
+/// The arguments of `serve` in the form that clap accepts, with the warnings to log about them.
 #[derive(Debug)]
 pub(crate) struct Rewritten {
     pub(crate) words: Vec<OsString>,
     pub(crate) warnings: Vec<String>,
-    /// Only the version is requested.
+    /// Whether `--version` was given, so that no member is to be started.
     pub(crate) wants_version: bool,
 }
 
-/// The prefixes of the variables: ours before etcd's.
+/// The prefixes of the environment variables, in order of precedence.
 const PREFIXES: [&str; 2] = ["TENURE_", "ETCD_"];
-/// Allows etcd to run on platforms where it is not tested.
+/// A variable that is ignored without a warning. It allows etcd to run on untested platforms.
 const IGNORED_VARIABLE: &str = "ETCD_UNSUPPORTED_ARCH";
 
-/// How a flag is supported.
+/// A flag's classification by which of the two servers, Tenure and etcd, defines it.
 #[derive(Clone, Copy)]
 enum Incarnation {
-    /// `serve` has it, and etcd may have it too.
+    /// `serve` defines the flag. `etcds` is etcd's flag of the same name, if there is one.
     Ours { is_switch: bool, etcds: Option<&'static EtcdFlag> },
-    /// Only etcd has it.
+    /// Only etcd defines the flag.
     Etcds(&'static EtcdFlag),
-    /// Neither has it.
+    /// Neither `serve` nor etcd defines the flag.
     Unknown,
 }
 
 impl Incarnation {
     fn is_switch(self) -> bool {
         match self {
-            // One that is on unless it is switched off has a value for clap, but not for etcd.
+            // A boolean flag that defaults to true takes a value in clap, but not in etcd.
             Incarnation::Ours { is_switch, etcds } => {
                 is_switch || etcds.is_some_and(EtcdFlag::is_switch)
             }
@@ -59,8 +60,8 @@ impl Incarnation {
     }
 }
 
-/// Rewrites the words after `serve`; `is_elsewhere` recognises the variables that belong to other
-/// commands.
+/// Rewrites the words after `serve`, together with the environment, into arguments for clap.
+/// `is_elsewhere` recognises the variables that belong to other commands, which are skipped.
 pub(crate) fn rewrite(
     serve: &mut Command,
     words: impl IntoIterator<Item = OsString>,
@@ -91,16 +92,16 @@ pub(crate) fn rewrite(
     parser.finish(wants_version)
 }
 
-/// The kind of a word.
+/// The outcome of parsing one word of the command line.
 enum Next {
     Flag,
-    /// A request for help, in clap's form.
+    /// A request for help, as clap spells it: `-h` or `--help`.
     Help(OsString),
 }
 
 struct Parser<'a> {
     serve: &'a mut Command,
-    /// The given flags, the last one of each, in normalised form.
+    /// The last value given for each flag, in normalised form, by flag name.
     values: BTreeMap<String, String>,
     warnings: Vec<String>,
 }
@@ -148,7 +149,8 @@ impl Parser<'_> {
         Ok(Next::Flag)
     }
 
-    /// Records a flag's value; `source` says where it was given.
+    /// Validates and records a flag's value. `source` names the flag, variable or key that gave it,
+    /// for error messages.
     fn flag(&mut self, name: &str, value: &str, source: &str) -> Result<(), clap::Error> {
         let read = match self.standing(name) {
             Incarnation::Ours { etcds: Some(flag), .. } | Incarnation::Etcds(flag) => {
@@ -209,7 +211,8 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Takes all settings from a file. As in etcd, flags and variables do not count then.
+    /// Reads all settings from a configuration file. As in etcd, flags and variables are then
+    /// ignored.
     fn file(&mut self, path: &str) -> Result<(), clap::Error> {
         if !self.values.is_empty() {
             let ignored: Vec<String> = std::mem::take(&mut self.values).into_keys().collect();
@@ -225,8 +228,8 @@ impl Parser<'_> {
             settings.map_err(|why| self.error(ErrorKind::Io, &format!("{path}: {why}")))?;
         for (name, value) in flags {
             match self.standing(&name) {
-                // A file is often shared with etcd or generated, so a missing feature does not stop
-                // the member here.
+                // A file is often generated or shared with etcd, so a key for an unsupported
+                // feature only causes a warning.
                 Incarnation::Etcds(_) => ignored.push(name),
                 _ => self.flag(&name, &value, &format!("{name} in {path}"))?,
             }
@@ -235,18 +238,20 @@ impl Parser<'_> {
             self.warnings
                 .push(format!("these keys in {path} have no effect: {}", ignored.join(", ")));
         }
-        // Unlike with flags, etcd keeps this default when the addresses to listen at are given.
+        // Unlike on the command line, etcd keeps the default advertised URLs even if the listen
+        // URLs are set.
         self.values.entry("advertise-client-urls".to_owned()).or_default();
         Ok(())
     }
 
-    /// All flags are known, each with its effective value.
+    /// Checks the recorded values against each other, and converts them to arguments for clap.
+    /// Flags that only etcd defines are ignored or rejected.
     fn finish(mut self, wants_version: bool) -> Result<Rewritten, clap::Error> {
         let given = std::mem::take(&mut self.values).into_iter();
         let mut values: BTreeMap<_, _> = given
             .map(|(name, value)| (etcd_flags::current_name(&name).to_owned(), value))
             .collect();
-        // The v2 discovery service only tells a new member of the others.
+        // v2 discovery matters only for bootstrapping, so a member with data can ignore it.
         if values.contains_key("discovery") && has_data(&values) {
             values.remove("discovery");
         }
@@ -317,7 +322,7 @@ impl Parser<'_> {
     }
 }
 
-/// Whether the member with these flags has been bootstrapped, by either program.
+/// Whether the member with these flags has already been bootstrapped, by etcd or by Tenure.
 fn has_data(values: &BTreeMap<String, String>) -> bool {
     let value = |name: &str| values.get(name).map(String::as_str).filter(|value| !value.is_empty());
     let data_dir = value("data-dir")
@@ -326,7 +331,8 @@ fn has_data(values: &BTreeMap<String, String>) -> bool {
     layout.is_etcds() || layout.is_tenures()
 }
 
-/// `INITIAL_CLUSTER` → `initial-cluster`.
+/// Converts a variable name without its prefix to a flag name: `INITIAL_CLUSTER` becomes
+/// `initial-cluster`.
 fn flag_of(variable: &str) -> String {
     variable.to_ascii_lowercase().replace('_', "-")
 }

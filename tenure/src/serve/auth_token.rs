@@ -1,5 +1,5 @@
-//! `--auth-token`: the kind of the tokens that users get, and for `jwt` the keys, in etcd's
-//! notation.
+//! Parses `--auth-token`, in etcd's notation: the type of the authentication tokens, and for `jwt`
+//! its keys and options.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -7,17 +7,18 @@ use std::time::Duration;
 
 use tenure_server::{JwtSettings, SignMethod};
 
-/// etcd's default.
+/// The default lifetime of a JWT, as in etcd.
 const DEFAULT_TTL: Duration = Duration::from_mins(5);
 
-/// The value of the flag.
+/// The parsed value of `--auth-token`.
 #[derive(Clone, Debug)]
 pub(super) struct AuthToken {
-    /// None for tokens that the members sign with a secret of their own.
+    /// The JWT settings, or `None` for simple tokens, which the members sign with their own secret.
     pub(super) jwt: Option<JwtSettings>,
-    /// False if the value is empty: users are then known only by their certificates.
+    /// Whether tokens are issued. If the flag's value is empty they are not, and users are
+    /// identified only by their certificates.
     pub(super) is_enabled: bool,
-    /// Options that have no meaning. As in etcd, they are only warned of.
+    /// The names of unrecognised options. As in etcd, they only cause a warning.
     pub(super) unknown: Vec<String>,
 }
 
@@ -65,7 +66,8 @@ fn method(name: &str) -> Result<SignMethod, String> {
     })
 }
 
-/// A token that ends before it begins is one that ends at once.
+/// Parses the option `ttl`, a duration in Go's notation. A negative value becomes zero, so tokens
+/// expire immediately.
 fn ttl(text: &str) -> Result<Duration, String> {
     let ns = tenure_ctl::duration::parse_ns(text)
         .ok_or_else(|| format!("ttl={text}: expected a duration such as 10m"))?;

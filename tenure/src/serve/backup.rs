@@ -7,7 +7,7 @@ use clap::Args;
 use tenure_backup::{Archive, Encryption, Settings};
 use tenure_server::BackupConfig;
 
-/// The longest retention or interval.
+/// The maximum of `--backup-retention` and `--backup-interval`, in days.
 const MAX_DAYS: u64 = 36_500;
 
 /// Flags of `serve`.
@@ -39,8 +39,10 @@ pub(super) struct BackupArguments {
 }
 
 impl BackupArguments {
-    /// None without a URL. It reads the key, and does not contact the bucket: a member must start
-    /// while that is down.
+    /// Returns the backup configuration, or `None` without `--backup-url`.
+    ///
+    /// Reads the key file but does not contact the bucket: a member must be able to start while the
+    /// bucket is unreachable.
     pub(super) fn config(&self) -> Result<Option<BackupConfig>, String> {
         if self.backup_url.is_empty() {
             let is_meant = self.backup_key_file.is_some() || self.backup_unencrypted;
@@ -62,7 +64,7 @@ impl BackupArguments {
     }
 }
 
-/// The archive of the flags `--backup-url` and `--backup-key-file`.
+/// Opens the backup archive that `--backup-url` and `--backup-key-file` specify.
 pub(crate) fn open_archive(url: &str, key_file: Option<&Path>) -> Result<Archive, String> {
     let read = |path: &Path| {
         let keys = std::fs::read(path).map_err(|error| error.to_string());
@@ -80,7 +82,8 @@ fn byte_count(text: &str) -> Result<u64, &'static str> {
         .ok_or("it must be a positive number of bytes without a unit, such as 1073741824 for 1 GiB")
 }
 
-/// A duration in Go's notation, or in days.
+/// Parses a duration in Go's notation or in days (`30d`), which must be between `min` and
+/// `MAX_DAYS`.
 fn duration(text: &str, min: Duration) -> Result<Duration, String> {
     let days = text.strip_suffix('d').and_then(|days| days.parse::<u16>().ok());
     let other = || {

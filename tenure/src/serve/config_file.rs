@@ -1,13 +1,13 @@
 //! `--config-file`: translates etcd's configuration file into flags.
 //!
 //! Most keys are the names of flags; some flags are in nested blocks instead, and some cannot be
-//! set in a file. As in etcd, the case of a key does not matter and an unknown key is no error.
-//! Here it causes a warning.
+//! set in a file. As in etcd, keys are case-insensitive and an unknown key is not an error, but
+//! Tenure logs a warning for it.
 
 use super::etcd_flags::{DROPPED, EtcdFlag, Kind};
 use super::yaml::{self, Value};
 
-/// The keys in blocks, with their flags.
+/// The dotted paths of the keys in nested blocks, each with the flag that it sets.
 const NESTED: [(&str, &str); 41] = [
     ("client-transport-security.cert-file", "cert-file"),
     ("client-transport-security.key-file", "key-file"),
@@ -28,7 +28,8 @@ const NESTED: [(&str, &str); 41] = [
     ("peer-transport-security.allowed-cn", "peer-cert-allowed-cn"),
     ("peer-transport-security.allowed-hostname", "peer-cert-allowed-hostname"),
     ("peer-transport-security.skip-client-san-verification", "peer-skip-client-san-verification"),
-    // Fields of etcd's configuration without a name for YAML: the only way to set a CRL in a file.
+    // Fields of etcd's configuration that have no YAML name. They are the only way to set a CRL in
+    // a file.
     ("clienttlsinfo.crlfile", "client-crl-file"),
     ("clienttlsinfo.allowedcn", "client-cert-allowed-cn"),
     ("clienttlsinfo.allowedhostname", "client-cert-allowed-hostname"),
@@ -56,7 +57,7 @@ const NESTED: [(&str, &str); 41] = [
     ("discovery-config.client.auth.password", "discovery-password"),
 ];
 
-/// Other flags that etcd does not take from a file.
+/// The flags that etcd accepts on the command line but not in a configuration file.
 const ONLY_FLAGS: [&str; 6] = [
     "config-file",
     "discovery-fallback",
@@ -66,20 +67,24 @@ const ONLY_FLAGS: [&str; 6] = [
     "version",
 ];
 
-/// Precedes each name in a list of allowed names, which may be empty or contain a comma. No command
-/// line can contain it.
+/// The separator that precedes each name when a file's list of allowed certificate names becomes a
+/// flag value.
+///
+/// A comma would not do, because a name may be empty or contain one. NUL cannot occur on a command
+/// line.
 pub(super) const EXACT_ITEM: char = '\0';
 
-/// What a file says.
+/// The contents of a configuration file, translated into flags.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(super) struct Settings {
-    /// The flags that it stands for, with their values.
+    /// The flags that the file sets, as pairs of name and value.
     pub(super) flags: Vec<(String, String)>,
-    /// The keys without effect.
+    /// The keys in the file that have no effect.
     pub(super) ignored: Vec<String>,
 }
 
-/// Reads a file. `is_flag` recognises the flags of either server.
+/// Parses the text of a configuration file. `is_flag` returns whether Tenure or etcd has a flag of
+/// a given name.
 pub(super) fn read(text: &str, is_flag: &dyn Fn(&str) -> bool) -> Result<Settings, String> {
     let mut settings = Settings::default();
     settings.block("", &yaml::parse(text)?, is_flag)?;
@@ -87,7 +92,8 @@ pub(super) fn read(text: &str, is_flag: &dyn Fn(&str) -> bool) -> Result<Setting
 }
 
 impl Settings {
-    /// Reads a mapping; `prefix` is empty, or its path and a dot.
+    /// Adds the settings of a YAML mapping. `prefix` is empty at the top level, or else the
+    /// mapping's path followed by a dot.
     fn block(
         &mut self,
         prefix: &str,
@@ -118,7 +124,8 @@ impl Settings {
                 if is_null || is_default(flag, &value) {
                     continue;
                 }
-                // Of two lists of allowed names, the one that is dropped may be the stricter.
+                // Reject a second list of allowed names: ignoring either list could drop the
+                // stricter one.
                 if flag.contains("-allowed-")
                     && self.flags.iter().any(|(earlier, _)| earlier == flag)
                 {
@@ -139,7 +146,8 @@ impl Settings {
     }
 }
 
-/// The flag that a key would stand for.
+/// Returns the name of the flag that the key at `path` would set, or `None` if etcd does not read
+/// that flag from this key. The flag need not exist.
 fn flag_of(path: &str) -> Option<&str> {
     if let Some((_, flag)) = NESTED.iter().find(|(nested, _)| *nested == path) {
         return Some(flag);
@@ -162,7 +170,8 @@ fn is_default(flag: &str, value: &str) -> bool {
     }
 }
 
-/// A value as on the command line.
+/// Formats a YAML value as the command-line value of `flag`. Returns `None` for a mapping, or for a
+/// list with nested collections.
 fn text_of(flag: &str, value: &Value) -> Option<String> {
     let kind = EtcdFlag::named(flag).map(|flag| flag.kind);
     // In the file, a duration is a number of nanoseconds.
@@ -170,7 +179,7 @@ fn text_of(flag: &str, value: &Value) -> Option<String> {
     match value {
         Value::Null => Some(String::new()),
         Value::Integer(number) => Some(format!("{number}{unit}")),
-        // Helm and other tools that go through JSON write large integers like this.
+        // Helm and other tools that convert through JSON write large integers as floats.
         Value::Float(number) if !matches!(kind, Some(Kind::Text)) => {
             Some(format!("{number}{unit}"))
         }

@@ -1,5 +1,6 @@
 //! Finds the members of a new cluster without `--initial-cluster`: in DNS, or in another cluster
-//! (etcd's v3 discovery). Or has a running cluster add this member.
+//! (etcd's v3 discovery). Also lets a member add itself to a running cluster
+//! (`--discovery-join-endpoints`).
 
 use std::time::Duration;
 
@@ -72,7 +73,8 @@ pub(super) struct DiscoveryArguments {
     discovery_password: String,
 }
 
-/// A duration in Go's notation; zero or less is no limit.
+/// Parses a timeout in Go's notation. Zero or less means no timeout, which is represented as one
+/// year.
 fn timeout(text: &str) -> Result<Duration, String> {
     let ns =
         tenure_ctl::duration::parse_ns(text).ok_or_else(|| format!("invalid duration {text:?}"))?;
@@ -84,7 +86,8 @@ fn timeout(text: &str) -> Result<Duration, String> {
 }
 
 impl DiscoveryArguments {
-    /// Whether discovery is asked for, in place of `--initial-cluster`.
+    /// Whether DNS or v3 discovery is used in place of `--initial-cluster`. Fails if the flags
+    /// conflict or are incomplete.
     pub(super) fn is_used(&self, has_initial_cluster: bool) -> Result<bool, ConfigError> {
         let has_domain = !self.discovery_srv.is_empty();
         let has_service = self.discovery_endpoints.is_some();
@@ -128,7 +131,8 @@ impl DiscoveryArguments {
             }
         }
         if let Some(endpoints) = &self.discovery_endpoints {
-            // As in etcd, the token also distinguishes the ids of this cluster.
+            // As in etcd, the discovery token is also the cluster token, which makes this cluster's
+            // ids unique.
             config.initial_cluster_token = Some(self.discovery_token.clone());
             let entries: Vec<String> =
                 urls.iter().map(|url| format!("{}={url}", config.name)).collect();
@@ -154,9 +158,9 @@ impl DiscoveryArguments {
                 members,
                 "found the initial cluster by DNS discovery"
             );
-            // Anybody can get a certificate of a public CA for some host, and DNS responses can be
-            // forged. As in etcd, the members that they name must prove that they belong to the
-            // domain.
+            // Anybody can get a certificate from a public CA for some host, and DNS responses can
+            // be forged. So, as in etcd, the members in the SRV records must present a certificate
+            // for the discovery domain.
             if config.peer_tls.trusted_ca_file.is_none() {
                 config.peer_tls.server_name = Some(self.discovery_srv.clone());
             }

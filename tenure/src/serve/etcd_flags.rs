@@ -1,28 +1,28 @@
-//! The flags of etcd 3.4 to 3.7, with the formats of their values, and how Tenure treats those that
-//! it does not have itself.
+//! The flags of etcd 3.4 to 3.7, with the formats of their values, and the treatment of the flags
+//! that Tenure does not implement.
 //!
-//! A flag without effect in Tenure is accepted, so that existing manifests work; its value is still
-//! checked, since a typing error is an error with either server. A flag for a missing feature
-//! (distributed tracing, say) is refused with any value that asks for the feature: a member that
-//! starts without it would be worse than one that does not start. It is accepted with a value that
-//! asks for nothing, or for what Tenure does anyway.
+//! A flag that has no effect in Tenure is accepted, so that existing manifests work. Its value is
+//! still validated, so that a typo is an error with either server. A flag for an unsupported
+//! feature (distributed tracing, say) is rejected if its value enables the feature: starting
+//! without the feature would be worse than not starting. Such a flag is accepted if its value
+//! enables nothing, or selects what Tenure does anyway.
 
 use super::go;
 use super::log_outputs::{self, DEFAULT_OUTPUTS, DEFAULT_ROTATION};
 
-/// A flag of etcd.
+/// An etcd flag: its name, the format of its value, and its effect in Tenure.
 pub(crate) struct EtcdFlag {
     pub(crate) name: &'static str,
     pub(crate) kind: Kind,
     pub(crate) effect: Effect,
 }
 
-/// The format of a value.
+/// The format of a flag's value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
-    /// Needs no value, and takes one only after a `=`.
+    /// A boolean. The value is optional, and must be attached with `=`.
     Bool,
-    /// Like `Bool`, with any value: a flag that etcd itself ignores.
+    /// Like `Bool`, but any value is accepted. Used for the flags that etcd itself ignores.
     Anything,
     Text,
     Unsigned {
@@ -32,22 +32,23 @@ pub(crate) enum Kind {
     Duration,
     /// URLs, separated by commas. An empty value keeps the default.
     Urls,
-    /// One of several words.
+    /// One of the given words.
     Word(&'static [&'static str]),
-    /// A list of such words, separated by commas.
+    /// One or more of the given words, separated by commas.
     Words(&'static [&'static str]),
-    /// `name=boolean`, separated by commas.
+    /// Feature gates as `name=boolean`, separated by commas.
     FeatureGates,
 }
 
-/// The effect of a flag in Tenure, unless `serve` has it.
+/// The effect of an etcd flag in Tenure.
 #[derive(Clone, Copy)]
 pub(crate) enum Effect {
-    /// Tenure has it too.
+    /// Tenure implements the flag.
     Ours,
-    /// None: it tunes etcd's internals, or cannot ask for a missing feature.
+    /// The flag is accepted and ignored: it tunes etcd's internals, or cannot enable an unsupported
+    /// feature.
     None,
-    /// None, if this is true for the value; any other value is refused.
+    /// The flag is ignored if the predicate holds for its value, and rejected otherwise.
     NoneIf(fn(&str) -> bool),
 }
 
@@ -59,7 +60,7 @@ const UINT: Kind = Kind::Unsigned { bits: 64 };
 const OFF: Effect = Effect::NoneIf(|value| go::boolean(value) == Some(false));
 const TLS_VERSIONS: &[&str] = &["", "TLS1.2", "TLS1.3"];
 
-/// The flags of etcd 3.7, in the order of its own list.
+/// The flags of etcd 3.7, in the order in which etcd lists them.
 const FLAGS: &[EtcdFlag] = &[
     // Member.
     flag("data-dir", Kind::Text, Effect::Ours),
@@ -140,7 +141,7 @@ const FLAGS: &[EtcdFlag] = &[
     flag("peer-cert-allowed-cn", Kind::Text, Effect::Ours),
     flag("peer-cert-allowed-hostname", Kind::Text, Effect::Ours),
     flag("cipher-suites", Kind::Text, Effect::Ours),
-    // A member's certificate is accepted from any address.
+    // With this flag, a member's certificate is accepted from any address.
     flag("peer-skip-client-san-verification", Kind::Bool, Effect::Ours),
     flag("tls-min-version", Kind::Word(TLS_VERSIONS), Effect::Ours),
     flag("tls-max-version", Kind::Word(TLS_VERSIONS), Effect::Ours),
@@ -210,7 +211,7 @@ const FLAGS: &[EtcdFlag] = &[
 /// The flags of earlier versions that etcd 3.7 does not have under any name.
 pub(crate) const DROPPED: &[EtcdFlag] = &[
     flag("debug", Kind::Bool, Effect::None),
-    // A member that has data ignores it: see `arguments`.
+    // Ignored on a member that already has data: see `arguments`.
     flag("discovery", Kind::Text, Effect::NoneIf(str::is_empty)),
     flag("discovery-proxy", Kind::Text, Effect::None),
     flag("enable-v2", Kind::Bool, OFF),
@@ -231,7 +232,8 @@ pub(crate) const DROPPED: &[EtcdFlag] = &[
     flag("proxy-write-timeout", UINT, Effect::None),
 ];
 
-/// The flags that began with `experimental-` before etcd 3.6. Both names have the same effect.
+/// The flags that had the prefix `experimental-` before etcd 3.6. They are accepted with or without
+/// it.
 const GRADUATED: [&str; 19] = [
     "backend-bbolt-freelist-type",
     "bootstrap-defrag-threshold-megabytes",
@@ -254,7 +256,7 @@ const GRADUATED: [&str; 19] = [
     "watch-progress-notify-interval",
 ];
 
-/// The name that a flag has in etcd 3.7.
+/// Returns a flag's name in etcd 3.7, by removing `experimental-` from the flags in `GRADUATED`.
 pub(crate) fn current_name(name: &str) -> &str {
     name.strip_prefix("experimental-").filter(|name| GRADUATED.contains(name)).unwrap_or(name)
 }
@@ -262,8 +264,8 @@ pub(crate) fn current_name(name: &str) -> &str {
 const V2_STAGES: &[&str] =
     &["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
 
-/// The feature gates of etcd 3.7. One of them has a visible effect; the others choose between
-/// equivalent implementations, or enable checks that Tenure always makes.
+/// The feature gates of etcd 3.7. Only `LOCAL_ADDRESS` has a visible effect; the other gates choose
+/// between equivalent implementations, or enable checks that Tenure always makes.
 const FEATURES: [&str; 11] = [
     "AllAlpha",
     "AllBeta",
@@ -277,27 +279,29 @@ const FEATURES: [&str; 11] = [
     "StopGRPCServiceOnDefrag",
     "TxnModeWriteWithSharedBuffer",
 ];
-/// Makes etcd connect to peers from its advertised address.
+/// The feature gate that makes etcd connect to peers from its advertised address. Tenure does not
+/// support it.
 const LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
 
 impl EtcdFlag {
-    /// The flag of that name.
+    /// Looks up an etcd flag by its current or former name.
     pub(crate) fn named(name: &str) -> Option<&'static EtcdFlag> {
         FLAGS.iter().chain(DROPPED).find(|flag| flag.name == current_name(name))
     }
 
-    /// Whether it needs no value, and so never takes the next word.
+    /// Whether the flag needs no value, and so never consumes the next word.
     pub(crate) fn is_switch(&self) -> bool {
         matches!(self.kind, Kind::Bool | Kind::Anything)
     }
 
-    /// The value in normalised form, or why it is invalid.
+    /// Validates a value of this flag. Returns it in normalised form, or the reason why it is
+    /// invalid.
     pub(crate) fn read(&self, value: &str) -> Result<String, String> {
         let same = |is_one: bool, why: &str| {
             if is_one { Ok(value.to_owned()) } else { Err(why.to_owned()) }
         };
         match self.kind {
-            // URLs of flags that Tenure has are parsed elsewhere.
+            // URLs are validated later, by the parsers of the flags of `serve`.
             Kind::Anything | Kind::Text | Kind::Urls => Ok(value.to_owned()),
             Kind::Bool => match go::boolean(value) {
                 Some(value) => Ok(value.to_string()),
@@ -327,7 +331,8 @@ impl EtcdFlag {
     }
 }
 
-/// The named features, and whether each is enabled; the last mention of each counts.
+/// Parses `--feature-gates` into the gates that it names, each with whether it is enabled. If a
+/// gate is repeated, the last value wins.
 fn features(text: &str) -> Result<Vec<(&str, bool)>, String> {
     let mut features: Vec<(&str, bool)> = Vec::new();
     for part in text.split(',').filter(|part| !part.is_empty()) {
@@ -352,11 +357,12 @@ fn are_no_features(text: &str) -> bool {
         |name: &str| features.iter().find(|(known, _)| *known == name).map(|(_, value)| *value);
     let all = said("AllAlpha").unwrap_or(false);
     let wants = |name: &str| said(name).unwrap_or(all);
-    // etcd's own condition is the second one.
+    // The second condition is a rule that etcd enforces too.
     !wants(LOCAL_ADDRESS) && (!wants("LeaseCheckpointPersist") || wants("LeaseCheckpoint"))
 }
 
-/// Checks combinations of values; `value_of` returns the value given for a flag.
+/// Checks the constraints that go beyond the format of a single value, and returns a message for
+/// the first violation. `value_of` returns the value given for a flag.
 pub(crate) fn contradiction<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Option<String> {
     let is_positive = |value| tenure_ctl::duration::parse_ns(value).is_none_or(|ns| ns > 0);
     if let Some(value) = value_of("compact-hash-check-time").filter(|value| !is_positive(value)) {
@@ -367,7 +373,7 @@ pub(crate) fn contradiction<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> O
     if !max.is_empty() && min > max {
         return Some(format!("min version ({min}) is greater than max version ({max})"));
     }
-    // Without rotation its settings may be anything, as in etcd.
+    // As in etcd, the rotation settings are validated only if rotation is enabled.
     let rotation = (value_of("enable-log-rotation") == Some("true"))
         .then(|| value_of("log-rotation-config-json").unwrap_or(DEFAULT_ROTATION));
     log_outputs::outputs(value_of("log-outputs").unwrap_or(DEFAULT_OUTPUTS), rotation).err()

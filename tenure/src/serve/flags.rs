@@ -1,5 +1,5 @@
-//! The flags of `serve`, with etcd's names, defaults and texts, and their conversion to the
-//! settings of a member.
+//! The flags of `serve`, with etcd's names, defaults and messages, and their conversion to a
+//! member's configuration.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -19,14 +19,17 @@ use super::zookeeper::ZooKeeperArguments;
 
 const DEFAULT_TOKEN_TTL_S: u64 = 300;
 
-/// etcd's default addresses for clients and peers.
+/// The default URL for client traffic, as in etcd.
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
+/// The default URL for peer traffic, as in etcd.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
-/// No limit, as in etcd: clients queue further requests behind it, so long-lived streams would
-/// block them forever. The memory limit for clients bounds the requests of a connection.
+/// The default of `--max-concurrent-streams`: no limit, as in etcd.
+///
+/// Clients queue the requests that exceed a limit, so long-lived streams could block them forever.
+/// The memory limit for clients bounds the requests of a connection instead.
 const DEFAULT_CONCURRENT_STREAMS: u32 = u32::MAX;
 
-/// What 0 stands for, as in etcd.
+/// The space quota that `--quota-backend-bytes 0` selects: 2 GiB, as in etcd.
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 const DEFAULT_SLOW_REQUEST: Duration = Duration::from_millis(300);
 const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
@@ -207,14 +210,14 @@ pub(crate) struct ServeArguments {
     pub(crate) warnings: Vec<String>,
 }
 
-/// `--auto-compaction-retention`, whose meaning depends on the mode.
+/// The value of `--auto-compaction-retention`, whose meaning depends on `--auto-compaction-mode`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Retention {
     Number(u64),
     Duration(Duration),
 }
 
-/// A number or, in Go's notation, a duration.
+/// Parses `--auto-compaction-retention`: a number, or a duration in Go's notation.
 fn retention(text: &str) -> Result<Retention, String> {
     if text.is_empty() {
         return Ok(Retention::Number(0));
@@ -232,11 +235,11 @@ enum CompactionMode {
     Revision,
 }
 
-/// How much history is kept.
+/// Combines `--auto-compaction-mode` and `--auto-compaction-retention` into the compaction policy.
 fn auto_compaction(mode: CompactionMode, retention: Retention) -> AutoCompaction {
     match (mode, retention) {
-        // etcd takes a duration for a number of nanoseconds in the other mode, which is more
-        // revisions than any history has.
+        // In revision mode, etcd reads a duration's nanoseconds as a number of revisions, which is
+        // more than any history has.
         (_, Retention::Number(0) | Retention::Duration(Duration::ZERO))
         | (CompactionMode::Revision, Retention::Duration(_)) => AutoCompaction::Off,
         (CompactionMode::Periodic, Retention::Duration(duration)) => {
@@ -251,15 +254,16 @@ fn auto_compaction(mode: CompactionMode, retention: Retention) -> AutoCompaction
     }
 }
 
-/// A duration in Go's notation. Zero or less disables pings, as in etcd.
+/// Parses a duration in Go's notation. A negative duration becomes zero, which for the keepalive
+/// flags disables pings, as in etcd.
 fn keepalive(text: &str) -> Result<Duration, String> {
     let ns =
         tenure_ctl::duration::parse_ns(text).ok_or_else(|| format!("invalid duration {text:?}"))?;
     Ok(Duration::from_nanos(u64::try_from(ns).unwrap_or(0)))
 }
 
-/// A duration in Go's notation. As in etcd, zero or less means the default, and the minimum is 100
-/// ms.
+/// Parses `--watch-progress-notify-interval`, in Go's notation. As in etcd, zero or less means the
+/// default, and the minimum is 100 ms.
 fn notify_interval(text: &str) -> Result<Duration, String> {
     const DEFAULT: Duration = Duration::from_mins(10);
     const LEAST: Duration = Duration::from_millis(100);
@@ -268,20 +272,21 @@ fn notify_interval(text: &str) -> Result<Duration, String> {
 }
 
 impl ServeArguments {
-    /// Where the log is written.
+    /// Returns the log outputs that `--log-outputs` and the rotation flags select.
     pub(super) fn log_outputs(&self) -> Result<Vec<Output>, String> {
         let rotation = self.enable_log_rotation.then_some(&*self.log_rotation_config_json);
         log_outputs::outputs(&self.log_outputs, rotation)
     }
 
-    /// Options of `--auth-token` that have no meaning.
+    /// The names of the unrecognised options in `--auth-token`.
     pub(super) fn unknown_token_options(&self) -> &[String] {
         &self.auth_token.unknown
     }
 
-    /// The settings from the flags, or an error if a required flag is missing.
+    /// Converts the flags to a member's configuration. Fails if a required flag is missing, or if
+    /// the discovery or backup flags are invalid.
     pub(crate) fn config(&self) -> Result<Config, ConfigError> {
-        // Otherwise clients would be sent to an address where no server listens.
+        // Otherwise the member would advertise the default URL, on which it may not listen.
         if self.listen_client_urls.is_some() && self.advertise_client_urls.is_none() {
             return Err(ConfigError::NothingAdvertised);
         }
@@ -384,8 +389,8 @@ impl ServeArguments {
     }
 }
 
-/// Several URLs, separated by commas: sorted, without duplicates. An empty value means the default,
-/// as in etcd.
+/// A comma-separated list of URLs, sorted and without duplicates. An empty list means the flag's
+/// default, as in etcd.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Urls(Vec<Url>);
 
@@ -402,7 +407,7 @@ impl FromStr for Urls {
     }
 }
 
-/// Pages, or none for all.
+/// Parses `--cors` into the allowed origins. `*` gives an empty list, which allows all origins.
 fn origins(text: &str) -> Result<Urls, String> {
     match text {
         "*" => Ok(Urls(Vec::new())),
@@ -411,7 +416,8 @@ fn origins(text: &str) -> Result<Urls, String> {
     }
 }
 
-/// Names of this member, or none for all.
+/// Parses `--host-whitelist` into the allowed `Host` headers. `*` or an empty value gives an empty
+/// list, which allows all hosts.
 fn hosts(text: &str) -> Vec<String> {
     if text.is_empty() || text.split(',').any(|host| host == "*") {
         return Vec::new();
@@ -434,7 +440,7 @@ pub(crate) enum LogFormat {
     Json,
 }
 
-/// `--log-level`.
+/// The value of `--log-level`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LogLevel {
     Trace,
@@ -456,13 +462,14 @@ impl ValueEnum for LogLevel {
             // An empty value also means the default in etcd.
             LogLevel::Info => PossibleValue::new("info").alias(""),
             LogLevel::Warn => PossibleValue::new("warn").alias("warning"),
-            // etcd has three levels above; here "error" is the highest.
+            // etcd has three more severe levels, which Tenure treats as "error".
             LogLevel::Error => PossibleValue::new("error").aliases(["dpanic", "panic", "fatal"]),
         })
     }
 }
 
-/// A smaller budget is a mistake of units, and would stop the puts of the whole cluster.
+/// Parses `--memory-budget-bytes`. A positive budget below 16 MiB is rejected: it is a mistake of
+/// units, and would stop puts in the whole cluster.
 fn memory_budget(text: &str) -> Result<i64, String> {
     const MIN_BYTES: i64 = 16 << 20;
     let bytes = text.parse().map_err(|_| "it must be a number of bytes".to_owned())?;

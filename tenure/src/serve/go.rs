@@ -1,6 +1,7 @@
-//! Values as Go's `flag` and `strconv` parse them, since etcd's flags are parsed by these.
+//! Parses and formats values as Go's `flag` and `strconv` packages do, since etcd uses them for its
+//! flags.
 
-/// `strconv.ParseBool`.
+/// Parses a boolean like Go's `strconv.ParseBool`.
 pub(crate) fn boolean(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
@@ -9,8 +10,8 @@ pub(crate) fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// `strconv.ParseUint` with base 0: decimal, `0x`, `0o`, `0b`, a leading `0` for octal, underscores
-/// between digits.
+/// Parses an unsigned integer of `bits` bits like Go's `strconv.ParseUint` with base 0: decimal,
+/// `0x`, `0o`, `0b`, a leading `0` for octal, and underscores between digits.
 pub(crate) fn unsigned(text: &str, bits: u32) -> Option<u64> {
     let lower = text.to_ascii_lowercase();
     let (radix, digits) = match lower.as_bytes() {
@@ -32,7 +33,7 @@ pub(crate) fn unsigned(text: &str, bits: u32) -> Option<u64> {
     u64::from_str_radix(&plain, radix).ok().filter(|&value| bits >= 64 || value >> bits == 0)
 }
 
-/// `strconv.ParseInt` with base 0 and 64 bits.
+/// Parses a 64-bit signed integer like Go's `strconv.ParseInt` with base 0.
 pub(crate) fn signed(text: &str) -> Option<i64> {
     let (is_negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
@@ -43,7 +44,8 @@ pub(crate) fn signed(text: &str) -> Option<i64> {
     i64::try_from(if is_negative { -value } else { value }).ok()
 }
 
-/// `strconv.FormatFloat` with the format `g` and the fewest digits that identify the number.
+/// Formats a number like Go's `strconv.FormatFloat` with the format `g` and the fewest digits that
+/// identify it.
 pub(crate) fn shortest(number: f32) -> String {
     let scientific = format!("{number:e}");
     match scientific.split_once('e').map(|(digits, exponent)| (digits, exponent.parse::<i32>())) {

@@ -1,5 +1,5 @@
-//! A file of the log. If it has become too long, it gets another name, with the time in it, and a
-//! new one is begun.
+//! A log file with rotation by size. A full file is renamed to a name with a timestamp, and a new
+//! file is started.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
@@ -11,10 +11,10 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 use super::log_outputs::Rotation;
 
-/// The form of the time in the name of an old file: digits, and these characters.
+/// The pattern of the timestamp in the name of a rotated file. `0` stands for any digit.
 const TIME: &str = "0000-00-00T00-00-00.000000";
 
-/// An open file.
+/// An open log file, which is rotated if `rotation` is set.
 pub(super) struct LogFile {
     path: PathBuf,
     file: File,
@@ -23,7 +23,7 @@ pub(super) struct LogFile {
 }
 
 impl LogFile {
-    /// Continues a file, or begins it.
+    /// Opens a file for appending, and creates it if it does not exist.
     pub(super) fn open(path: &Path, rotation: Option<Rotation>) -> io::Result<LogFile> {
         let file = OpenOptions::new().create(true).append(true).open(path)?;
         let length = file.metadata()?.len();
@@ -36,13 +36,14 @@ impl LogFile {
         self.remove_old(rotation)
     }
 
-    /// `etcd.log` → `etcd-2026-12-22T18-46-21.123456.log`, nearly as with etcd.
+    /// Returns the path for a file that is rotated at `time`: `etcd.log` becomes
+    /// `etcd-2026-12-22T18-46-21.123456.log`, nearly as in etcd.
     fn old_path(&self, time: &str) -> PathBuf {
         let (before, after) = self.name_parts();
         self.path.with_file_name(format!("{before}{time}{after}"))
     }
 
-    /// The name of an old file before and after the time.
+    /// Returns the parts of a rotated file's name before and after the timestamp.
     fn name_parts(&self) -> (String, String) {
         let text = |part: Option<&OsStr>| part.unwrap_or_default().to_string_lossy().into_owned();
         let extension =
@@ -64,7 +65,7 @@ impl LogFile {
                 old.push(entry.path());
             }
         }
-        // The names are in the order of time.
+        // Names sort by their timestamps, so this puts the newest file first.
         old.sort_unstable_by(|a, b| b.cmp(a));
         for (newer, path) in old.iter().enumerate() {
             let age = || fs::metadata(path).ok()?.modified().ok()?.elapsed().ok();
@@ -84,7 +85,7 @@ impl Write for LogFile {
             && self.length > 0
             && self.length + line.len() as u64 > rotation.file_bytes
         {
-            // If that fails, a file that is too long is better than none.
+            // If the rotation fails, keep writing: an oversized file is better than no log.
             let _ = self.replace(rotation);
         }
         let written = self.file.write(line)?;
@@ -97,7 +98,7 @@ impl Write for LogFile {
     }
 }
 
-/// The time in the form of [`TIME`].
+/// Returns the current time in the format of [`TIME`].
 fn now() -> String {
     let mut time = String::new();
     SystemTime.format_time(&mut Writer::new(&mut time)).expect("a text takes everything");
@@ -133,7 +134,7 @@ mod tests {
         }
         let rotation = Rotation { file_bytes: 10, max_age: None, max_backups: Some(2) };
         for number in 0..9 {
-            // Opened again and again: the length of a file that exists counts.
+            // Reopen the file each time, to check that its existing length counts.
             let mut log = LogFile::open(&path, Some(rotation)).expect("a file");
             writeln!(log, "line {number}").expect("there is space");
         }

@@ -1,5 +1,5 @@
-//! Lines of the log as JSON, with the fields that etcd's have: `level`, `ts`, `caller` and `msg`,
-//! in this order.
+//! Log lines as JSON objects, with the same leading fields as etcd's: `level`, `ts`, `caller` and
+//! `msg`, in this order.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-/// The format.
+/// A `tracing` formatter that writes each event as one line of JSON.
 pub(super) struct JsonLines;
 
 impl<S, N> FormatEvent<S, N> for JsonLines

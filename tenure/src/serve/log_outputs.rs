@@ -1,20 +1,20 @@
-//! `--log-outputs`: where the log is written, and when a file of it is replaced by a new one, in
-//! etcd's notation.
+//! Parses `--log-outputs` and `--log-rotation-config-json`, in etcd's notation.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::Value;
 
-/// etcd's defaults.
+/// The default of `--log-outputs`, as in etcd. It stands for standard error.
 pub(super) const DEFAULT_OUTPUTS: &str = "default";
+/// The default of `--log-rotation-config-json`, as in etcd.
 pub(super) const DEFAULT_ROTATION: &str =
     r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#;
 const DEFAULT_MIB: u64 = 100;
-/// Whatever else is named, nothing is written if this is.
+/// The output that disables logging. If it is listed, all other outputs are ignored.
 const NOWHERE: &str = "/dev/null";
 
-/// One place that the log is written to.
+/// A destination of log lines.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Output {
     Stderr,
@@ -22,18 +22,19 @@ pub(super) enum Output {
     File { path: PathBuf, rotation: Option<Rotation> },
 }
 
-/// When a file is replaced, and which of the old ones are kept.
+/// The rotation policy of a log file: its size limit, and the retention of rotated files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Rotation {
-    /// A longer file is replaced.
+    /// The size limit in bytes. The file is rotated before a line would make it larger.
     pub(super) file_bytes: u64,
-    /// How long old files are kept; none without end.
+    /// The maximum age of a rotated file, or `None` for no limit.
     pub(super) max_age: Option<Duration>,
-    /// How many old files are kept; none for all.
+    /// The maximum number of rotated files to keep, or `None` for no limit.
     pub(super) max_backups: Option<usize>,
 }
 
-/// Reads the two flags; `rotation` is none if files are not replaced.
+/// Parses `list`, the value of `--log-outputs`. `rotation` is the value of
+/// `--log-rotation-config-json`, or `None` if rotation is disabled.
 pub(super) fn outputs(list: &str, rotation: Option<&str>) -> Result<Vec<Output>, String> {
     let mut names: Vec<&str> = list.split(',').collect();
     names.sort_unstable();
@@ -63,7 +64,8 @@ pub(super) fn outputs(list: &str, rotation: Option<&str>) -> Result<Vec<Output>,
     names.into_iter().map(output).collect()
 }
 
-/// As in Go, the case of a key does not matter, and an unknown one is ignored.
+/// Parses `--log-rotation-config-json`. As in Go, keys are case-insensitive and unknown keys are
+/// ignored.
 fn read_rotation(json: &str) -> Result<Rotation, String> {
     let invalid = |why: &str| format!("--log-rotation-config-json: {why}");
     let settings: Value =
@@ -71,7 +73,7 @@ fn read_rotation(json: &str) -> Result<Rotation, String> {
     let settings = settings.as_object().ok_or_else(|| invalid("expected an object"))?;
     let mut rotation = Rotation { file_bytes: DEFAULT_MIB << 20, max_age: None, max_backups: None };
     for (key, value) in settings {
-        // Zero is the default, and negative numbers have no meaning.
+        // Zero selects the default. Negative numbers are treated like zero.
         let number = || {
             let number =
                 value.as_i64().ok_or_else(|| invalid(&format!("{key} must be a whole number")))?;

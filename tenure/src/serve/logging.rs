@@ -1,8 +1,8 @@
-//! The log of a server: plain text or JSON objects, on standard error or elsewhere.
+//! The server's logging: plain text or JSON, to standard error, standard output or files.
 //!
 //! A write to a full pipe or a stalled disk blocks, and no task of a member may wait for that. So a
-//! thread writes the lines, from a bounded queue. If that is full, lines are dropped, and a later
-//! line gives their number.
+//! dedicated thread writes the lines from a bounded queue. When the queue is full, lines are
+//! dropped, and a later warning reports how many.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, IsTerminal, Write};
@@ -24,34 +24,35 @@ use super::log_json::JsonLines;
 use super::log_outputs::Output;
 
 const MAX_QUEUED_LINES: usize = 4096;
-/// How long the end of the process waits for the queued lines. There may be no reader.
+/// Timeout for writing the queued lines at exit. An output may have no reader and block forever.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The log as long as the process runs.
+/// A handle to the process's logging, to change the level and to flush at exit.
 #[derive(Clone)]
 pub(crate) struct Log {
     guard: Arc<Mutex<Option<WorkerGuard>>>,
-    /// Changes its level.
+    /// The callback that changes the log level at run time.
     pub(super) on_level: OnLogLevel,
 }
 
 impl Log {
-    /// Ends the log, and waits a moment for the last lines.
+    /// Shuts down the logging thread, and waits up to `FLUSH_TIMEOUT` for it to write the queued
+    /// lines.
     pub(crate) fn flush(&self) {
         let guard = self.guard.lock().unwrap_or_else(PoisonError::into_inner).take();
         let (flushed, on_flushed) = mpsc::channel::<()>();
-        // On another thread: the guard reports its own timeout on standard output, which may be
-        // blocked too.
+        // Drop the guard on another thread: it reports its own timeout on standard output, which
+        // may be blocked too.
         let _ = thread::Builder::new().spawn(move || drop((guard, flushed)));
         let _ = on_flushed.recv_timeout(FLUSH_TIMEOUT);
     }
 }
 
-/// All outputs as one. If one of them fails, the others still get the line, and there is no other
-/// place to report it.
+/// A writer that copies each line to all outputs. A failure of one output is ignored, since there
+/// is nowhere to report it, and the other outputs still get the line.
 struct Outputs {
     writers: Vec<Box<dyn Write + Send>>,
-    /// Set when the queue exists.
+    /// The queue's counter of dropped lines. It is set once the queue has been created.
     dropped: Arc<OnceLock<ErrorCounter>>,
     reported_lines: usize,
 }
@@ -85,7 +86,8 @@ impl Write for Outputs {
         Ok(line.len())
     }
 
-    /// Called when the queue is empty, so there is space for a warning.
+    /// Logs a warning if lines were dropped since the last call. The logging thread calls this when
+    /// the queue is empty, so there is room for the warning.
     fn flush(&mut self) -> io::Result<()> {
         let dropped = self.dropped.get().map_or(0, ErrorCounter::dropped_lines);
         let lines = dropped - std::mem::replace(&mut self.reported_lines, dropped);
@@ -96,12 +98,14 @@ impl Write for Outputs {
     }
 }
 
-/// Only warnings and errors of the libraries are logged.
+/// Returns a filter that logs Tenure's crates at `level`, and dependencies no more verbosely than
+/// at `WARN`.
 fn filter(level: LevelFilter) -> Targets {
     Targets::new().with_default(level.min(LevelFilter::WARN)).with_target("tenure", level)
 }
 
-/// From now on, writes lines of at least `level` to the outputs.
+/// Installs the global logger, which writes lines of at least `level` to `outputs`, and a panic
+/// hook that logs through it.
 pub(super) fn start(outputs: &[Output], format: LogFormat, level: LogLevel) -> anyhow::Result<Log> {
     let opened = Outputs::open(outputs)?;
     let dropped = opened.dropped.clone();
@@ -128,7 +132,7 @@ pub(super) fn start(outputs: &[Output], format: LogFormat, level: LogLevel) -> a
         }
     };
     started.expect("the log is started once");
-    // The standard library's own hook would block on standard error.
+    // The default panic hook writes directly to standard error, which can block.
     panic::set_hook(Box::new(|panic| {
         let backtrace = Backtrace::capture();
         if backtrace.status() == BacktraceStatus::Captured {
@@ -137,7 +141,7 @@ pub(super) fn start(outputs: &[Output], format: LogFormat, level: LogLevel) -> a
             tracing::error!("{panic}");
         }
     }));
-    // That fails only if there is no log.
+    // The reload fails only if the subscriber no longer exists.
     let on_level = Arc::new(move |level: tracing::Level| drop(reload.reload(filter(level.into()))));
     Ok(Log { guard: Arc::new(Mutex::new(Some(guard))), on_level })
 }

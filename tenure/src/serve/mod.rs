@@ -1,7 +1,7 @@
 //! `tenure serve`: one member as a process, with etcd's flags.
 //!
-//! This module has what a process needs around [`tenure_server::serve`]: settings, a log, a runtime
-//! and signals.
+//! This module wraps [`tenure_server::serve`] with what a process needs: configuration, logging, a
+//! Tokio runtime and signal handling.
 
 pub(crate) mod arguments;
 mod auth_token;
@@ -34,10 +34,10 @@ pub(crate) use backup::open_archive;
 pub(crate) use flags::ServeArguments;
 use logging::Log;
 
-/// The exit code if the flags, or the variables that replace them, are invalid.
+/// The exit code for invalid flags or environment variables.
 pub(crate) const BAD_COMMAND_LINE: u8 = 2;
 
-/// Runs a member until it is told to stop. The exit code says whether it stopped cleanly.
+/// Runs a member until a shutdown is requested or the member fails, and returns the exit code.
 pub(crate) fn main(arguments: &ServeArguments) -> ExitCode {
     let outputs = match arguments.log_outputs() {
         Ok(outputs) => outputs,
@@ -77,7 +77,8 @@ fn main_logged(arguments: &ServeArguments, log: &Log) -> ExitCode {
         Err(error) => {
             tracing::error!("{error:#}");
             match error.downcast_ref() {
-                // As in etcd: tells the supervisor that a restart cannot succeed.
+                // As in etcd, a removed member exits with success, so that its supervisor does not
+                // restart it.
                 Some(
                     ServeError::Stopped(StopError::Removed { .. })
                     | ServeError::Start(StartError::Refused {
@@ -107,13 +108,15 @@ fn run(arguments: &ServeArguments, log: &Log) -> anyhow::Result<()> {
             .await
             .map_err(anyhow::Error::from)
     });
-    // Only reads that no client waits for still run.
+    // The only blocking tasks left are reads that no client waits for.
     runtime.shutdown_background();
     result
 }
 
-/// On two cores a second thread only takes time from the log's thread; more cores are shared with
-/// the other processes of a machine.
+/// Builds the Tokio runtime, by default with one worker thread for every two cores.
+///
+/// On two cores, a second worker would only take CPU time from the WAL thread. A larger machine
+/// shares its cores with other processes.
 fn runtime(worker_threads: Option<u16>) -> io::Result<Runtime> {
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
     let threads = worker_threads.map_or(cores / 2, usize::from);

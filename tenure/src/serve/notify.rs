@@ -12,11 +12,12 @@ use std::sync::Arc;
 use tenure_server::{OnPhase, Phase};
 
 const VARIABLE: &str = "NOTIFY_SOCKET";
-/// How much longer the start of a member that is catching up may take, counted from its last
-/// report: more than the time until the next report.
+/// The extension of systemd's start timeout, in microseconds, that each progress report of a member
+/// that is catching up requests. It exceeds the interval between reports.
 const EXTENSION_US: u64 = 60_000_000;
 
-/// Notifies systemd, if it has started this process.
+/// Returns a callback that reports the member's phase to systemd. It does nothing unless
+/// `NOTIFY_SOCKET` is set.
 pub(crate) fn systemd() -> OnPhase {
     let socket = env::var_os(VARIABLE).filter(|name| !name.is_empty());
     Arc::new(move |phase| {
@@ -40,7 +41,7 @@ fn state(phase: &Phase) -> String {
 
 fn send(name: &OsString, state: &str) -> io::Result<()> {
     let socket = UnixDatagram::unbound()?;
-    // A receiver that does not read must not block us.
+    // A receiver that does not read must not block the member.
     socket.set_nonblocking(true)?;
     match name.as_encoded_bytes().strip_prefix(b"@") {
         Some(name) => send_abstract(&socket, name, state)?,
@@ -49,7 +50,7 @@ fn send(name: &OsString, state: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// To an abstract socket name, which only Linux has.
+/// Sends `state` to a Unix socket in the abstract namespace, which only Linux has.
 #[cfg(target_os = "linux")]
 fn send_abstract(socket: &UnixDatagram, name: &[u8], state: &str) -> io::Result<usize> {
     use std::os::linux::net::SocketAddrExt;

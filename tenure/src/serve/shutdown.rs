@@ -1,4 +1,4 @@
-//! When a member has to stop: a signal, or the end of the process that started it.
+//! The triggers of a graceful shutdown: a signal, or the exit of the parent process.
 
 use std::future::Future;
 use std::io::{self, Read};
@@ -10,8 +10,10 @@ use tokio::sync::oneshot;
 
 use super::logging::Log;
 
-/// Resolves when the member has to stop cleanly. A second signal ends the process at once:
-/// acknowledged writes are safe either way.
+/// Returns a future that resolves on SIGTERM or SIGINT or, if `with_stdin` is set, when standard
+/// input is closed.
+///
+/// A further signal then ends the process immediately. Acknowledged writes are safe either way.
 pub(crate) fn requested(with_stdin: bool, log: Log) -> io::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -40,13 +42,14 @@ async fn next(terminate: &mut Signal, interrupt: &mut Signal) -> &'static str {
 
 async fn closed(stdin: Option<oneshot::Receiver<()>>) {
     match stdin {
-        // Also closed when the thread that watches it is gone.
+        // An error means that the watching thread is gone, which counts as closed too.
         Some(stdin) => drop(stdin.await),
         None => std::future::pending().await,
     }
 }
 
-/// Watches standard input on its own thread, since a read from it cannot be cancelled.
+/// Returns a receiver that fires when standard input is closed. A dedicated thread reads the input,
+/// since such a read cannot be cancelled.
 fn stdin_closed() -> io::Result<oneshot::Receiver<()>> {
     let (closed, on_closed) = oneshot::channel();
     let watch = move || {

@@ -1,4 +1,5 @@
-//! The command lines of a table, which tests/clients/flags also runs with etcd 3.7.3.
+//! Checks the parser against tables of command lines and configuration files. tests/clients/flags
+//! runs the same command lines with etcd 3.7.3.
 
 use std::ffi::OsString;
 
@@ -8,7 +9,7 @@ use super::{ServeArguments, arguments};
 
 const TABLE: &str = include_str!("../../tests/etcd_3_7_3_flags.tsv");
 
-/// Flags that are added to a line if it does not have them.
+/// The flags that are added to each command line of the table, unless it sets them itself.
 const BASE: [&str; 7] = [
     "--name=n",
     "--data-dir=d",
@@ -19,7 +20,8 @@ const BASE: [&str; 7] = [
     "--initial-advertise-peer-urls=http://127.0.0.1:2",
 ];
 
-/// Parses the flags as for a new member.
+/// Parses and validates a command line of the table, as for a new member. Words like `NAME=value`
+/// are environment variables.
 fn read(words: &str) -> Result<(), String> {
     let words = words.replace("{c}", "1").replace("{p}", "2");
     let words =
@@ -58,7 +60,7 @@ fn command_lines_are_accepted_or_refused_as_in_the_table() {
         let mut columns = line.split('\t');
         let [_, verdict, words] = [(); 3].map(|()| columns.next().expect("three columns"));
         count += 1;
-        // If a start fails, it fails after this point.
+        // Any other verdict means that the flags are accepted, even if the start fails later.
         let is_taken = verdict != "refuses";
         match read(words) {
             Ok(()) if is_taken => {}

@@ -1,4 +1,4 @@
-//! The flags of `serve` for encryption, with etcd's names.
+//! The TLS flags of `serve`, with etcd's names.
 
 use std::path::PathBuf;
 
@@ -105,12 +105,12 @@ fn names(list: &str) -> Vec<String> {
     }
     let names: Vec<String> =
         list.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
-    // An empty list allows every name, which a flag with a value must never come to.
+    // An empty list allows every name, so a non-empty value such as "," must not produce one.
     if names.is_empty() && !list.is_empty() { vec![list.to_owned()] } else { names }
 }
 
 impl TlsArguments {
-    /// For the clients' port.
+    /// Returns the TLS settings for client connections.
     pub(crate) fn client(&self) -> TlsSettings {
         let mut settings = TlsSettings::default();
         settings.cert_file = file(&self.cert_file);
@@ -127,7 +127,7 @@ impl TlsArguments {
         settings
     }
 
-    /// For the members' port.
+    /// Returns the TLS settings for peer connections.
     pub(crate) fn peer(&self) -> TlsSettings {
         let mut settings = TlsSettings::default();
         settings.cert_file = file(&self.peer_cert_file);
@@ -145,7 +145,8 @@ impl TlsArguments {
         settings
     }
 
-    /// For both.
+    /// Returns the TLS versions, cipher suites and certificate rules, which apply to clients and
+    /// peers alike.
     pub(crate) fn protocol(&self) -> TlsProtocol {
         let oldest = self.tls_min_version.as_str();
         let newest = self.tls_max_version.as_str();

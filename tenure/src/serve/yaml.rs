@@ -1,6 +1,8 @@
 //! YAML as etcd reads it (`sigs.k8s.io/yaml`): version 1.1, in which `yes` is a boolean and `010`
-//! is eight; the first document only; merge keys; and the last of repeated keys counts. The library
-//! parses the syntax, but would resolve by version 1.2.
+//! is eight. Only the first document is read, merge keys are supported, and the last of repeated
+//! keys wins.
+//!
+//! `yaml_rust2` only parses the syntax, because it would resolve scalars by the rules of YAML 1.2.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -10,10 +12,11 @@ use yaml_rust2::scanner::TScalarStyle;
 
 use super::go;
 
-/// The deepest nesting, also through aliases.
+/// The maximum nesting depth, with aliases expanded.
 const MAX_DEPTH: usize = 64;
 
-/// A node. Aliases share it, so a document takes no more memory than its text suggests.
+/// A YAML node. Aliases share the contents of their node, so they cannot inflate a small document
+/// in memory.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Value {
     Null,
@@ -25,7 +28,7 @@ pub(super) enum Value {
     Map(Rc<BTreeMap<String, Value>>),
 }
 
-/// The first document of a text.
+/// Parses the first YAML document in `text`.
 pub(super) fn parse(text: &str) -> Result<Value, String> {
     let parser = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
     let mut loader = Loader { parser, anchors: BTreeMap::new(), deepest: 0 };
@@ -34,14 +37,15 @@ pub(super) fn parse(text: &str) -> Result<Value, String> {
 
 struct Loader<'a> {
     parser: Parser<std::str::Chars<'a>>,
-    /// The anchored nodes, with their heights.
+    /// The anchored nodes by anchor id, each with the depth of the nesting inside it.
     anchors: BTreeMap<usize, (Value, usize)>,
-    /// The greatest depth within the current node.
+    /// The greatest depth reached so far within the current node, counted from the document's root.
     deepest: usize,
 }
 
 impl Loader<'_> {
-    /// The next node; none at the end of a collection.
+    /// Parses the next node, which is at `depth`. Returns `None` at the end of a collection or
+    /// document.
     fn node(&mut self, depth: usize) -> Result<Option<Value>, String> {
         let outer = std::mem::replace(&mut self.deepest, depth);
         let too_deep = || Err("it is nested too deeply".to_owned());
@@ -91,7 +95,7 @@ impl Loader<'_> {
                 continue;
             }
             let sources = if let Value::List(sources) = value { sources } else { [value].into() };
-            // Of several mappings, the first one counts.
+            // If several merged mappings have a key, the first one wins.
             for source in sources.iter().rev() {
                 let Value::Map(source) = source else {
                     return Err("`<<` needs a mapping".to_owned());
@@ -103,7 +107,7 @@ impl Loader<'_> {
     }
 }
 
-/// The meaning of a scalar without quotes.
+/// Resolves an unquoted scalar to null, a boolean, a number or a string, by the rules of YAML 1.1.
 fn resolve(text: &str) -> Value {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => return Value::Null,
@@ -128,7 +132,8 @@ fn resolve(text: &str) -> Value {
 }
 
 impl Value {
-    /// A scalar where a string is expected.
+    /// Converts a scalar to a string, as etcd does where it expects one. Returns `None` for null
+    /// and for collections.
     pub(super) fn text(&self) -> Option<String> {
         match self {
             Value::Text(text) => Some(text.to_string()),

@@ -1,4 +1,4 @@
-//! The flags of the port for ZooKeeper's clients.
+//! The flags of `serve` that configure the ZooKeeper front end.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +76,8 @@ fn addresses(text: &str) -> Result<Addresses, String> {
         .map(Addresses)
 }
 
-/// ZooKeeper's documentation gives `jute.maxbuffer` in hexadecimal.
+/// Parses `--zookeeper-max-request-bytes`. Hexadecimal is accepted too, because ZooKeeper's
+/// documentation gives `jute.maxbuffer` that way.
 fn request_bytes(text: &str) -> Result<u32, &'static str> {
     let bytes = text
         .strip_prefix("0x")
