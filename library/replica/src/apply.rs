@@ -42,7 +42,8 @@ pub(crate) type Decoded<C> = Option<(ProposalId, Body<C>)>;
 /// state diverge from that of the other members.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "entry {id} of the log was written by a newer version, or by one with other commands: {why}. Start this member with that version"
+    "entry {id} of the log was written by a newer version, or by one with other commands: {why}. \
+     Start this member with that version"
 )]
 pub struct NotUnderstood {
     /// The index and term of the entry.
@@ -183,7 +184,7 @@ impl<M: StateMachine> State<M> {
                 .flatten(),
             log_hash: self.cluster.log_hash,
             proposal,
-            output: output.filter(|_| is_awaited),
+            output: if is_awaited { output } else { None },
             changes_cluster,
         })
     }
@@ -205,9 +206,10 @@ impl<M: StateMachine> State<M> {
                 match self.sessions.seen(*id, *sequence, context.index) {
                     Seen::New => None,
                     Seen::Applied(output) => {
-                        let output = output
-                            .filter(|_| context.is_awaited)
-                            .and_then(|bytes| (codec.decode)(bytes).ok());
+                        let output = match output {
+                            Some(bytes) if context.is_awaited => (codec.decode)(bytes).ok(),
+                            _ => None,
+                        };
                         Some(output.ok_or(Failure::OutputLost))
                     }
                     Seen::Expired => Some(Err(Failure::SessionExpired)),

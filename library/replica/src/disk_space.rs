@@ -13,7 +13,7 @@ use tenure_raft::{NodeId, Time};
 use crate::Options;
 
 /// The number of `space_retry_us` intervals after which a peer's report of a short disk expires.
-const BELIEVED_REPETITIONS: u64 = 4;
+const REPORT_EXPIRY_INTERVALS: u64 = 4;
 
 /// The disk space status of this member and its peers.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -200,7 +200,7 @@ impl DiskSpace {
     /// Records a peer's report of whether it lacks space.
     pub(crate) fn on_told(&mut self, now: Time, from: NodeId, is_short: bool, options: &Options) {
         if is_short {
-            self.others.insert(from, now.after(BELIEVED_REPETITIONS * options.space_retry_us));
+            self.others.insert(from, now.after(REPORT_EXPIRY_INTERVALS * options.space_retry_us));
         } else {
             self.others.remove(&from);
         }

@@ -23,7 +23,7 @@ const LATE_US: u64 = 50_000;
 #[derive(Clone, Debug)]
 pub(crate) struct FailureDetector {
     /// The minimum silence before the leader is suspected, in microseconds.
-    least_us: u64,
+    min_silence_us: u64,
     /// The longest election timeout, in microseconds. Longer silences cause an election anyway, and
     /// are not recorded.
     timeout_us: u64,
@@ -42,10 +42,10 @@ impl FailureDetector {
     pub(crate) fn new(options: &Options) -> FailureDetector {
         let timeout_us = options.election_timeout_us + options.election_spread_us;
         // At least three heartbeats must be missed. The minimum also grows with the election
-        // timeout, because an operator who raises that wants more tolerance.
-        let least_us = (options.heartbeat_interval_us * 7 / 2).max(timeout_us / 3);
+        // timeout, because raising that timeout asks for more tolerance.
+        let min_silence_us = (options.heartbeat_interval_us * 7 / 2).max(timeout_us / 3);
         FailureDetector {
-            least_us,
+            min_silence_us,
             timeout_us,
             leader: None,
             suspect: None,
@@ -86,7 +86,7 @@ impl FailureDetector {
 
     /// The time at which the leader becomes suspected, unless a message from it arrives first.
     pub(crate) fn deadline(&self) -> Time {
-        let timeout_us = self.least_us.max(MARGIN * self.longest.0);
+        let timeout_us = self.min_silence_us.max(MARGIN * self.longest.0);
         self.leader.map_or(Time::NEVER, |(_, heard_at)| heard_at.after(timeout_us))
     }
 

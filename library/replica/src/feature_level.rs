@@ -35,7 +35,8 @@ impl fmt::Display for FeatureLevel {
 pub enum Incompatible {
     /// The release does not support the cluster's feature level.
     #[error(
-        "the cluster uses feature level {cluster}, this member understands {own}: start it with a newer version"
+        "the cluster uses feature level {cluster}, this member understands {own}: start it with a \
+         newer version"
     )]
     TooOld {
         /// The cluster's feature level.
@@ -46,7 +47,8 @@ pub enum Incompatible {
     /// The release's command or state types are incompatible with the schema of the cluster's
     /// feature level.
     #[error(
-        "this release is incompatible with the cluster's feature level {cluster}: {why}. Start a release that the other members run"
+        "this release is incompatible with the cluster's feature level {cluster}: {why}. Start a \
+         release that the other members run"
     )]
     Types {
         /// The cluster's feature level.

@@ -123,7 +123,7 @@ mod tests {
             time: ClusterTime(0),
             payload: Payload::Command(Bytes::from(vec![0; bytes])),
         };
-        let slice = LogSlice::parse(prev, vec![entry]).expect("one entry hangs on the one before");
+        let slice = LogSlice::parse(prev, vec![entry]).expect("the entry follows the previous one");
         raft(term, Message::AppendEntries { slice, leader_commit: Index(0) })
     }
 

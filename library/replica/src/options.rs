@@ -126,8 +126,8 @@ impl Options {
 impl Options {
     /// The distance between two marks at which `LogSize` samples the size of the log, in bytes.
     pub(crate) fn log_mark_bytes(&self) -> u64 {
-        const LEAST_BYTES: u64 = 256;
-        (self.max_held_log_bytes / 4_096).min(self.catch_up_bytes / 64).max(LEAST_BYTES)
+        const MIN_BYTES: u64 = 256;
+        (self.max_held_log_bytes / 4_096).min(self.catch_up_bytes / 64).max(MIN_BYTES)
     }
 
     /// Returns the maximum size of the log that is held for a lagging follower, given the size of

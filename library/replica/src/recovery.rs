@@ -44,8 +44,9 @@ pub enum RecoveryError {
     Checkpoint(#[from] CheckpointFault),
     /// The data directory has an identity file, but no log.
     #[error(
-        "{path} has no log, but this member had one: acknowledged entries are missing. If the log is elsewhere, \
-         move it here or correct Options::log_dir. If it is lost, remove the member from the cluster, empty its data directory and add it again"
+        "{path} has no log, but this member had one: acknowledged entries are missing. If the log \
+         is elsewhere, move it here or correct Options::log_dir. If it is lost, remove the member \
+         from the cluster, empty its data directory and add it again"
     )]
     LogMissing {
         /// The directory in which the log was expected.
@@ -72,8 +73,8 @@ pub enum RecoveryError {
     },
     /// A new cluster cannot be forced from a server that is not a member.
     #[error(
-        "according to its log, this server is not a member of the cluster: it was removed, or had not caught up when it \
-         was added. It cannot form a new cluster"
+        "according to its log, this server is not a member of the cluster: it was removed, or had \
+         not caught up when it was added. It cannot form a new cluster"
     )]
     NotAMember,
 }
@@ -171,8 +172,9 @@ pub fn prepare_log<D: Disk>(
             // member.
             let path = path.display();
             Err(RecoveryError::Mismatch(format!(
-                "{path} contains a used log, but the member's identity is missing. Restore the file `identity`, or \
-                 remove the member from the cluster, empty its data directory and add it again"
+                "{path} contains a used log, but the member's identity is missing. Restore the \
+                 file `identity`, or remove the member from the cluster, empty its data directory \
+                 and add it again"
             )))
         }
     }
@@ -360,8 +362,8 @@ pub fn recover<M: StateMachine, D: Disk>(
     let last_index = entries.last().map_or(last_included, |entry| entry.id).index;
     if state.has_stored(last_index.next()) {
         return Err(RecoveryError::Mismatch(format!(
-            "the state machine has applied more than the {} entries of the log. If the data directory was emptied, empty the \
-             state machine's storage too",
+            "the state machine has applied more than the {} entries of the log. If the data \
+             directory was emptied, empty the state machine's storage too",
             last_index.0
         )));
     }

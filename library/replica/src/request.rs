@@ -70,7 +70,8 @@ pub enum Failure {
     NoSpace,
     /// Not executed: the command needs a higher feature level than the cluster has.
     #[error(
-        "the command needs a higher feature level, which the cluster gets when all members run the same new release"
+        "the command needs a higher feature level, which the cluster gets when all members run \
+         the same new release"
     )]
     Unsupported,
     /// Not executed: the command cannot be encoded, or its encoding cannot be decoded.

@@ -57,7 +57,8 @@ pub(crate) fn choose(
     let data: BTreeSet<u64> = reports().map(|(_, it)| it.digest.data_hash).collect();
     let agreed =
         data.iter().copied().find(|&hash| is_quorum(witnesses(&|it| it.data_hash == hash)));
-    let (data_hash, is_confirmed) = match (agreed, data.first().filter(|_| data.len() == 1)) {
+    let unanimous = if data.len() == 1 { data.first() } else { None };
+    let (data_hash, is_confirmed) = match (agreed, unanimous) {
         (Some(hash), _) => (hash, true),
         (None, Some(&hash)) => (hash, is_complete),
         // No version has a quorum. Each member keeps its data, and the operator decides.

@@ -43,10 +43,13 @@ impl<M: StateMachine> State<M> {
     /// Returns the position of the state. Returns `None` until the first leader has set the history
     /// id, and any inherited state is settled.
     pub fn position(&self) -> Option<Position> {
+        if self.is_unsettled() {
+            return None;
+        }
         let is_compared =
             !self.may_have_newer_fields() && !self.has_stored(self.applied_index.next());
         Some(Position {
-            history_id: self.cluster.history_id.filter(|_| !self.is_unsettled())?,
+            history_id: self.cluster.history_id?,
             index: self.applied_index,
             log_hash: self.cluster.log_hash?,
             cursor: (M::CAPABILITIES.cursor)(&self.machine),

@@ -22,7 +22,8 @@ pub enum CheckpointFault {
     },
     /// [`StateMachine::save`](crate::StateMachine::save) failed. The checkpoint is discarded.
     #[error(
-        "the state machine cannot save a snapshot: {why}. The previous checkpoint and the log are unchanged"
+        "the state machine cannot save a snapshot: {why}. The previous checkpoint and the log are \
+         unchanged"
     )]
     Save {
         /// The state machine's error message.
@@ -30,8 +31,9 @@ pub enum CheckpointFault {
     },
     /// [`StateMachine::load`](crate::StateMachine::load) failed.
     #[error(
-        "the state machine cannot load the snapshot in {}: {why}. The file is intact: start this member with a version that \
-         can read it", path.display()
+        "the state machine cannot load the snapshot in {}: {why}. The file is intact: start this \
+         member with a version that can read it",
+        path.display()
     )]
     Load {
         /// The path of the checkpoint's file or directory.
@@ -41,8 +43,10 @@ pub enum CheckpointFault {
     },
     /// The newest checkpoint is corrupt.
     #[error(
-        "checkpoint {} is damaged ({why}): this member cannot start from it. Remove the member from the \
-         cluster, empty its data directory and add it again; the others will send it the state", path.display()
+        "checkpoint {} is damaged ({why}): this member cannot start from it. Remove the member \
+         from the cluster, empty its data directory and add it again; the others will send it the \
+         state",
+        path.display()
     )]
     Damaged {
         /// The path of the corrupt file.

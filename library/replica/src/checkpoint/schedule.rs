@@ -9,7 +9,7 @@ use tenure_raft::{Index, Time};
 use crate::Options;
 
 /// The maximum number of times that the retry delay doubles after failed checkpoints.
-const MOST_DOUBLINGS: u32 = 5;
+const MAX_DOUBLINGS: u32 = 5;
 
 /// The conditions that can make a checkpoint due earlier or later than usual.
 #[derive(Clone, Copy, Debug)]
@@ -119,7 +119,7 @@ impl CheckpointSchedule {
         let (covered_index, bytes, peak_bytes) = self.before;
         (self.covered_index, self.peak_bytes) = (covered_index, self.peak_bytes.max(peak_bytes));
         self.bytes_since += bytes;
-        self.not_before = now.after(options.space_retry_us << self.failures.min(MOST_DOUBLINGS));
+        self.not_before = now.after(options.space_retry_us << self.failures.min(MAX_DOUBLINGS));
         self.failures += 1;
     }
 

@@ -81,7 +81,9 @@ pub struct BootstrapFlags {
 pub enum IdentityError {
     /// The identity file has a format version that this program does not support.
     #[error(
-        "{path} has format version {found}; this program knows version {}: use the version that wrote it", FORMAT.version
+        "{path} has format version {found}; this program knows version {}: use the version that \
+         wrote it",
+        FORMAT.version
     )]
     Version {
         /// The path of the identity file.
@@ -91,8 +93,8 @@ pub enum IdentityError {
     },
     /// The identity file is corrupt.
     #[error(
-        "{path} is damaged: the member's identity is lost. Remove it from the cluster, empty its data \
-         directory and add it again"
+        "{path} is damaged: the member's identity is lost. Remove it from the cluster, empty its \
+         data directory and add it again"
     )]
     Damaged {
         /// The path of the identity file.
@@ -100,7 +102,8 @@ pub enum IdentityError {
     },
     /// The directory is not empty, but has no identity file.
     #[error(
-        "{path} is missing, but the data directory is not empty: it is not a data directory of Tenure"
+        "{path} is missing, but the data directory is not empty: it is not a data directory of \
+         Tenure"
     )]
     Missing {
         /// The expected path of the identity file.

@@ -43,8 +43,8 @@ pub enum Verdict {
 pub enum Mismatch {
     /// The cluster ids differ.
     #[error(
-        "cluster ID mismatch: {peers:x} instead of {own:x}. A member that was added must first be started with an empty data \
-         directory, and as joining an existing cluster"
+        "cluster ID mismatch: {peers:x} instead of {own:x}. A member that was added must first be \
+         started with an empty data directory, and as joining an existing cluster"
     )]
     Cluster {
         /// This member's cluster id.
@@ -65,8 +65,9 @@ pub enum Mismatch {
     StateMachine(String, String),
     /// The history ids of the two members differ, and neither history is known to be wrong.
     #[error(
-        "the two members have different histories: they belong to two clusters with one cluster ID. Stop all members of the one \
-         that is not wanted. If the other one has no quorum, restart one of its members with Options::forces_new_cluster"
+        "the two members have different histories: they belong to two clusters with one cluster \
+         ID. Stop all members of the one that is not wanted. If the other one has no quorum, \
+         restart one of its members with Options::forces_new_cluster"
     )]
     History,
     /// The clusters of the two members began with different initial states.
@@ -82,8 +83,9 @@ pub enum Mismatch {
 }
 
 /// The advice, shared by several error messages, on replacing a member whose data is unusable.
-const REPLACE: &str = "Otherwise remove this member from the cluster, empty its data directory and add it again. If the cluster has \
-    no quorum, stop all members, and restart the one with the latest data with Options::forces_new_cluster";
+const REPLACE: &str = "Otherwise remove this member from the cluster, empty its data directory \
+    and add it again. If the cluster has no quorum, stop all members, and restart the one with \
+    the latest data with Options::forces_new_cluster";
 
 /// The reason why a data directory is permanently invalid for its member. Each variant names the
 /// peer whose message revealed the fault.
@@ -92,47 +94,60 @@ const REPLACE: &str = "Otherwise remove this member from the cluster, empty its 
 pub enum IdentityFault {
     /// The member has previously run with a different data directory.
     #[error(
-        "this member has already been bootstrapped: member {:x} knows it with another data directory, so its disk was emptied or \
-         replaced. If that directory still exists, start the member on it. {REPLACE}. To restore the whole cluster from a snapshot, \
-         stop all of its old members first, and restore into new directories", .0.as_u64()
+        "this member has already been bootstrapped: member {:x} knows it with another data \
+         directory, so its disk was emptied or replaced. If that directory still exists, start \
+         the member on it. {REPLACE}. To restore the whole cluster from a snapshot, stop all of \
+         its old members first, and restore into new directories",
+        .0.as_u64()
     )]
     Wiped(NodeId),
     /// The data directory is an older copy: it lacks a start or entries that a peer has recorded.
     #[error(
-        "the data directory of this member was rolled back to an older copy: member {:x} has seen it with later data. If that data \
-         still exists, and this copy has never joined a quorum, start the member on it. {REPLACE}", .0.as_u64()
+        "the data directory of this member was rolled back to an older copy: member {:x} has seen \
+         it with later data. If that data still exists, and this copy has never joined a quorum, \
+         start the member on it. {REPLACE}",
+        .0.as_u64()
     )]
     RolledBack(NodeId),
     /// The member has applied entries that the leader does not have.
     #[error(
-        "this member's log has diverged from that of its leader, member {:x}: a member was rolled back to an older copy of its data, and \
-         has formed a quorum. Each of the two may have acknowledged writes that the other lacks, so keep both data directories. To continue \
-         with this member's data, stop all members, and restart it with Options::forces_new_cluster. {REPLACE}", .0.as_u64()
+        "this member's log has diverged from that of its leader, member {:x}: a member was rolled \
+         back to an older copy of its data, and has formed a quorum. Each of the two may have \
+         acknowledged writes that the other lacks, so keep both data directories. To continue \
+         with this member's data, stop all members, and restart it with \
+         Options::forces_new_cluster. {REPLACE}",
+        .0.as_u64()
     )]
     OtherLog(NodeId),
     /// The member was removed from the cluster.
     #[error(
-        "the member has been permanently removed from the cluster, as member {:x} reports. To add it again, empty its data \
-         directory, and start it with Options::joins_existing. If the cluster was forced from another member, this data may have writes that it lacks", .0.as_u64()
+        "the member has been permanently removed from the cluster, as member {:x} reports. To add \
+         it again, empty its data directory, and start it with Options::joins_existing. If the \
+         cluster was forced from another member, this data may have writes that it lacks",
+        .0.as_u64()
     )]
     Removed(NodeId),
     /// The member's data was wiped, and it has bootstrapped a second cluster with other members.
     #[error(
-        "this member has already been bootstrapped: member {:x} has another history, with other data at this address. One of \
-         the two clusters was bootstrapped by members that had lost their data. Keep all data directories, stop all members, restart \
-         one that has the right data with Options::forces_new_cluster, and add the others to it with empty directories", .0.as_u64()
+        "this member has already been bootstrapped: member {:x} has another history, with other \
+         data at this address. One of the two clusters was bootstrapped by members that had lost \
+         their data. Keep all data directories, stop all members, restart one that has the right \
+         data with Options::forces_new_cluster, and add the others to it with empty directories",
+        .0.as_u64()
     )]
     SecondCluster(NodeId),
     /// The member is new, and the peer's cluster began with a different initial state.
     #[error(
-        "member {:x} belongs to a cluster that began with another state. All members of a restored cluster must be restored from the \
-         same snapshot, with the same options, after all old members were stopped. Delete this data directory, and restore it again",
+        "member {:x} belongs to a cluster that began with another state. All members of a \
+         restored cluster must be restored from the same snapshot, with the same options, after \
+         all old members were stopped. Delete this data directory, and restore it again",
         .0.as_u64()
     )]
     OtherInitialState(NodeId),
     /// The member is new, and the peer's cluster runs a different state machine.
     #[error(
-        "member {:x} runs the state machine {cluster:?}, not {own:?}. Delete this data directory, and start the right program",
+        "member {:x} runs the state machine {cluster:?}, not {own:?}. Delete this data directory, \
+         and start the right program",
         by.as_u64()
     )]
     OtherStateMachine {

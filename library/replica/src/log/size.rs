@@ -44,8 +44,8 @@ impl LogSize {
     pub(crate) fn start_of(&self, covered: u64, max_bytes: u64) -> u64 {
         let above = self.marks.partition_point(|mark| mark.index <= covered);
         let Some(below) = above.checked_sub(1).map(|at| self.marks[at]) else { return covered };
-        let most_bytes = if below.index == covered { 0 } else { self.mark_bytes };
-        let end_bytes = below.bytes + most_bytes;
+        let max_gap_bytes = if below.index == covered { 0 } else { self.mark_bytes };
+        let end_bytes = below.bytes + max_gap_bytes;
         let light =
             self.marks.partition_point(|mark| mark.bytes.saturating_add(max_bytes) < end_bytes);
         self.marks.get(light).map_or(covered, |mark| mark.index.min(covered))

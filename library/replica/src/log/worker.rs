@@ -34,7 +34,7 @@ pub struct LogWorker<D: Disk> {
     waiting: Option<LogJob>,
     /// The last entry to discard in a compaction that was postponed for lack of space. A later
     /// compaction supersedes it.
-    owed_compaction: Option<EntryId>,
+    pending_compaction: Option<EntryId>,
 }
 
 /// A job that [`LogWorker::begin`] has started. Pass it to [`LogWorker::finish`] to get its result.
@@ -49,11 +49,11 @@ impl<D: ForkedDisk> LogWorker<D> {
     /// Returns a copy of the worker that uses `disk`, which must be a fork of the worker's disk.
     #[must_use]
     pub fn fork_onto(&self, disk: D) -> LogWorker<D> {
-        let LogWorker { wal, waiting, owed_compaction } = self;
+        let LogWorker { wal, waiting, pending_compaction } = self;
         LogWorker {
             wal: wal.fork_onto(disk),
             waiting: waiting.clone(),
-            owed_compaction: *owed_compaction,
+            pending_compaction: *pending_compaction,
         }
     }
 }
@@ -61,7 +61,7 @@ impl<D: ForkedDisk> LogWorker<D> {
 impl<D: Disk> LogWorker<D> {
     /// Creates the worker for an open log.
     pub fn new(wal: Wal<D>) -> LogWorker<D> {
-        LogWorker { wal, waiting: None, owed_compaction: None }
+        LogWorker { wal, waiting: None, pending_compaction: None }
     }
 
     /// Runs a job up to its fsync, which is left to [`finish`](Self::finish).
@@ -75,7 +75,7 @@ impl<D: Disk> LogWorker<D> {
     pub fn begin(&mut self, job: LogJob) -> Result<Option<Begun>, WalError> {
         let is_compaction = matches!(job, LogJob::Compact { .. });
         assert!(self.waiting.is_none() || is_compaction, "jobs of the log are done in order");
-        self.pay_compaction()?;
+        self.try_pending_compaction()?;
         match self.try_begin(job)? {
             Ok(begun) => Ok(Some(begun)),
             Err(rest) => {
@@ -123,7 +123,7 @@ impl<D: Disk> LogWorker<D> {
                 if needs_sync && let Some(appended) = self.append(written, &entries)? {
                     // The hard state is written with the first chunk, so it is repeated only if no
                     // chunk was written.
-                    let hard_state = hard_state.filter(|_| appended.is_nothing);
+                    let hard_state = if appended.is_nothing { hard_state } else { None };
                     let entries = entries[appended.entries..].to_vec();
                     return Ok(Err(LogJob::Write { hard_state, entries, token }));
                 }
@@ -134,13 +134,13 @@ impl<D: Disk> LogWorker<D> {
                 begun(LogDone::Read { to, entries }, false)
             }
             LogJob::Compact { through } => {
-                self.owed_compaction = Some(through);
-                self.pay_compaction()?;
+                self.pending_compaction = Some(through);
+                self.try_pending_compaction()?;
                 begun(LogDone::Compacted, false)
             }
             LogJob::Reset { start } => match self.wal.reset(position(start)) {
                 Ok(()) => {
-                    self.owed_compaction = None;
+                    self.pending_compaction = None;
                     begun(LogDone::Reset { start }, false)
                 }
                 Err(WalError::NoSpace { .. }) => Ok(Err(LogJob::Reset { start })),
@@ -153,10 +153,10 @@ impl<D: Disk> LogWorker<D> {
         }
     }
 
-    fn pay_compaction(&mut self) -> Result<(), WalError> {
-        if let Some(through) = self.owed_compaction {
+    fn try_pending_compaction(&mut self) -> Result<(), WalError> {
+        if let Some(through) = self.pending_compaction {
             match self.wal.compact(position(through)) {
-                Ok(()) => self.owed_compaction = None,
+                Ok(()) => self.pending_compaction = None,
                 Err(WalError::NoSpace { .. }) => {}
                 Err(error) => return Err(error),
             }

@@ -174,7 +174,8 @@ impl Shape {
             let rule = match new {
                 _ if !is_higher_level => "raise FEATURE_LEVEL",
                 Shape { has_alias: true, .. } => {
-                    "it must not be another name of a field; use #[serde(rename)] to keep the old one"
+                    "it must not be another name of a field; use #[serde(rename)] to keep the old \
+                     one"
                 }
                 Shape { is_required: true, .. } => "it needs #[serde(default)]",
                 _ => continue,
@@ -197,7 +198,10 @@ impl Shape {
     }
 
     fn decode(input: &mut &[u8], depth: usize) -> Option<Shape> {
-        let flags = input.try_get_u8().ok().filter(|_| depth <= MAX_DEPTH)?;
+        let flags = input.try_get_u8().ok()?;
+        if depth > MAX_DEPTH {
+            return None;
+        }
         let mut text = || {
             let length = input.try_get_u8().ok()?;
             String::from_utf8(input.split_off(..length.into())?.to_vec()).ok()

@@ -150,7 +150,9 @@ mod tests {
         }
 
         #[test]
-        fn decoding_arbitrary_bytes_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..99)) {
+        fn decoding_arbitrary_bytes_does_not_panic(
+            bytes in proptest::collection::vec(any::<u8>(), 0..99),
+        ) {
             let _ = MemberInfo::decode(&bytes);
         }
     }

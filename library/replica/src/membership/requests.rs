@@ -175,7 +175,8 @@ impl ChangeRequests {
     /// resent.
     pub(crate) fn next_deadline(&self, has_leader: bool, repeat_us: u64) -> Time {
         let deadlines = self.pending.values().flat_map(|pending| {
-            let repeated = pending.last_sent.filter(|_| has_leader && pending.done_at.is_none());
+            let is_repeated = has_leader && pending.done_at.is_none();
+            let repeated = if is_repeated { pending.last_sent } else { None };
             [Some(pending.deadline), repeated.map(|(at, _)| at.after(repeat_us))]
         });
         deadlines.flatten().min().unwrap_or(Time::NEVER)

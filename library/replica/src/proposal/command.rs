@@ -270,7 +270,8 @@ pub fn command_bytes(bytes: &Bytes) -> Option<Bytes> {
 /// Decodes the cluster command in the payload of an entry. Returns `None` for a state machine
 /// command or a malformed payload.
 pub(crate) fn of_cluster(bytes: &Bytes) -> Option<ClusterCommand> {
-    ClusterCommand::decode(bytes.get(FIXED_BYTES..).filter(|_| bytes[1] == 0)?)
+    let body = bytes.get(FIXED_BYTES..)?;
+    if bytes[1] == 0 { ClusterCommand::decode(body) } else { None }
 }
 
 fn command_offset(bytes: &Bytes) -> usize {

@@ -383,7 +383,10 @@ impl PendingProposals {
         let unknown: Vec<RequestId> = self
             .writes
             .iter()
-            .filter(|(_, write)| matches!(write.stage, Stage::Proposed { term: proposed, .. } if proposed <= term))
+            .filter(|(_, write)| match write.stage {
+                Stage::Proposed { term: proposed, .. } => proposed <= term,
+                Stage::Parked { .. } => false,
+            })
             .map(|(&request, _)| request)
             .collect();
         for &request in &unknown {

@@ -23,7 +23,7 @@ pub(super) struct Acknowledgements {
     /// The last report that this member has broadcast as the leader.
     said: Option<Acknowledged>,
     /// The last time that this member, as the leader, checked whether a report is needed.
-    looked_at: Option<Time>,
+    checked_at: Option<Time>,
 }
 
 impl<M: StateMachine> Replica<M> {
@@ -49,7 +49,7 @@ impl<M: StateMachine> Replica<M> {
         if self.next_acknowledged_report() > self.now {
             return;
         }
-        self.acknowledgements.looked_at = Some(self.now);
+        self.acknowledgements.checked_at = Some(self.now);
         let own_id = self.node.id();
         let own = (own_id, self.durable().index);
         let members = self.followers_indexes().chain([own]).collect();
@@ -72,7 +72,7 @@ impl<M: StateMachine> Replica<M> {
     /// not lead.
     pub(super) fn next_acknowledged_report(&self) -> Time {
         let interval_us = self.options.acknowledged_us;
-        match self.acknowledgements.looked_at {
+        match self.acknowledgements.checked_at {
             _ if self.node.role() != RoleKind::Leader => Time::NEVER,
             Some(at) => at.after(interval_us),
             None => self.now,

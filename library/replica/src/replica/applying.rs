@@ -125,10 +125,10 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn next_apply_deadline(&self) -> Time {
-        self.applying
-            .slow_at
-            .filter(|_| self.slot.state().is_some() && !self.awaits_checkpoint())
-            .unwrap_or(Time::NEVER)
+        match self.applying.slow_at {
+            Some(at) if self.slot.state().is_some() && !self.awaits_checkpoint() => at,
+            _ => Time::NEVER,
+        }
     }
 
     /// Whether apply must wait for a checkpoint, as backpressure: the state machine has too many

@@ -145,10 +145,10 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn is_checkpoint_due(&self) -> bool {
-        let Some(state) = self.slot.state().filter(|_| self.install.is_none() && !self.is_saving())
-        else {
+        let Some(state) = self.slot.state() else { return false };
+        if self.install.is_some() || self.is_saving() {
             return false;
-        };
+        }
         // Without the cluster's schema, a snapshot could have fields that older members lack.
         if !state.has_feature_level()
             && M::FEATURE_LEVEL > 1
@@ -292,9 +292,9 @@ impl<M: StateMachine> Replica<M> {
         let needed =
             self.node.oldest_needed_index().map_or(usual, |needed| needed.previous().0.min(usual));
         let is_short = self.space.is_short();
-        let most_bytes =
+        let max_held_bytes =
             if is_short { 0 } else { self.options.held_log_bytes(self.slot.size_bytes()) };
-        let through = Index(self.log_size.start_of(covered, most_bytes).max(needed));
+        let through = Index(self.log_size.start_of(covered, max_held_bytes).max(needed));
         self.is_log_held = through.0 < usual;
         let through = through.min(self.unneeded_by_archive(covered));
         let log = self.node.log();

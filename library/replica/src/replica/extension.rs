@@ -111,7 +111,10 @@ impl<M: StateMachine> Replica<M> {
         let ExtendTimers { boot, number, command } = message;
         if self.node.role() == RoleKind::Leader {
             let decoded = command::decode::<M>(&command, self.allowed_level());
-            let is_valid = matches!(decoded, Ok((id, Body::Machine(it))) if id.attempt == 0 && (M::CAPABILITIES.is_valid)(&it));
+            let is_valid = match decoded {
+                Ok((id, Body::Machine(it))) => id.attempt == 0 && (M::CAPABILITIES.is_valid)(&it),
+                Ok((_, Body::Cluster(_))) | Err(_) => false,
+            };
             is_valid.then(|| self.node.propose(self.now, command).ok())??;
             // The `BecameLeader` event may not have been polled yet.
             self.extensions.on_elected(self.node.current_term());

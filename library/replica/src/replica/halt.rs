@@ -20,14 +20,16 @@ pub enum Halt {
     Incompatible(Incompatible),
     /// The member's state differs from the state that a quorum agrees on.
     #[error(
-        "the state of this member differs from the one that a quorum agrees on: its memory may be damaged, it was \
-         restored from another snapshot, or the state machine is not deterministic. Remove it from the cluster and add it again"
+        "the state of this member differs from the one that a quorum agrees on: its memory may be \
+         damaged, it was restored from another snapshot, or the state machine is not \
+         deterministic. Remove it from the cluster and add it again"
     )]
     Diverged,
     /// The members' states differ, and no quorum agrees on one of them.
     #[error(
-        "the states of the members differ, and no quorum agrees on one: the state machine is probably not deterministic. Correct \
-         it, restart one member with Options::forces_new_cluster, and add the others again"
+        "the states of the members differ, and no quorum agrees on one: the state machine is \
+         probably not deterministic. Correct it, restart one member with \
+         Options::forces_new_cluster, and add the others again"
     )]
     Disagreement,
 }

@@ -121,7 +121,7 @@ impl<M: StateMachine> Replica<M> {
             let info = MemberInfo::of(configuration, id);
             let is_own_release = info.schema_hash == own_hash
                 && info.feature_level == Some(FeatureLevel(M::FEATURE_LEVEL));
-            info.feature_level.filter(|_| is_own_release || self.release.schema.is_empty())
+            if is_own_release || self.release.schema.is_empty() { info.feature_level } else { None }
         };
         let lowest = configuration.members().map(published).min().flatten();
         lowest.unwrap_or(FeatureLevel(0)).min(self.options.feature_level)

@@ -107,7 +107,10 @@ impl<M: StateMachine> Replica<M> {
     /// Handles a log hash report. A leader checks the follower's report against its own log. A
     /// follower whose own report is sent back stops permanently.
     pub(super) fn on_log_hash(&mut self, from: NodeId, report: LogHash) {
-        let leader = self.node.leader_id().filter(|_| report.term == self.node.current_term());
+        if report.term != self.node.current_term() {
+            return;
+        }
+        let leader = self.node.leader_id();
         if leader == Some(from) && self.log_check.sent == Some(report) {
             return self.stop_for_good(IdentityFault::OtherLog(from));
         }

@@ -19,7 +19,9 @@ impl<M: StateMachine> Replica<M> {
         match message {
             PeerMessage::Raft(envelope) => {
                 if envelope.from == from {
-                    self.settling.has_candidate |= matches!(envelope.message, Message::PreVote { proposed_term, .. } if proposed_term >= Term::FENCE);
+                    if let Message::PreVote { proposed_term, .. } = envelope.message {
+                        self.settling.has_candidate |= proposed_term >= Term::FENCE;
+                    }
                     self.node.step(self.now, envelope);
                 }
             }

@@ -62,7 +62,7 @@ impl<M: StateMachine> Replica<M> {
             to,
             // A new member sends no pin, because it has relied on no peer yet. The peer that it has
             // pinned may have been started on the wrong directory.
-            pin: self.pin_of(to).filter(|_| !self.is_new()),
+            pin: if self.is_new() { None } else { self.pin_of(to) },
             is_removed: self.slot.cluster().is_removed(to) && !self.node.knows(to),
         }
     }

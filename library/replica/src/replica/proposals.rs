@@ -99,7 +99,10 @@ impl<M: StateMachine> Replica<M> {
     /// The leader to offer writes to. `None` if there is no leader, or writes must wait for the
     /// settlement or the feature level.
     pub(super) fn leader_for_writes(&self) -> Option<NodeId> {
-        self.node.leader_id().filter(|_| !self.is_settling() && self.early_writes.is_empty())
+        if self.is_settling() || !self.early_writes.is_empty() {
+            return None;
+        }
+        self.node.leader_id()
     }
 
     /// Appends the parked writes if this member leads. Otherwise forwards them to the leader, and
@@ -229,10 +232,8 @@ impl<M: StateMachine> Replica<M> {
                 self.forwards.take(member, attempt);
                 return None;
             }
-            None
-            | Some(Err(ProposeError::NotLeader { .. } | ProposeError::TransferInProgress { .. })) => {
-                ForwardRefusal::NotLeader
-            }
+            Some(Err(ProposeError::NotLeader { .. } | ProposeError::TransferInProgress { .. }))
+            | None => ForwardRefusal::NotLeader,
             Some(Err(ProposeError::TooManyUncommitted { .. } | ProposeError::TooLarge { .. })) => {
                 ForwardRefusal::Overloaded
             }

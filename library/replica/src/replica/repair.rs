@@ -123,7 +123,7 @@ impl<M: StateMachine> Replica<M> {
         // A fork that is about to replace the state, or its files, would undo the repair.
         let is_settled = !self.applying.is_running && !self.is_saving() && self.install.is_none();
         let mut is_repaired = false;
-        if let Some(state) = self.slot.state_mut().filter(|_| is_settled) {
+        if is_settled && let Some(state) = self.slot.state_mut() {
             while let Some((_, response)) = self.repairs.responses.pop_first() {
                 is_repaired |= (M::CAPABILITIES.repair)(&mut state.machine, &response);
             }

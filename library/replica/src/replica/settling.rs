@@ -162,7 +162,9 @@ impl<M: StateMachine> Replica<M> {
     /// Marks the state as inherited and unsettled, if the log is inherited and its first entry is
     /// about to be applied. A member that executes the predecessor's whole log is its own origin.
     pub(super) fn inherit_empty_state(&mut self) {
-        if let Some(state) = self.slot.state_mut().filter(|_| self.options.raft.inherits_log) {
+        if self.options.raft.inherits_log
+            && let Some(state) = self.slot.state_mut()
+        {
             state.cluster.inheritance =
                 Inheritance::Unsettled { origin: self.node.id(), last: EntryId::ZERO };
             self.settling.status = Settlement::Pending;
@@ -293,7 +295,8 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn on_state_report(&mut self, from: NodeId, report: Option<StateReport>) {
         if self.origin().is_none() {
             self.on_late_report(from, report);
-        } else if let Some(report) = report.filter(|_| self.node.role() == RoleKind::Leader)
+        } else if let Some(report) = report
+            && self.node.role() == RoleKind::Leader
             && self.settling.reports.insert(from, report) != Some(report)
         {
             self.settling.next_at = None;

@@ -178,7 +178,7 @@ impl<D: Disk> CheckpointWorker<D> {
             Err(error) => return Err(not_loaded(error, &path)),
         };
         // An incremental checkpoint is appended to the segments of this member's newest checkpoint.
-        let own = self.checkpoints.last().filter(|_| since.is_some());
+        let own = if since.is_some() { self.checkpoints.last() } else { None };
         let (mut segments, mut files) =
             own.map(|newest| (newest.segments.clone(), newest.files.clone())).unwrap_or_default();
         let follows =

@@ -110,7 +110,8 @@ fn only_a_peer_with_a_history_can_stop_a_member_with_one() {
 
 #[test]
 fn history_mismatch_stops_only_an_accidental_or_superseded_cluster() {
-    let (first, other) = (HistoryId::first(5), HistoryId::first(6));
+    let first = HistoryId::first(5);
+    let other = HistoryId::first(6);
     let (own, peer) = pair(Some(first), Some(other));
     let undecided = Refuse(Mismatch::History);
     let removed = Stop(IdentityFault::Removed(id(2)));

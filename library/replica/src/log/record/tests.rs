@@ -49,7 +49,8 @@ proptest! {
         time in 0..=ClusterTime::LIMIT.0,
         payload in payloads(),
     ) {
-        let entry = Entry { id: EntryId::new(Index(index), Term(term)), time: ClusterTime(time), payload };
+        let id = EntryId::new(Index(index), Term(term));
+        let entry = Entry { id, time: ClusterTime(time), payload };
         prop_assert_eq!(from_record(to_record(&entry)), Ok(entry));
     }
 

@@ -325,7 +325,8 @@ proptest! {
         let mut command = Vec::new();
         schema::<v1::Command>().encode(&mut bytes);
         *at.get_mut(&mut bytes) = byte;
-        v2::Command::Batch(vec![v2::Command::Put(v2::Job::default())]).encode(&mut command).expect("it can be encoded");
+        let batch = v2::Command::Batch(vec![v2::Command::Put(v2::Job::default())]);
+        batch.encode(&mut command).expect("it can be encoded");
         if let Some(damaged) = Schema::decode(&mut &bytes[..]) {
             let _ = schema::<v2::Command>().check_extends(&damaged, true);
             let _ = v2::Command::restrict(&command.into(), &damaged.command, None);

@@ -29,14 +29,22 @@ fn decode(bytes: &Bytes, level: FeatureLevel) -> Result<(ProposalId, Append), Co
 
 proptest! {
     #[test]
-    fn replacing_the_proposal_id_preserves_the_command(member in 1..=u64::MAX, boot in any::<u64>(), attempt in any::<u64>()) {
+    fn replacing_the_proposal_id_preserves_the_command(
+        member in 1..=u64::MAX,
+        boot in any::<u64>(),
+        attempt in any::<u64>(),
+    ) {
         let first = encode(proposal(1, 1, 0), &put());
         // `with_id` is called first with shared bytes, and then with exclusive bytes.
         let shared = first.clone();
         let next = proposal(member, boot, attempt);
         let copied = with_id(first, next);
         prop_assert_eq!(decode(&copied, LEVEL), Ok((next, put())));
-        prop_assert_eq!(decode(&shared, LEVEL), Ok((proposal(1, 1, 0), put())), "the other's are as they were");
+        prop_assert_eq!(
+            decode(&shared, LEVEL),
+            Ok((proposal(1, 1, 0), put())),
+            "the other's are as they were"
+        );
         prop_assert_eq!(decode(&with_id(shared, next), LEVEL), Ok((next, put())));
     }
 
