@@ -170,7 +170,8 @@ impl Client {
     /// exactly once.
     ///
     /// ```no_run
-    /// # async fn example(client: tenure_client::Client) -> Result<(), tenure_client::ClientError> {
+    /// # use tenure_client::{Client, ClientError};
+    /// # async fn example(client: Client) -> Result<(), ClientError> {
     /// let revision = client.put("color", "green").await?;
     /// assert!(client.get("color").await?.is_some_and(|pair| pair.mod_revision >= revision));
     /// # Ok(())

@@ -1,26 +1,27 @@
-//! The calls that the page makes. No others are forwarded.
+//! The allowlist of API calls that the console forwards from its page to the members.
 
 /// The kind of a call: whether it needs authentication, and whether it may be retried.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
-    /// It needs no authentication.
+    /// A read-only call that needs no auth token, and may be retried.
     Probe,
-    /// It is read-only, and may be retried.
+    /// A read-only call that carries the user's token, and may be retried.
     Read,
-    /// It may change something, so it is sent once.
+    /// A call that may change the cluster's state, and so is sent only once.
     Write,
 }
 
-/// A call that members serve.
+/// An HTTP call to a member: its path and its kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Call {
     pub(super) path: &'static str,
     pub(super) kind: Kind,
 }
 
-/// Authenticates a user. Only the console's server makes it.
+/// The call that authenticates a user. Only the console's server makes it, never the page.
 pub(super) const AUTHENTICATE: Call = Call { path: "/v3/auth/authenticate", kind: Kind::Probe };
-/// Its response has the addresses of the members.
+/// The path of the member list call, from whose response the console learns the members' client
+/// URLs.
 pub(super) const MEMBER_LIST: &str = "/v3/cluster/member/list";
 
 const CALLS: [(&str, Kind); 18] = [
@@ -44,14 +45,14 @@ const CALLS: [(&str, Kind); 18] = [
     ("/v3/maintenance/transfer-leadership", Kind::Write),
 ];
 
-/// The call with this path, if the page may make it.
+/// Returns the call with this path, or `None` if the page may not make it.
 pub(super) fn find(path: &str) -> Option<Call> {
     CALLS.into_iter().find(|(known, _)| *known == path).map(|(path, kind)| Call { path, kind })
 }
 
 impl Call {
-    /// All calls of the gateway are POSTs with JSON; the others are for scrapers and load
-    /// balancers.
+    /// The HTTP method of the call: POST for the JSON gateway (`/v3/`), and GET for `/health`,
+    /// `/metrics` and `/version`.
     pub(super) fn method(self) -> http::Method {
         if self.path.starts_with("/v3/") { http::Method::POST } else { http::Method::GET }
     }

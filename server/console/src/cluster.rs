@@ -1,4 +1,4 @@
-//! The members behind the page: their addresses, and the user that requests are sent as.
+//! Forwards the page's calls to the members, authenticated as the console's user.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -13,10 +13,11 @@ use tenure_ctl::options::Options;
 use super::calls::{AUTHENTICATE, Call, Kind, MEMBER_LIST};
 use super::connections::Connections;
 
-/// The size limit for responses that are buffered here instead of being streamed through.
+/// The size limit for responses that the console buffers in order to parse them. Other responses
+/// are streamed to the page.
 const MAX_READ_BYTES: usize = 4 << 20;
-/// The one option of etcd's calls that the page needs: which voter a promoted learner replaces.
-/// etcd ignores it.
+/// The only request header that is forwarded from the page. It names the voter that a promoted
+/// learner replaces. etcd ignores it.
 const OPTION: &str = "grpc-metadata-tenure-replaces";
 
 /// A response to the page.
@@ -25,12 +26,13 @@ pub(super) struct GatewayResponse {
     pub(super) body: Body,
 }
 
-/// Why a call has no response of its own.
+/// The reason why an attempt to forward a call has failed.
 enum Refusal {
-    /// The member rejects the token, or requires one, as its response reports.
+    /// The member has rejected the token, or requires one. Holds the member's response, and the
+    /// token that was sent.
     SignedOut(GatewayResponse, Option<HeaderValue>),
     WrongUser(String),
-    /// A human-readable reason.
+    /// The member could not be reached or could not log the user in. Holds a human-readable reason.
     NoResponse(String),
 }
 
@@ -43,20 +45,23 @@ impl From<String> for Refusal {
 /// The authentication state.
 enum SignedIn {
     NotYet,
-    /// The token; `None` if authentication is disabled.
+    /// The user is logged in with this token, which is `None` if authentication is disabled.
     As(Option<HeaderValue>),
-    /// The name or the password is wrong. A retry would only load the members.
+    /// The user name or the password is wrong. The login is not retried, since that would only load
+    /// the members.
     Refused(String),
 }
 
 pub(super) struct Cluster {
     options: Options,
     endpoints: Vec<String>,
-    /// Whether all endpoints use TLS. If so, no plaintext ones are used.
+    /// Whether all configured endpoints use TLS. If so, plaintext URLs from the member list are not
+    /// used.
     is_encrypted: bool,
-    /// The addresses in the member list.
+    /// The client URLs in the most recent member list.
     learned: Mutex<BTreeSet<String>>,
-    /// All calls wait while one authenticates: hashing a password is expensive for the members.
+    /// The authentication state. It stays locked during a login, so that concurrent calls share one
+    /// login: hashing a password is expensive for the members.
     signed_in: tokio::sync::Mutex<SignedIn>,
     connections: Connections,
 }
@@ -82,7 +87,8 @@ impl Cluster {
         json!({ "endpoints": self.endpoints, "user": user })
     }
 
-    /// Forwards a call to an endpoint.
+    /// Forwards a call to `endpoint`, and returns the response for the page. If the member rejects
+    /// the token, logs in again and retries once.
     pub(super) async fn ask(
         &self,
         endpoint: &str,
@@ -92,7 +98,8 @@ impl Cluster {
     ) -> GatewayResponse {
         let option = headers.get(OPTION);
         let response = match self.ask_once(endpoint, call, option, body.clone()).await {
-            // An idle token expires. The member has not executed the call then.
+            // The token may have expired while idle. The member has not executed the call, so even
+            // a write can be retried.
             Err(Refusal::SignedOut(_, used)) if self.options.credentials().is_some() => {
                 self.forget(used.as_ref()).await;
                 self.ask_once(endpoint, call, option, body).await
@@ -115,7 +122,7 @@ impl Cluster {
     ) -> Result<GatewayResponse, Refusal> {
         let token = if call.kind == Kind::Probe { None } else { self.token(endpoint).await? };
         let response = self.send(endpoint, call, token.clone(), option, body).await?;
-        // The member list is parsed here too.
+        // Only errors and the member list are parsed here. Other responses are streamed.
         if response.status == StatusCode::OK && call.path != MEMBER_LIST {
             return Ok(response);
         }
@@ -132,7 +139,8 @@ impl Cluster {
         if is_signed_out { Err(Refusal::SignedOut(response, token)) } else { Ok(response) }
     }
 
-    /// The token for the next call: `None` without a user, or if authentication is disabled.
+    /// Returns the token for the next call, and logs in at `endpoint` if necessary. Returns `None`
+    /// if no user is configured, or if authentication is disabled.
     async fn token(&self, endpoint: &str) -> Result<Option<HeaderValue>, Refusal> {
         let Some((name, password)) = self.options.credentials() else { return Ok(None) };
         let mut signed_in = self.signed_in.lock().await;
@@ -154,14 +162,15 @@ impl Cluster {
             *signed_in = SignedIn::Refused(why.clone());
             return Err(Refusal::WrongUser(why));
         } else {
-            // There may be no leader now.
+            // The failure may be transient, such as a missing leader, so it is not cached.
             return Err(Refusal::NoResponse(why));
         };
         *signed_in = SignedIn::As(token.clone());
         Ok(token)
     }
 
-    /// Makes the next call authenticate again, unless another call has done so since.
+    /// Discards the rejected token `used`, so that the next call logs in again. Does nothing if
+    /// another call has already replaced the token.
     async fn forget(&self, used: Option<&HeaderValue>) {
         let mut signed_in = self.signed_in.lock().await;
         if matches!(&*signed_in, SignedIn::As(token) if token.as_ref() == used) {
@@ -201,7 +210,8 @@ impl Cluster {
         Ok(GatewayResponse { status: response.status(), body: Body::new(response.into_body()) })
     }
 
-    /// For a configured endpoint, or one in the member list. The page cannot choose any other.
+    /// Returns a dialer for `endpoint`. Fails unless the endpoint is configured or in the member
+    /// list, so that the page cannot reach arbitrary addresses.
     fn dialer(&self, endpoint: &str) -> Result<Dialer, String> {
         let is_given = self.endpoints.iter().any(|given| given == endpoint);
         if !is_given
@@ -216,7 +226,7 @@ impl Cluster {
         Ok(dialer)
     }
 
-    /// Records the members' addresses.
+    /// Records the client URLs in a member list response.
     fn learn(&self, list: &Value) {
         let members = list["members"].as_array().into_iter().flatten();
         let urls = members.flat_map(|member| member["clientURLs"].as_array().into_iter().flatten());
@@ -229,7 +239,7 @@ async fn read(body: Body) -> Result<Bytes, String> {
     to_bytes(body, MAX_READ_BYTES).await.map_err(|error| error.to_string())
 }
 
-/// An error in the format of the members' own errors.
+/// Builds an error response in the format of the gateway's own errors.
 fn failure(status: StatusCode, message: &str) -> GatewayResponse {
     GatewayResponse { status, body: json!({ "message": message }).to_string().into() }
 }

@@ -1,4 +1,5 @@
-//! A pool of connections to members: the page polls each member every second.
+//! A pool of HTTP/1 connections to the members. Connections are reused because the page polls each
+//! member every second.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,16 +14,16 @@ use super::calls::Kind;
 
 type Connection = SendRequest<Body>;
 
-/// The open connections, by endpoint. One whose response is still being read stays in the pool
-/// until it is ready.
+/// The open connections, by endpoint. A connection whose response is still being read stays in the
+/// pool, but is not reused until it is ready.
 #[derive(Default)]
 pub(super) struct Connections(Mutex<HashMap<String, Vec<Connection>>>);
 
 impl Connections {
-    /// Sends a request. An error is the reason why there is no response.
+    /// Sends the request that `make` builds. An error is the reason why there is no response.
     ///
-    /// A member may close a connection at the moment when a request is sent on it, and then its
-    /// outcome is unknown. So only idempotent requests are sent on a reused connection.
+    /// A member may close an idle connection just as a request is sent on it, which leaves the
+    /// outcome of the request unknown. A write is therefore always sent on a new connection.
     pub(super) async fn send(
         &self,
         endpoint: &str,
@@ -40,7 +41,7 @@ impl Connections {
         let stream = dialer.dial().await.map_err(|error| error.to_string())?;
         let (mut new, connection) =
             handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
-        // Its errors are those of the requests on it.
+        // An error of the connection is also reported to the request in flight.
         tokio::spawn(async { drop(connection.await) });
         let response = new.send_request(make()).await.map_err(|error| error.to_string())?;
         self.keep(endpoint, new);

@@ -1,5 +1,5 @@
-//! The files of the page. They are stored with the laboratory's, because the two share modules and
-//! have no build step.
+//! The static files of the console's page. They are stored in `lab/lab/page`, because the page
+//! shares modules with the laboratory's page and there is no build step.
 
 macro_rules! files {
     ($($name:literal)*) => {
@@ -15,7 +15,8 @@ const FILES: &[(&str, &str)] = files!(
     "console/znodes.js"
 );
 
-/// The content type and the content of a file. The page itself has the empty name.
+/// Returns the content type and the content of the file `name`. The empty name selects
+/// `index.html`.
 pub(crate) fn find(name: &str) -> Option<(&'static str, &'static str)> {
     let name = if name.is_empty() { "console/index.html" } else { name };
     let (_, content) = FILES.iter().find(|(known, _)| *known == name)?;

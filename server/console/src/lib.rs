@@ -1,12 +1,13 @@
-//! `tenure console`: a running cluster, as a page on this machine.
+//! The command `tenure console`, which serves a web console for a running cluster on localhost.
 //!
-//! The page (`lab/lab/page/console`) queries the members itself, over their JSON gateway and
-//! `/metrics`, so it works with etcd too. This crate serves it, and proxies its calls: it adds
-//! authentication and TLS, which a page cannot do, and allows only the calls that the page makes.
+//! The page (`lab/lab/page/console`) queries the members through their JSON gateway and `/metrics`,
+//! so it works with etcd too. This crate serves the page, and proxies its calls. The proxy adds
+//! authentication and TLS, which a page cannot do itself, and allows only the calls that the page
+//! needs.
 //!
-//! Anyone who can use it has the permissions of its user, so being on this machine is not enough:
-//! each call must contain a secret. It is in the fragment of the printed URL, after the `#`, and so
-//! never in a request for the page, nor in a log. (ADR 29)
+//! Anyone who can use the console has the permissions of its user, so access to localhost is not
+//! enough: each call must contain a secret. The secret is in the fragment of the printed URL, after
+//! the `#`, so it never appears in the request for the page, nor in a log (ADR 29).
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
@@ -44,7 +45,7 @@ pub struct ConsoleArguments {
     options: Options,
 }
 
-/// Runs the command.
+/// Runs `tenure console`: prints the console's URL, and serves until the process is stopped.
 pub fn main(arguments: ConsoleArguments, znodes: ReadZnode) -> ExitCode {
     let ConsoleArguments { port, options } = arguments;
     // Prompt for a missing password now, not when the page is opened.
@@ -73,7 +74,7 @@ pub fn main(arguments: ConsoleArguments, znodes: ReadZnode) -> ExitCode {
     }
 }
 
-/// The page's server, bound to its port.
+/// The console's HTTP server, bound to its port.
 pub struct Console {
     listener: TcpListener,
     port: u16,
@@ -82,7 +83,10 @@ pub struct Console {
 }
 
 impl Console {
-    /// Listens on a port; 0 for any.
+    /// Binds the console to `port` on 127.0.0.1, or to any free port if `port` is 0, and generates
+    /// its secret.
+    ///
+    /// Fails if the port cannot be bound, or if the OS provides no random bytes.
     pub async fn open(
         options: Options,
         endpoints: Vec<String>,
@@ -107,7 +111,7 @@ impl Console {
         format!("http://{}:{}/#key={}", Ipv4Addr::LOCALHOST, self.port, self.secret)
     }
 
-    /// Serves until the process exits.
+    /// Serves the page and its calls until the process exits.
     pub async fn serve(self, znodes: ReadZnode) -> anyhow::Result<()> {
         let Console { listener, port, secret, cluster } = self;
         server::run(listener, port, &secret, cluster, znodes).await.context("the server failed")

@@ -1,8 +1,8 @@
-//! Shared by the servers of the laboratory and the console: which requests they accept, and what
-//! their pages may load.
+//! Security checks and response headers for a page that is served on localhost. The servers of the
+//! laboratory and of the console both use them.
 //!
-//! A request must name this server as its host (against DNS rebinding), and must not be
-//! cross-origin.
+//! A request must name this server in its `Host` header, which prevents DNS rebinding, and must not
+//! be cross-origin.
 
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -14,21 +14,22 @@ pub const TEXT: &str = "text/plain; charset=utf-8";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// The host names of a server on this machine.
+/// The `Host` header values that name a server on localhost: `127.0.0.1:PORT` and `localhost:PORT`.
 pub struct OwnNames([String; 2]);
 
 impl OwnNames {
-    /// The host names of a server on this port.
+    /// Returns the names of a server that listens on `port`.
     pub fn at(port: u16) -> OwnNames {
         OwnNames(["127.0.0.1", "localhost"].map(|host| format!("{host}:{port}")))
     }
 
-    /// Whether a request's host is one of them.
+    /// Whether the `Host` header of a request is one of these names.
     pub fn are_used_in(&self, headers: &HeaderMap) -> bool {
         self.are(headers.get(header::HOST).map(HeaderValue::as_bytes))
     }
 
-    /// Whether a request comes from this server's page, or from no page at all.
+    /// Whether a request is addressed to this server and is not cross-origin: it comes from this
+    /// server's own page, or not from a page at all.
     pub fn admit(&self, headers: &HeaderMap) -> bool {
         let is_own = |origin: &HeaderValue| self.are(origin.as_bytes().strip_prefix(b"http://"));
         let site = headers.get("sec-fetch-site").map(HeaderValue::as_bytes);
@@ -42,12 +43,12 @@ impl OwnNames {
     }
 }
 
-/// The response to a request that is not admitted.
+/// Returns the 403 response for a request that is not admitted.
 pub fn refused() -> Response {
     respond(StatusCode::FORBIDDEN, TEXT, "only this server's own page may send requests")
 }
 
-/// A response that no other page may embed, and no cache may keep.
+/// Builds a response with headers that forbid other pages to embed it, and caches to store it.
 pub fn respond(status: StatusCode, content_type: &'static str, body: impl Into<Body>) -> Response {
     let headers = [
         (header::CONTENT_TYPE, content_type),

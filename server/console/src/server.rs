@@ -1,4 +1,4 @@
-//! The page's files, and its calls.
+//! The console's HTTP routes, which serve the page's files and proxy its calls.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,23 +18,26 @@ use super::cluster::Cluster;
 use crate::local_page::{OwnNames, TEXT, refused, respond};
 
 const JSON: &str = "application/json";
-/// Values are bounded by a member's request size limit, and are larger in JSON.
+/// The size limit for a request from the page. It exceeds a member's default request size limit,
+/// because values are larger in JSON.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
 
-/// Reads the znode at a path for the page: an object with `data`, `stat`, `children` and `more`, or
-/// with `error`. The program supplies it, since the console knows nothing of ZooKeeper's protocol.
+/// A callback that reads the znode at a path for the page. It returns a JSON object with `data`,
+/// `stat`, `children` and `more`, or with `error`. The binary supplies it, since this crate does
+/// not implement ZooKeeper's protocol.
 pub type ReadZnode =
     Box<dyn Fn(String) -> Pin<Box<dyn Future<Output = serde_json::Value> + Send>> + Send + Sync>;
 
 struct Server {
     names: OwnNames,
-    /// The hash of the secret, so that the timing of a comparison reveals nothing.
+    /// The SHA-256 of the secret. Comparing hashes keeps the timing of a comparison from revealing
+    /// the secret.
     secret: Digest,
     cluster: Cluster,
     znodes: ReadZnode,
 }
 
-/// Serves until the process exits.
+/// Serves the page and its calls until the process exits.
 pub(super) async fn run(
     listener: TcpListener,
     port: u16,
@@ -109,7 +112,8 @@ async fn pass_on(
 const TIMING: header::HeaderName = header::HeaderName::from_static("server-timing");
 
 impl Server {
-    /// Whether a request is from the page, opened with the secret.
+    /// Whether a request comes from the console's own page, and carries the secret as its bearer
+    /// token.
     fn admits(&self, headers: &HeaderMap) -> bool {
         let given = headers
             .get(header::AUTHORIZATION)

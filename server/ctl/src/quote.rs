@@ -1,9 +1,10 @@
-//! Quoted strings as Go formats and parses them (`strconv.Quote`, `strconv.Unquote`): keys and
-//! values in the `fields` format and in transactions typed by hand.
+//! Quoted strings as Go formats and parses them (`strconv.Quote`, `strconv.Unquote`). They are used
+//! for keys and values in the `fields` format, and in the input of `txn`.
 
 use std::fmt::Write;
 
-/// `bytes` in double quotes: printable characters unchanged, everything else escaped.
+/// Returns `bytes` in double quotes. Printable characters are unchanged, except for `"` and `\`,
+/// and everything else is escaped.
 pub(crate) fn quote(bytes: &[u8]) -> String {
     let mut quoted = String::with_capacity(bytes.len() + 2);
     quoted.push('"');
@@ -37,15 +38,18 @@ fn push_number(quoted: &mut String, kind: char, digits: usize, number: u32) {
     write!(quoted, "\\{kind}{number:0digits$x}").expect("a String takes everything");
 }
 
-/// The standard library does not expose its table of printable characters, but its debug format
-/// uses it. (A combining mark is escaped only at the start: hence the letter.)
+/// Whether `c` is a printable character.
+///
+/// The standard library does not expose its table of printable characters, but `escape_debug` uses
+/// the table. A letter is put before `c` because a combining mark is escaped at the start of a
+/// string.
 fn is_printable(c: char) -> bool {
     let text = String::from_iter(['a', c]);
     text.escape_debug().eq(text.chars()) || c == '\''
 }
 
-/// Parses a quoted string at the start of `text`: returns its bytes, and the text after the closing
-/// quote.
+/// Parses a quoted string at the start of `text`. Returns the unquoted bytes and the text after the
+/// closing quote, or `None` if the string is malformed.
 pub(crate) fn unquote_prefix(text: &str) -> Option<(Vec<u8>, &str)> {
     let mut rest = text.strip_prefix('"')?.chars();
     let mut bytes = Vec::new();
@@ -58,7 +62,8 @@ pub(crate) fn unquote_prefix(text: &str) -> Option<(Vec<u8>, &str)> {
     }
 }
 
-/// Parses an escape after its backslash; returns the text after it.
+/// Parses the escape sequence at the start of `text`, which follows a backslash. Appends the
+/// decoded bytes to `bytes`, and returns the remaining text.
 fn unescape<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
     let kind = text.chars().next()?;
     let rest = &text[kind.len_utf8()..];
@@ -89,7 +94,7 @@ fn unescape<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
     }
 }
 
-/// The number that the first `digits` characters write.
+/// Parses the first `digits` characters of `text` as a number in base `radix`.
 fn number(text: &str, digits: usize, radix: u32) -> Option<u32> {
     let digits = text.get(..digits)?;
     // `from_str_radix` would accept a sign.
@@ -106,7 +111,7 @@ mod tests {
 
     #[test]
     fn strings_are_quoted_as_go_quotes_them() {
-        // The right side is the output of Go's %q.
+        // The expected values are the output of Go's %q.
         for (bytes, quoted) in [
             (&b"foo"[..], r#""foo""#),
             (b"", r#""""#),

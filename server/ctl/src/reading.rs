@@ -1,4 +1,5 @@
-//! Reading another cluster as a whole, and then its changes, for `make-mirror`.
+//! Paginated reads of a key range, and the grouping of watch events into transactions, for
+//! `make-mirror` and `backup restore --prefix`.
 
 use tenure_api::pb::etcdserverpb::RangeRequest;
 use tenure_api::pb::mvccpb::{Event, KeyValue};
@@ -8,8 +9,8 @@ use crate::commands::kv::client;
 use crate::connection::Lasting;
 use crate::options::Options;
 
-/// Passes the key-values of a range to `take`, in pages of the request's limit. All are read at one
-/// revision, which is returned.
+/// Reads a range in pages of the request's `limit`, and passes each page to `take`. All pages are
+/// read at one revision, which is returned.
 pub(super) async fn read_pages(
     source: &Options,
     mut request: RangeRequest,
@@ -22,7 +23,7 @@ pub(super) async fn read_pages(
         if request.revision == 0 {
             request.revision = page.header.unwrap_or_default().revision;
         }
-        // The next key after the last one.
+        // The next page starts at the smallest key after the last key of this page.
         if let Some(last) = page.kvs.last() {
             request.key = [&last.key[..], b"\0"].concat().into();
         }
@@ -33,7 +34,9 @@ pub(super) async fn read_pages(
     }
 }
 
-/// Events that can be replayed in one transaction: those of one revision were one there, too.
+/// Splits `events` into groups to replay as one transaction each. A group holds the events of one
+/// revision, which were atomic at the source. A revision with more than `max_txn_ops` events is
+/// split into several groups.
 pub(super) fn transactions(events: &[Event], max_txn_ops: usize) -> impl Iterator<Item = &[Event]> {
     let revision = |event: &Event| event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
     let of_revisions = events.chunk_by(move |one, next| revision(one) == revision(next));

@@ -1,9 +1,9 @@
 //! The client side of etcd's v3 discovery protocol: the members of a new cluster find each other
 //! through keys in another cluster.
 //!
-//! An operator puts the size into `/_etcd/registry/TOKEN/_config/size`. Each member puts its entry
-//! of `--initial-cluster` into `/_etcd/registry/TOKEN/members/ID`. The first entries by create
-//! revision are the cluster.
+//! An operator puts the size of the new cluster into `/_etcd/registry/TOKEN/_config/size`. Each
+//! member puts its entry of `--initial-cluster` into `/_etcd/registry/TOKEN/members/ID`. The oldest
+//! entries by create revision, up to that size, form the cluster.
 
 use std::time::Duration;
 
@@ -15,48 +15,52 @@ use crate::connection::{self, Kind};
 use crate::options::Options;
 use crate::tls::TlsOptions;
 
-/// How often the registered members are read while some are missing.
+/// The interval at which the list of registered members is polled until it is complete.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The longest wait after a failed request.
+/// The maximum delay before a failed read of the registry is retried.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
-/// How to reach the discovery service. Empty strings stand for none.
+/// The settings with which a starting server connects to a cluster as a client: to the discovery
+/// service, or to the cluster that it joins. An empty string means that a setting is not used.
 pub struct Service {
-    /// Its client addresses.
+    /// The client endpoints of the cluster.
     pub endpoints: Vec<String>,
     /// The connection timeout.
     pub dial_timeout: Duration,
     /// The request timeout.
     pub request_timeout: Duration,
-    /// The interval of pings, and their timeout.
+    /// The interval between keep-alive pings, and the timeout of a ping.
     pub keepalive: (Duration, Duration),
-    /// The file with the CAs of its certificates.
+    /// The file with the CA certificates that the servers' certificates are verified against.
     pub ca_file: String,
     /// The files with the client's certificate and key.
     pub identity_files: (String, String),
-    /// Whether any certificate is accepted.
+    /// Whether to skip the verification of the servers' certificates.
     pub skips_verification: bool,
-    /// A user's name and password.
+    /// The user name and password to authenticate with.
     pub credentials: (String, String),
 }
 
-/// A member of a new cluster.
+/// The registration of a member of a new cluster at the discovery service.
 pub struct Registration<'a> {
-    /// The name of the cluster at the service.
+    /// The discovery token, which identifies the new cluster at the service.
     pub token: &'a str,
     /// The member's id.
     pub member_id: u64,
-    /// `name=url` for each of its peer URLs, separated by commas.
+    /// The member's part of `--initial-cluster`: `name=url` for each of its peer URLs, separated by
+    /// commas.
     pub entry: &'a str,
 }
 
 impl Registration<'_> {
-    /// Registers the member, and waits for the others. Returns the value for `--initial-cluster`.
-    /// Failed requests are retried indefinitely; `report` is notified of them, and of the progress.
+    /// Registers the member, and waits until all members have registered. Returns the value for
+    /// `--initial-cluster`. Failed requests are retried indefinitely. `report` receives a message
+    /// for each failure and for the progress.
     ///
     /// # Errors
-    /// If the service has no valid size for the token, or the cluster is complete without this
-    /// member.
+    ///
+    /// Fails if the service has no valid size for the token, or if the cluster is complete without
+    /// this member.
     pub async fn join(&self, service: Service, report: &dyn Fn(String)) -> Result<String, String> {
         let options = service.options();
         let prefix = format!("/_etcd/registry/{}", self.token.trim_matches('/'));
@@ -112,7 +116,7 @@ impl Service {
             endpoints: self.endpoints,
             user: self.credentials.0,
             password: self.credentials.1,
-            // A server has no terminal to prompt on.
+            // A server has no terminal, so an empty password must not cause a prompt.
             asked_password: String::new().into(),
             tls: TlsOptions {
                 authorities: self.ca_file,
@@ -130,11 +134,12 @@ impl Service {
     }
 }
 
-/// The size of the cluster as text, and the registered members in the order of their registration.
+/// Reads the registry. Returns the unparsed size of the cluster, if it is set, and the registered
+/// members in the order of their registration.
 async fn read(options: &Options, prefix: &str) -> Result<(Option<String>, Vec<KeyValue>), String> {
     let size = range(options, format!("{prefix}/_config/size"), String::new()).await?;
     let size = size.first().map(|pair| String::from_utf8_lossy(&pair.value).into_owned());
-    // '0' follows '/'.
+    // '0' is the byte after '/', so this range has all keys with the prefix `members/`.
     let mut members =
         range(options, format!("{prefix}/members/"), format!("{prefix}/members0")).await?;
     members.retain(|member| member.value.contains(&b'='));
@@ -157,7 +162,7 @@ async fn put(options: &Options, key: &str, value: &str) -> Result<(), String> {
         ..PutRequest::default()
     };
     let call = async |connection| KvClient::new(connection).put(request.clone()).await;
-    // It is idempotent, so it may fail over to the next endpoint like a read.
+    // The put is idempotent, so it may fail over to the next endpoint like a read.
     connection::request(options, Kind::Read, call)
         .await
         .map(drop)

@@ -1,5 +1,5 @@
-//! How a server with an empty data directory adds itself to its cluster, where no operator does
-//! that: in a StatefulSet, for example.
+//! Lets a server with an empty data directory add itself to its cluster, in deployments where no
+//! operator runs `member add`, such as a StatefulSet.
 
 use std::time::Duration;
 
@@ -13,26 +13,31 @@ use crate::connection::{self, Kind};
 use crate::options::Options;
 use crate::registry::Service;
 
-/// The pause after a request that has failed.
+/// The delay before a failed request is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// A server without data.
+/// A server with an empty data directory that wants to join a cluster.
 pub struct Applicant<'a> {
-    /// Its name.
+    /// The server's member name.
     pub name: &'a str,
-    /// Its peer URLs.
+    /// The server's peer URLs.
     pub peer_urls: &'a [String],
-    /// Whether it bootstraps a new cluster if none responds. Otherwise it waits.
+    /// Whether the server bootstraps a new cluster if no existing cluster responds. Otherwise it
+    /// waits for a response.
     pub may_bootstrap: bool,
-    /// Whether a member with its URLs is known to have lost its data, though it may not have
-    /// published its client URLs.
+    /// Whether the member that has the server's peer URLs is known to have lost its data. If so,
+    /// that member is replaced even if it has no client URLs, which otherwise means that it has
+    /// never started.
     pub has_lost_data: bool,
 }
 
 impl Applicant<'_> {
-    /// Has the cluster add this server, after it has removed the member that the server was before.
-    /// Returns the value for `--initial-cluster`; none if it is to bootstrap a cluster. Failed
-    /// requests are retried indefinitely; `report` is notified of them, and of each change.
+    /// Adds this server to the cluster. If the cluster still lists the member that this server was
+    /// before it lost its data, removes that member first.
+    ///
+    /// Returns the value for `--initial-cluster`, or `None` if the server should bootstrap a new
+    /// cluster. Failed requests are retried indefinitely. `report` receives a message for each
+    /// failure and for each membership change.
     pub async fn join(&self, service: Service, report: &dyn Fn(String)) -> Option<String> {
         let options = service.options();
         let mut may_bootstrap = self.may_bootstrap;
@@ -83,7 +88,8 @@ impl Applicant<'_> {
         connection::request(options, Kind::Write, call).await.map(drop)
     }
 
-    /// A member that has not started has no name yet.
+    /// Builds the value for `--initial-cluster` from the member list. The other members are named
+    /// by their ids, because a member that has not started has no name yet.
     fn initial_cluster(&self, members: &[Member]) -> String {
         let entries = members.iter().flat_map(|member| {
             let name =
@@ -94,7 +100,7 @@ impl Applicant<'_> {
     }
 }
 
-/// The members, from a cluster that has a quorum.
+/// Lists the members with a linearizable read, which succeeds only if the cluster has a quorum.
 pub(crate) async fn list(options: &Options) -> Result<Vec<Member>, Failure> {
     let call = async |connection| {
         ClusterClient::new(connection).member_list(MemberListRequest { linearizable: true }).await

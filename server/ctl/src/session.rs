@@ -12,21 +12,21 @@ use crate::connection::{self, Kind, RETRY_PAUSE};
 use crate::options::Options;
 use crate::{Failure, exit};
 
-/// The lease of locks and candidacies.
+/// The lease that `lock` and `elect` attach their keys to.
 pub(super) struct Session<'a> {
     options: &'a Options,
     pub(super) lease: i64,
     ttl_s: i64,
-    /// When the grant was requested. The lease lasts at least its TTL from then: the cluster
-    /// started counting later.
+    /// The time at which the grant request was sent. The lease lasts at least its TTL from this
+    /// time, because the cluster started counting later.
     asked: Instant,
 }
 
-/// How an operation within a session has ended.
+/// The outcome of an operation that ran within a session.
 pub(super) enum End<T> {
-    /// It completed.
+    /// The operation completed with this result.
     Done(T),
-    /// It was interrupted by SIGINT or SIGTERM.
+    /// The operation was interrupted by SIGINT or SIGTERM.
     Signal,
 }
 
@@ -52,11 +52,11 @@ impl Session<'_> {
         Ok(Session { options, lease: granted.id, ttl_s: granted.ttl, asked })
     }
 
-    /// Runs an operation while the lease is renewed, then revokes the lease, which deletes all keys
-    /// attached to it. Returns how the operation has ended, and whether the lease was revoked.
+    /// Runs `action` while renewing the lease, and then revokes the lease, which deletes all keys
+    /// attached to it. Returns the outcome of the action, and the result of the revocation.
     ///
-    /// The operation fails when the lease has expired, or may have: from then on others can acquire
-    /// its locks.
+    /// The action is cancelled, and fails, when the lease has expired or may have expired: from
+    /// then on other processes can acquire its locks.
     pub(super) async fn during<T>(
         self,
         action: impl Future<Output = Result<T, Failure>>,
@@ -64,13 +64,14 @@ impl Session<'_> {
         let ended = tokio::select! {
             done = action => done.map(End::Done),
             signaled = signaled() => signaled.map(|()| End::Signal),
-            // The lease expires by itself, and the cluster may be unreachable.
+            // The lease is not revoked: it expires by itself, and the cluster may be unreachable.
             () = self.expired() => return (Err(Failure::new(exit::ERROR, "session expired")), Ok(())),
         };
         (ended, self.end().await)
     }
 
-    /// Renews the lease until it has expired, or may have: no member has responded for a whole TTL.
+    /// Renews the lease periodically. Returns when the lease has expired, or may have expired
+    /// because no renewal has succeeded for a whole TTL.
     async fn expired(&self) {
         let mut ends = self.asked + self.ttl();
         loop {
@@ -82,9 +83,11 @@ impl Session<'_> {
         }
     }
 
-    /// Renews the lease at the first endpoint that responds. Returns when it will expire, unless it
-    /// already has: the TTL counts from when the renewal was sent. An endpoint that hangs uses only
-    /// its share of the remaining time.
+    /// Renews the lease at the first endpoint that responds. Returns the new expiry time, counted
+    /// from when the renewal was sent, or `None` if the lease has already expired.
+    ///
+    /// The time until `ends` is divided among the endpoints, so that an endpoint that hangs cannot
+    /// use all of it.
     async fn renewed(&self, ends: Instant) -> Option<Instant> {
         let endpoints = self.options.endpoints().ok()?;
         loop {

@@ -1,8 +1,9 @@
-//! Standard output, which the reader may close early: `tenure sim --seed 7 --trace | head`.
+//! Writes to standard output that tolerate a reader that closes the pipe early, as in
+//! `tenure sim --seed 7 --trace | head`.
 
 use std::io::{self, ErrorKind, Write};
 
-/// Writes everything at once. A closed pipe is not an error.
+/// Writes `bytes` to standard output, and flushes it. A closed pipe is not an error.
 pub fn write(bytes: impl AsRef<[u8]>) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(bytes.as_ref()).and_then(|()| stdout.flush()) {
@@ -11,7 +12,7 @@ pub fn write(bytes: impl AsRef<[u8]>) -> io::Result<()> {
     }
 }
 
-/// Writes a line; errors are ignored.
+/// Writes a line to standard output, and ignores errors.
 pub fn tell(line: &str) {
     let _ = write(format!("{line}\n"));
 }

@@ -51,7 +51,8 @@ pub(crate) struct TlsOptions {
 }
 
 impl TlsOptions {
-    /// Whether an endpoint without a scheme is connected to with TLS, as in etcdctl.
+    /// Whether an endpoint without a scheme uses TLS. As in etcdctl, setting any TLS option enables
+    /// it.
     pub(crate) fn is_wanted(&self) -> bool {
         !self.authorities.is_empty()
             || !self.certificate.is_empty()
@@ -60,7 +61,7 @@ impl TlsOptions {
             || !self.allows_plaintext
     }
 
-    /// A TLS connector for this ALPN protocol, which verifies the servers' certificates.
+    /// Builds a TLS connector from these options that offers the ALPN protocol `protocol`.
     pub(crate) fn connector(&self, protocol: &[u8]) -> io::Result<TlsConnector> {
         let mut config = self.config().map_err(io::Error::other)?;
         config.alpn_protocols = vec![protocol.to_vec()];

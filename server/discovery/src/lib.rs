@@ -1,5 +1,5 @@
 //! Discovery by DNS, with etcd's SRV records: a domain lists the members of a new cluster, and the
-//! endpoints for clients. Records of TLS addresses have names of their own.
+//! endpoints for clients. Addresses with TLS are listed under separate service names, with `-ssl`.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -11,7 +11,8 @@ pub use members::initial_cluster;
 use resolver::Record;
 pub use resolver::Resolver;
 
-/// Both kinds of addresses: how their service is named, and their scheme.
+/// The two kinds of address, with and without TLS: the suffix of the service name, and the URL
+/// scheme.
 const KINDS: [(&str, &str); 2] = [("-ssl", "https"), ("", "http")];
 
 /// The domain to look up.
@@ -19,19 +20,22 @@ const KINDS: [(&str, &str); 2] = [("-ssl", "https"), ("", "http")];
 pub struct Domain<'a> {
     /// The domain, such as `example.com`.
     pub name: &'a str,
-    /// Distinguishes clusters of one domain; may be empty.
+    /// The suffix of the service names, which distinguishes several clusters in one domain. May be
+    /// empty.
     pub service: &'a str,
 }
 
 impl Domain<'_> {
-    /// `_etcd-server-ssl-SERVICE._tcp.NAME`
+    /// Returns the name of an SRV record, such as `_etcd-server-ssl-SERVICE._tcp.NAME`.
     fn record(&self, of: &str, kind: &str) -> String {
         let Domain { name, service } = self;
         let dash = if service.is_empty() { "" } else { "-" };
         format!("_{of}{kind}{dash}{service}._tcp.{name}")
     }
 
-    /// The records of both kinds, with their schemes. Most domains have only one kind.
+    /// Looks up the SRV records of the service `of`, with and without TLS, and returns each with
+    /// its URL scheme. Fails only if neither lookup finds a record, since most domains have only
+    /// one kind.
     pub(crate) fn look_up(
         &self,
         resolver: &Resolver,
@@ -48,7 +52,10 @@ impl Domain<'_> {
         if found.is_empty() { Err(failures.join("; ")) } else { Ok(found) }
     }
 
-    /// The endpoints for clients, the TLS ones first.
+    /// Looks up the client endpoints with the system's DNS servers. Endpoints with TLS come first.
+    ///
+    /// Fails with a message for the user if `/etc/resolv.conf` is unreadable, or if no record is
+    /// found.
     pub fn endpoints(&self) -> Result<Vec<String>, String> {
         self.endpoints_by(&Resolver::of_system()?)
     }

@@ -1,12 +1,17 @@
-//! `--discovery-srv`: the members of a new cluster are those that a domain lists in DNS.
+//! The server's flag `--discovery-srv`, which takes the members of a new cluster from a domain's
+//! SRV records.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 
 use crate::{Domain, Record, Resolver};
 
-/// The members, as `--initial-cluster` lists them. This one is found by its peer URLs
-/// (`scheme://host:port`). The others have the addresses in their records as names, until they have
-/// started and published their own.
+/// Builds the value for `--initial-cluster` from the SRV records of `domain`.
+///
+/// The local member is recognized by its `peer_urls` (`scheme://host:port`), and is called `name`.
+/// Each other member is named after the address in its record, until it has started and published
+/// its own name.
+///
+/// Fails if the domain has no records, or if no record matches the local member.
 pub fn initial_cluster(
     resolver: &Resolver,
     domain: Domain<'_>,
@@ -39,8 +44,8 @@ pub fn initial_cluster(
     ))
 }
 
-/// Resolves `host:port` as the server resolves its own URLs: of several addresses, the first IPv4
-/// one.
+/// Resolves `host:port` as the server resolves its own URLs: to the first IPv4 address, or else to
+/// the first address.
 fn look_up(address: &str) -> Option<SocketAddr> {
     let addresses: Vec<_> = address.to_socket_addrs().ok()?.collect();
     addresses.iter().find(|address| address.is_ipv4()).or(addresses.first()).copied()

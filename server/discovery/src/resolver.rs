@@ -14,13 +14,13 @@ use simple_dns::{CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, Question, RCODE
 
 const CONFIGURATION: &str = "/etc/resolv.conf";
 const PORT: u16 = 53;
-/// Longer responses come over TCP.
+/// The size of the buffer for a UDP response. Longer responses come over TCP.
 const MAX_DATAGRAM_BYTES: usize = 4096;
 
 /// An SRV record: the location of a service.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Record {
-    /// Letters, digits, dots, dashes and underscores.
+    /// The target host. It contains only ASCII letters, digits, dots, dashes and underscores.
     pub(crate) host: String,
     pub(crate) port: u16,
 }
@@ -32,9 +32,9 @@ pub struct Resolver {
     settings: Config,
 }
 
-/// Why there are no records.
+/// The reason why a lookup returned no records.
 enum Failure {
-    /// The name does not exist, or has none.
+    /// The name does not exist, or has no SRV records.
     NoRecords,
     /// The server is unreachable, or could not resolve the name.
     Server(String),
@@ -47,9 +47,10 @@ impl From<io::Error> for Failure {
 }
 
 impl Resolver {
-    /// The system's servers.
+    /// Creates a resolver from `/etc/resolv.conf`. Fails if the file exists but cannot be read or
+    /// parsed.
     pub fn of_system() -> Result<Resolver, String> {
-        // A system without the file has a server of its own, or none.
+        // Without the file, the default is a DNS server on localhost.
         let text = fs::read(CONFIGURATION).or_else(|error| match error.kind() {
             io::ErrorKind::NotFound => Ok(Vec::new()),
             _ => Err(format!("{CONFIGURATION}: {error}")),
@@ -60,8 +61,8 @@ impl Resolver {
         Ok(Resolver { servers: tests_server().map_or(servers, |server| vec![server]), settings })
     }
 
-    /// The records of a name: those with the best priority first, then those with the highest
-    /// weight.
+    /// Looks up the SRV records of `name`. They are sorted by priority (lowest value first), and
+    /// then by weight (highest first).
     pub(crate) fn look_up(&self, name: &str) -> Result<Vec<Record>, String> {
         let mut why = String::new();
         for name in self.full_names(name) {
@@ -77,7 +78,9 @@ impl Resolver {
         Err(why)
     }
 
-    /// The name as it is, and with each of the system's search domains.
+    /// Returns the fully qualified names to try, in order: `name` with each search domain, and
+    /// `name` itself, which comes first if it has at least `ndots` dots. A name with a trailing dot
+    /// is not combined with the search domains.
     fn full_names(&self, name: &str) -> Vec<String> {
         if let Some(full) = name.strip_suffix('.') {
             return vec![full.to_owned()];
@@ -104,7 +107,7 @@ impl Resolver {
         Err(failure)
     }
 
-    /// Queries one server: over UDP, or over TCP if the response is too long for a datagram.
+    /// Queries one server over UDP, and again over TCP if the response is truncated.
     fn ask(&self, server: SocketAddr, name: &str) -> Result<Vec<Record>, Failure> {
         let query = Query::new(name)?;
         let timeout = Duration::from_secs(u64::from(self.settings.timeout.max(1)));
@@ -123,7 +126,7 @@ impl Resolver {
     }
 }
 
-/// An encoded query.
+/// An encoded DNS query, with the id and the name that its response must repeat.
 struct Query {
     id: u16,
     name: String,
@@ -133,7 +136,7 @@ struct Query {
 impl Query {
     fn new(name: &str) -> Result<Query, Failure> {
         let invalid = |error: simple_dns::SimpleDnsError| Failure::Server(error.to_string());
-        // A response must have the same id, which others cannot guess.
+        // The id is random, so that an off-path attacker cannot easily forge a response.
         let mut id = [0; 2];
         SystemRandom::new()
             .fill(&mut id)
@@ -152,7 +155,7 @@ impl Query {
         Ok(Query { id, name: name.to_owned(), bytes })
     }
 
-    /// The response, if it matches this query.
+    /// Parses `bytes`, and returns the packet if it is a response to this query.
     fn read<'a>(&self, bytes: &'a [u8]) -> Option<Packet<'a>> {
         let packet = Packet::parse(bytes).ok()?;
         let [question] = &packet.questions[..] else { return None };
@@ -176,7 +179,7 @@ fn by_datagram(server: SocketAddr, query: &Query, timeout: Duration) -> Result<V
         }
         socket.set_read_timeout(Some(left))?;
         match socket.recv(&mut answer) {
-            // A response may be spoofed.
+            // Datagrams that do not match the query are ignored, since they may be spoofed.
             Ok(length) if query.read(&answer[..length]).is_some() => {
                 answer.truncate(length);
                 return Ok(answer);
@@ -227,14 +230,16 @@ fn records(packet: &Packet<'_>) -> Result<Vec<Record>, Failure> {
     Ok(records.into_iter().map(|(_, _, record)| record).collect())
 }
 
-/// The name of a host: none for anything else, which could mean something in a URL or in a list.
+/// Returns `name` as a string if it is a plain host name. Other characters are rejected, because
+/// they could be syntax in a URL or in a list of members.
 fn host(name: &Name<'_>) -> Option<String> {
     let name = name.to_string();
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     (!name.is_empty() && name.bytes().all(is_plain)).then_some(name)
 }
 
-/// The DNS server of end-to-end tests. No release has this switch.
+/// Returns the DNS server that end-to-end tests set in `TENURE_TEST_DNS`. Release builds ignore the
+/// variable.
 fn tests_server() -> Option<SocketAddr> {
     let server = std::env::var("TENURE_TEST_DNS").ok().filter(|_| cfg!(debug_assertions))?;
     Some(server.parse().expect("a test names an address"))
@@ -250,21 +255,22 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// The server's answer.
+    /// The response of the test's DNS server to a query.
     pub(crate) enum Answer {
-        /// Priority, weight, port, host.
+        /// SRV records, each as (priority, weight, port, host).
         Records(Vec<(u16, u16, u16, &'static str)>),
-        /// Records that are sent only over TCP.
+        /// Records that are sent only over TCP; the UDP response is marked as truncated.
         TooLong(Vec<(u16, u16, u16, &'static str)>),
         Nothing,
         Failure,
     }
 
-    /// Starts a server that answers queries for names, for the rest of the test.
+    /// Starts a DNS server for the rest of the test, and returns a resolver that uses it. `answer`
+    /// maps each queried name to the response.
     pub(crate) fn serve(answer: fn(&str) -> Answer) -> Resolver {
         let (datagrams, connections) = loop {
             let datagrams = UdpSocket::bind("127.0.0.1:0").expect("a port");
-            // The same port may be in use there.
+            // The TCP port with the same number may be in use. If so, try another port.
             if let Ok(connections) = TcpListener::bind(datagrams.local_addr().expect("an address"))
             {
                 break (datagrams, connections);
@@ -275,7 +281,7 @@ pub(crate) mod tests {
             let mut query = [0; 512];
             while let Ok((length, client)) = datagrams.recv_from(&mut query) {
                 let said = reply(&query[..length], answer, false);
-                // A forged response comes first.
+                // Send a response with the wrong id first, which the resolver must ignore.
                 let mut forged = said.clone();
                 forged[0] ^= 1;
                 datagrams.send_to(&forged, client).expect("it was open");

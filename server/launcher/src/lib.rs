@@ -1,5 +1,5 @@
-//! Starts members as child processes, for `tenure dev`, benchmarks and tests. The flags are etcd's,
-//! so the server can be either. Scripts use `tests/members` instead.
+//! Starts members as child processes, for `tenure dev`, benchmarks and tests. Only etcd's flags are
+//! used, so the server can be Tenure or etcd. Scripts use `tests/members` instead.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -13,8 +13,8 @@ use std::{env, io};
 pub use rustix::process::Signal;
 use rustix::process::{Pid, WaitId, WaitIdOptions, kill_process, waitid};
 
-/// A command without standard input, and without the environment variables that configure a server
-/// or a client.
+/// Creates a command for `program` that has no standard input, and does not inherit the environment
+/// variables that configure a server or a client.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (variable, _) in env::vars_os() {
@@ -28,7 +28,8 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// The flags that give a member its name, directory and URLs. A later flag overrides one of these.
+/// Returns the flags that set a member's name, data directory and URLs. A caller can override any
+/// of them by appending the same flag again.
 pub fn member_flags(
     name: &str,
     data_dir: &Path,
@@ -47,54 +48,56 @@ pub fn member_flags(
     flags
 }
 
-/// The value of `--initial-cluster`, from the names and peer URLs of all members.
+/// Builds the value of `--initial-cluster` from the names and peer URLs of all members.
 pub fn initial_cluster<N: AsRef<str>>(members: impl IntoIterator<Item = (N, String)>) -> String {
     let entries = members.into_iter().map(|(name, url)| format!("{}={url}", name.as_ref()));
     entries.collect::<Vec<_>>().join(",")
 }
 
-/// Opens a log file for appending, so that it has the output of all starts.
+/// Opens a log file for appending, so that the output of earlier runs is kept.
 pub fn open_log(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).open(path)
 }
 
-/// A child process, which is killed when this is dropped.
+/// A child process that is killed on drop.
 #[derive(Debug)]
 pub struct Process(Child);
 
 impl Process {
-    /// Starts it, and appends both of its outputs to a file.
+    /// Starts `command`, and appends its standard output and standard error to the file at
+    /// `log_path`.
     pub fn start(mut command: Command, log_path: &Path) -> io::Result<Process> {
         let log = open_log(log_path)?;
         Process::spawn(command.stdout(log.try_clone()?).stderr(log))
     }
 
-    /// Starts it with the outputs that the command has.
+    /// Starts `command` without redirecting its output.
     pub fn spawn(command: &mut Command) -> io::Result<Process> {
         command.spawn().map(Process)
     }
 
-    /// Its process id.
+    /// The process id of the child.
     pub fn id(&self) -> u32 {
         self.0.id()
     }
 
-    /// Sends a signal, unless the process has exited: its id may be another process's by now.
+    /// Sends a signal to the child. Does nothing if the child has exited, because its process id
+    /// may have been reused.
     pub fn signal(&self, signal: Signal) {
         if !self.has_exited() {
-            // It is not reaped, so this cannot fail.
+            // The child has not been reaped, so its process id is valid and this cannot fail.
             let _ = kill_process(Pid::from_child(&self.0), signal);
         }
     }
 
-    /// Whether it has exited.
+    /// Whether the child has exited. Does not reap it.
     pub fn has_exited(&self) -> bool {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        // An error means that it has been reaped.
+        // An error means that the child has already been reaped.
         !matches!(waitid(WaitId::Pid(Pid::from_child(&self.0)), options), Ok(None))
     }
 
-    /// Its exit status, or `None` while it runs.
+    /// Returns the child's exit status, or `None` if it is still running.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.0.try_wait().expect("a child can be waited for")
     }
@@ -102,7 +105,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have exited already.
+        // The child may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

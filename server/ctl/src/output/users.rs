@@ -1,4 +1,4 @@
-//! The output of commands on users and roles.
+//! The output of the commands `auth`, `user` and `role`.
 
 use std::fmt::Write as _;
 use std::iter;
@@ -12,10 +12,10 @@ use crate::operations::prefix_end;
 use crate::options::Options;
 use crate::{Failure, exit};
 
-/// The range end that means "no end".
+/// The `range_end` of a range that has no upper bound.
 const NO_END: &[u8] = b"\0";
 
-/// Formats responses about users and roles.
+/// A formatter for the responses of the Auth service.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UserPrinter {
     is_json: bool,
@@ -33,7 +33,7 @@ impl UserPrinter {
         Err(Failure::new(exit::BAD_FEATURE, format!("{name} not supported as output format")))
     }
 
-    /// A change that was made.
+    /// Formats the response to a successful change: its header as JSON, or else the message `text`.
     pub(crate) fn done(self, header: Option<&ResponseHeader>, text: &str) -> Vec<u8> {
         if self.is_json {
             json::line(&json::header(header))
@@ -42,7 +42,7 @@ impl UserPrinter {
         }
     }
 
-    /// All users, or all roles.
+    /// Formats the names of all users or all roles. `kind` is the name of the JSON field.
     pub(crate) fn names(
         self,
         header: Option<&ResponseHeader>,
@@ -55,7 +55,7 @@ impl UserPrinter {
         names.iter().flat_map(|name| format!("{name}\n").into_bytes()).collect()
     }
 
-    /// A user with its roles.
+    /// Formats a user and the user's roles.
     pub(crate) fn user(
         self,
         header: Option<&ResponseHeader>,
@@ -70,7 +70,8 @@ impl UserPrinter {
         format!("User: {name}\n{}\n", roles.join(" ")).into_bytes()
     }
 
-    /// A role with its permissions: first what may be read, then what may be written.
+    /// Formats a role and its permissions. The simple format lists the readable ranges first, and
+    /// then the writable ranges.
     pub(crate) fn role(self, name: &str, response: &AuthRoleGetResponse) -> Vec<u8> {
         if self.is_json {
             return json::line(&json::role(response));
@@ -103,7 +104,7 @@ impl UserPrinter {
     }
 }
 
-/// A range of keys, as etcdctl shows it.
+/// Formats a key or a range of keys as etcdctl does.
 pub(crate) fn range(key: &[u8], range_end: &[u8]) -> String {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     if range_end.is_empty() {

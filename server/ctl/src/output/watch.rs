@@ -1,4 +1,4 @@
-//! The output of watches.
+//! The output of the command `watch`.
 
 use tenure_api::pb::etcdserverpb::WatchResponse;
 
@@ -6,7 +6,7 @@ use super::{Format, fields, json, simple};
 use crate::options::Options;
 use crate::{Failure, exit};
 
-/// The formats for events.
+/// The output formats that `watch` supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WatchFormat {
     Simple,
@@ -14,7 +14,7 @@ enum WatchFormat {
     Fields,
 }
 
-/// Formats the responses of a watch.
+/// A formatter for the responses of a watch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WatchPrinter {
     format: WatchFormat,
