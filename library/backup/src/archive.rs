@@ -1,4 +1,5 @@
-//! An archive: a bucket and its keys. All requests go through here, and none takes forever.
+//! The `Archive` type: a bucket and its encryption keys. Every request to the bucket is made in
+//! this module, with a timeout.
 
 use std::io;
 use std::sync::Arc;
@@ -14,14 +15,17 @@ use crate::format::{Log, Manifest};
 use crate::names::{BaseName, Directory, LogName, Name, Object};
 use crate::point::SettingError;
 
-/// A request may take this long, and a second more for so many bytes.
+/// The timeout of a delete, and the fixed part of the timeout of an upload.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The slowest tolerated upload rate. An upload's timeout grows by one second per this many bytes.
 const MIN_BYTES_PER_SECOND: u64 = 128 << 10;
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_mins(5);
-/// A week of a busy cluster is 120 pages, but a bucket that refuses deletes keeps growing.
+/// The timeout of a complete listing. It is generous: a week of a busy cluster's objects takes 120
+/// pages, and a bucket that rejects deletes keeps growing.
 const LIST_TIMEOUT: Duration = Duration::from_hours(1);
 
-/// The continuous backup of one cluster. Cheap to clone.
+/// A handle to the continuous backup of one cluster: its bucket and encryption keys. Cheap to
+/// clone.
 #[derive(Clone, Debug)]
 pub struct Archive {
     bucket: Arc<dyn Bucket>,
@@ -29,25 +33,27 @@ pub struct Archive {
 }
 
 impl Archive {
-    /// The archive at `s3://BUCKET/PREFIX` or `file:///DIRECTORY`. It sends no requests yet.
+    /// Opens the archive at `s3://BUCKET/PREFIX` or `file:///DIRECTORY`, without sending any
+    /// request.
     ///
-    /// For S3, the variables `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_CA_BUNDLE`, `AWS_ACCESS_KEY_ID`
-    /// and `AWS_SECRET_ACCESS_KEY` are read. Without the last two, the credentials are those of the
-    /// pod, the container or the machine.
+    /// For S3, reads the environment variables `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_CA_BUNDLE`,
+    /// `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. If the last two are not set, the
+    /// credentials of the pod, the container or the machine are used.
     ///
     /// # Errors
     ///
-    /// If the URL or one of these variables is not valid.
+    /// Fails if the URL or one of these variables is invalid.
     pub fn open(url: &str, encryption: Encryption) -> Result<Archive, SettingError> {
         Ok(Archive::new(bucket::open(url)?, encryption))
     }
 
-    /// The archive in any bucket.
+    /// Creates an archive on any implementation of [`Bucket`].
     pub fn new(bucket: Arc<dyn Bucket>, encryption: Encryption) -> Archive {
         Archive { bucket, encryption: Arc::new(encryption) }
     }
 
-    /// The names and sizes of the objects in one directory, or in all.
+    /// Lists the names and sizes of the objects in one timeline's directory, or in the whole bucket
+    /// if `directory` is `None`.
     pub(crate) async fn list(
         &self,
         directory: Option<Directory>,
@@ -66,13 +72,14 @@ impl Archive {
         within(REQUEST_TIMEOUT, self.bucket.delete(&name.to_string())).await
     }
 
-    /// The content of an object, and the id of its key.
+    /// Downloads, verifies and decrypts an object. Returns its content and the id of the key that
+    /// encrypted it.
     pub(crate) async fn get(&self, name: Name) -> Result<(Bytes, u64), ObjectError> {
         let name = name.to_string();
         self.encryption.open(&name, self.get_sealed(&name).await?)
     }
 
-    /// An object as it is stored.
+    /// Downloads an object as it is stored, without verifying or decrypting it.
     pub(crate) async fn get_sealed(&self, name: &str) -> Result<Bytes, ObjectError> {
         within(DOWNLOAD_TIMEOUT, self.bucket.get(name)).await.map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => ObjectError::Missing,
@@ -100,6 +107,7 @@ impl Archive {
     }
 }
 
+/// Awaits `request`, or fails with `TimedOut` after `limit`.
 pub(crate) async fn within<T, E: From<io::Error>>(
     limit: Duration,
     request: impl Future<Output = Result<T, E>>,

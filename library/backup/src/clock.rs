@@ -1,21 +1,23 @@
-//! The wall-clock time of an entry.
+//! Estimates the wall-clock time at which an entry was written.
 //!
-//! An entry has only the cluster's time, which stands still while there is no leader. Leaders
-//! sample both clocks at each upload, so an entry lies between two samples, and each of them gives
-//! it a time. Where neither is certain to apply, the entry gets the span between the two.
+//! An entry carries only the cluster time, which stands still while there is no leader. Leaders
+//! sample both the cluster time and their wall clock at each upload. Every entry thus lies between
+//! two samples, and each sample yields an estimate of the entry's wall-clock time. If neither
+//! estimate is known to be right, the entry gets the span between the two.
 
 use tenure_raft::{ClusterTime, Term};
 
 use crate::point::Timestamp;
 
-/// The largest difference between two samples of one leader that is taken for scheduling delay.
+/// The maximum disagreement between two clock samples of one leader that is attributed to
+/// scheduling delay, in microseconds.
 const MAX_JITTER_US: u64 = 100_000;
-/// The longest pause of the cluster's clock that is taken for an election. A longer outage cannot
-/// be told from a new leader whose wall clock is ahead.
+/// The longest pause of the cluster time that is attributed to an election, in microseconds. A
+/// longer outage is indistinguishable from a new leader whose wall clock is ahead.
 const MAX_ELECTION_US: u64 = 10_000_000;
 
-/// The cluster's clock and a leader's wall clock at one moment. Their difference holds for that
-/// leader's term, unless the wall clock is set.
+/// A simultaneous reading of the cluster time and a leader's wall clock. The offset between the two
+/// is constant during that leader's term, unless the wall clock is adjusted.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct ClockSample {
     /// The leader's term; 0 if the sample cannot be attributed to a leader.
@@ -24,7 +26,8 @@ pub(crate) struct ClockSample {
     pub(crate) time: Timestamp,
 }
 
-/// The bounds of the time at which an entry was written. They are usually equal.
+/// The lower and upper bound of the wall-clock time at which an entry was written. The bounds are
+/// usually equal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Span {
     pub(crate) earliest: Timestamp,
@@ -32,12 +35,13 @@ pub(crate) struct Span {
 }
 
 impl ClockSample {
+    /// Converts a cluster time to wall-clock time, using this sample's offset.
     pub(crate) fn time_of(&self, cluster_time: ClusterTime) -> Timestamp {
         Timestamp(self.time.0.saturating_add(cluster_time.0).saturating_sub(self.cluster_time.0))
     }
 
-    /// Whether the wall clock has kept pace with the cluster's, apart from the pause of an
-    /// election.
+    /// Whether the wall clock and the cluster time have advanced equally between this sample and
+    /// `later`, allowing for jitter and for the pause of an election.
     pub(crate) fn agrees_with(&self, later: &ClockSample) -> bool {
         let expected_us = self.time_of(later.cluster_time).0;
         let max_pause_us = if self.term == later.term { MAX_JITTER_US } else { MAX_ELECTION_US };
@@ -45,7 +49,8 @@ impl ClockSample {
             .contains(&later.time.0)
     }
 
-    /// The sample that the same clocks would give at `time`, if that is later.
+    /// Advances both clocks of the sample equally, until the wall clock shows `time`. Returns the
+    /// sample unchanged if `time` is not later.
     pub(crate) fn advanced_to(self, time: Timestamp) -> ClockSample {
         let step_us = time.0.saturating_sub(self.time.0);
         let cluster_time = ClusterTime(self.cluster_time.0.saturating_add(step_us));
@@ -58,7 +63,8 @@ impl Span {
         Span { earliest: time, latest: time }
     }
 
-    /// The time of an entry that was committed between two samples.
+    /// Estimates the wall-clock time of an entry that was committed between two samples, from its
+    /// term and cluster time.
     pub(crate) fn between(
         before: &ClockSample,
         after: &ClockSample,

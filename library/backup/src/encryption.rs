@@ -1,5 +1,5 @@
-//! The envelope of every object: it detects damage and renaming, and with a key it also hides and
-//! authenticates the content.
+//! The envelope around the content of objects. It detects corruption and renaming. With a key, it
+//! also encrypts and authenticates the content.
 //!
 //! ```text
 //! object = "TENUREAR" version:1 key_id:8 salt:32 content tag        key_id is 0 without encryption
@@ -7,7 +7,7 @@
 //!
 //! Each object has its own AES-256-GCM key, which HKDF-SHA256 derives from the operator's key and
 //! the random salt, so the nonce can be constant. The associated data are the header and the
-//! object's name. Without encryption, the tag is a CRC-32C of these and the content.
+//! object's name. Without encryption, the tag is a CRC-32C of the associated data and the content.
 
 #[cfg_attr(not(feature = "encryption"), path = "encryption/no_key.rs")]
 mod key;
@@ -25,7 +25,7 @@ const VERSION: u8 = 1;
 pub(crate) const SALT_BYTES: usize = 32;
 const HEADER_BYTES: usize = MAGIC.len() + 1 + 8 + SALT_BYTES;
 const MAX_TAG_BYTES: usize = 16;
-/// 128 bits, in hexadecimal digits.
+/// The minimum length of a key in the key file. In hexadecimal digits, this is 128 bits.
 const MIN_KEY_BYTES: usize = 32;
 
 /// The encryption keys of an archive, or no encryption.
@@ -34,13 +34,16 @@ pub struct Encryption(Vec<Key>);
 
 impl Encryption {
     /// Parses a key file with one key per line, as `openssl rand -hex 32` or `-base64 32` prints
-    /// them. Lines that begin with `#` are comments. The first key encrypts, and all decrypt. So to
-    /// rotate, put a new key at the top, and keep the old one for as long as objects are retained.
+    /// them. Lines that begin with `#` are comments.
+    ///
+    /// The first key encrypts new objects, and every key can decrypt. To rotate keys, put a new key
+    /// at the top, and keep the old key for as long as its objects are retained.
     ///
     /// # Errors
     ///
-    /// If there is no key, or another line is not at least 32 hexadecimal or base64 digits; or if
-    /// the crate was built without its feature `encryption`.
+    /// Fails if the file has no key, if a line that is neither empty nor a comment is not a key of
+    /// at least 32 hexadecimal or base64 digits, or if the crate was built without the feature
+    /// `encryption`.
     pub fn from_key_file(content: &[u8]) -> Result<Encryption, SettingError> {
         let mut keys = Vec::new();
         for (number, line) in
@@ -63,17 +66,20 @@ impl Encryption {
         Ok(Encryption(keys))
     }
 
-    /// No encryption. Everybody who can read the bucket can read the whole state, and everybody who
-    /// can write to it can change what is restored.
+    /// Disables encryption. Anyone who can read the bucket can then read the whole state, and
+    /// anyone who can write to the bucket can change what is restored.
     pub fn none() -> Encryption {
         Encryption(Vec::new())
     }
 
-    /// The id of the key that encrypts, which is in each object; 0 without one.
+    /// The id of the key that encrypts new objects, or 0 without encryption. The id is stored in
+    /// each object's header.
     pub(crate) fn key_id(&self) -> u64 {
         self.0.first().map_or(0, Key::id)
     }
 
+    /// Wraps `content` in an envelope that is bound to the object's name, and encrypts it if there
+    /// is a key.
     pub(crate) fn seal(&self, name: &str, salt: [u8; SALT_BYTES], content: &[u8]) -> Bytes {
         let mut object = Vec::with_capacity(HEADER_BYTES + content.len() + MAX_TAG_BYTES);
         object.extend([&MAGIC[..], &[VERSION], &self.key_id().to_le_bytes(), &salt].concat());
@@ -87,7 +93,8 @@ impl Encryption {
         object.into()
     }
 
-    /// The content, and the id of its key.
+    /// Verifies and decrypts an object. Returns its content and the id of the key that encrypted it
+    /// (0 if it is not encrypted).
     pub(crate) fn open(&self, name: &str, object: Bytes) -> Result<(Bytes, u64), ObjectError> {
         let header: [u8; HEADER_BYTES] = *object.first_chunk().ok_or(ObjectError::Damaged)?;
         let (&version, rest) =

@@ -1,4 +1,4 @@
-//! Why an archive does not have what is asked for.
+//! The errors of listing an archive and restoring from it.
 
 use std::fmt::{self, Write};
 use std::io;
@@ -7,7 +7,7 @@ use tenure_runtime::StartError;
 
 use crate::point::{Moment, Point};
 
-/// Why one object cannot be used.
+/// The reason why an object cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ObjectError {
@@ -17,31 +17,33 @@ pub enum ObjectError {
     /// The object does not exist.
     #[error("it is missing")]
     Missing,
-    /// Its checksum is wrong, or it was written under another name.
+    /// The object fails its checksum or authentication, is malformed, or was written under another
+    /// name.
     #[error("it is damaged")]
     Damaged,
-    /// It was written by a newer release, in an unsupported format.
+    /// The object was written by a newer release, in an unsupported format.
     #[error("it has a newer format")]
     NewerFormat,
-    /// It is encrypted with the key of this id, which was not provided.
+    /// The object is encrypted with a key that was not provided. The field is that key's id.
     #[error("it is encrypted with a key that was not given (id {0:016x})")]
     WrongKey(u64),
-    /// It is not encrypted although a key was given, so it cannot be authenticated.
+    /// The object is not encrypted although a key was provided, so it cannot be authenticated.
     #[error("it is not encrypted, although a key was given")]
     NotEncrypted,
-    /// It does not continue the log before it.
+    /// The object does not continue the log that was replayed before it: the log hashes differ.
     #[error(
         "it belongs to another history: two clusters wrote to this timeline (was a machine cloned?)"
     )]
     Forked,
-    /// The hash of the replayed state differs from the cluster's.
+    /// The hash of the replayed state differs from the hash that the cluster recorded in the
+    /// object.
     #[error(
         "the state hash after it differs from the cluster's: the state machine is not deterministic, or has changed"
     )]
     Diverged,
 }
 
-/// Why a state cannot be restored.
+/// The reason why a state cannot be restored.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ArchiveError {
@@ -51,9 +53,9 @@ pub enum ArchiveError {
     /// No restorable state matches the target.
     #[error("no restorable state matches the target{}", nearest(.before.as_deref(), .after.as_deref()))]
     NotCovered {
-        /// The last state before it.
+        /// The last restorable state before the target, if any.
         before: Option<Box<Moment>>,
-        /// The first state after it.
+        /// The first restorable state after the target, if any.
         after: Option<Box<Moment>>,
     },
     /// The archive has several timelines and none was named, or the named timeline has forked.
@@ -65,24 +67,25 @@ pub enum ArchiveError {
          state at that time is {earliest}, and by another one it is {latest} or later"
     )]
     AmbiguousTime {
-        /// The state before the first entry that may be later than the time.
+        /// The state just before the first entry that may have been written after the target time.
         earliest: Point,
-        /// The state after the last entry that may be earlier than the time.
+        /// The state just after the last entry that may have been written by the target time.
         latest: Point,
     },
-    /// The timeline has this point at the target's index, with another hash than the target.
+    /// The target's log hash differs from the backup's at the same index. The field is the backup's
+    /// point at that index.
     #[error("the target is on another branch: the backup has {0} at its index")]
     OtherBranch(Point),
-    /// An object that is needed cannot be used.
+    /// An object that the restore needs cannot be used.
     #[error("cannot use the object {name}: {why}{}", nearest(.before.as_deref(), .after.as_deref()))]
     Object {
-        /// Its name in the bucket.
+        /// The object's name in the bucket.
         name: String,
-        /// The reason.
+        /// The reason why the object cannot be used.
         why: ObjectError,
-        /// The last state that does not need it.
+        /// The last state before the object that can be restored without it, if known.
         before: Option<Box<Moment>>,
-        /// The first one after it.
+        /// The first state after the object that can be restored without it, if known.
         after: Option<Box<Moment>>,
     },
     /// The state cannot be loaded, applied or written.
@@ -90,14 +93,14 @@ pub enum ArchiveError {
     Start(#[from] StartError),
 }
 
-/// One of the histories that a target may mean.
+/// One of the histories to which an ambiguous target may refer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Candidate {
     /// The id of the cluster that has written the history.
     pub cluster_id: u64,
     /// The history's newest state.
     pub end: Moment,
-    /// The target in this history, if it is known without a replay.
+    /// The point to which the target resolves in this history, if it is known without a replay.
     pub point: Option<Point>,
 }
 

@@ -1,5 +1,5 @@
-//! The content of objects. A part of a base has the bytes of a checkpoint, as they are sent to a
-//! follower.
+//! The encoding of the content of log objects and manifests. The parts of a base snapshot have no
+//! encoding of their own: they hold the bytes of a checkpoint, as it is sent to a follower.
 //!
 //! ```text
 //! log      = has_state_hash:1 state_hash:8 clock entry…        numbers are little endian
@@ -22,16 +22,17 @@ use crate::point::Timestamp;
 pub(crate) struct Log {
     /// The hash of the state after the last entry, if the uploader has seen that state.
     pub(crate) state_hash: Option<u64>,
-    /// The last sample before the entries of the next object.
+    /// The latest clock sample. It is the earlier of the two samples that date the entries of the
+    /// next log object.
     pub(crate) clock: ClockSample,
     pub(crate) entries: Vec<(Entry, Span)>,
 }
 
-/// The size of an entry without its payload.
+/// The encoded size of an entry without its payload, in bytes.
 pub(crate) const ENTRY_BYTES: usize = 37;
 
 impl Log {
-    /// The hash of the log up to an index that the object covers.
+    /// Computes the hash of the log up to `index`, which must be in `name.after..=name.last`.
     pub(crate) fn hash_at(&self, name: &LogName, index: u64) -> u64 {
         let entries = &self.entries[..(index - name.after) as usize];
         entries.iter().fold(name.hash_before, |hash, (entry, _)| next_log_hash(hash, entry))
@@ -57,7 +58,8 @@ impl Log {
         out
     }
 
-    /// None unless it has exactly the entries that its name says.
+    /// Decodes a log object. Returns `None` if the content is malformed, or does not match the
+    /// indexes and the log hash in `name`.
     pub(crate) fn decode(name: &LogName, mut input: Bytes) -> Option<Log> {
         let has_state_hash = input.try_get_u8().ok()? == 1;
         let state_hash = has_state_hash.then_some(input.try_get_u64_le().ok()?);
@@ -74,13 +76,13 @@ impl Log {
     }
 }
 
-/// The content of a base's own object.
+/// The metadata of a base snapshot. It is stored in a separate object from the snapshot's parts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Manifest {
     pub(crate) snapshot: Snapshot,
     /// The hash of the state, if the state machine has one.
     pub(crate) state_hash: Option<u64>,
-    /// Its [name](tenure_runtime::StateMachine::name).
+    /// The [name](tenure_runtime::StateMachine::name) of the state machine that wrote the snapshot.
     pub(crate) state_machine: String,
 }
 

@@ -1,11 +1,13 @@
-//! The objects of one timeline, and which of them have expired. There is no I/O here.
+//! The listing of one timeline's objects, and the retention policy that decides which of them have
+//! expired. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::names::{BaseId, BaseName, Directory, Lifetime, LogName, Name, Object, ReplayRecord};
 
-/// The time for which another leader's parts are kept although their manifest is not listed. The
-/// manifest's upload may still take effect.
+/// The grace period for snapshot parts whose manifest is not listed, in milliseconds of the
+/// timeline's uptime. The parts may be another leader's, whose upload of the manifest may still
+/// take effect.
 const ORPHAN_GRACE_MS: u64 = 24 * 3_600_000;
 
 /// The listed objects of one timeline.
@@ -17,7 +19,8 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    /// Groups names and sizes by timeline. Unrecognized names are ignored.
+    /// Groups the names and sizes of a bucket's objects by timeline. Unrecognized names are
+    /// ignored.
     pub(crate) fn group(listed: impl IntoIterator<Item = (String, u64)>) -> Vec<Listing> {
         let mut directories = BTreeMap::<Directory, BTreeMap<Object, u64>>::new();
         for (name, bytes) in listed {
@@ -28,14 +31,14 @@ impl Listing {
         directories.into_iter().map(|(directory, objects)| Listing { directory, objects }).collect()
     }
 
-    /// The log objects, ordered by their last entries.
+    /// The log objects, ordered by their last index.
     pub(crate) fn log(&self) -> impl DoubleEndedIterator<Item = &LogName> {
         self.objects
             .keys()
             .filter_map(|object| if let Object::Log(log) = object { Some(log) } else { None })
     }
 
-    /// The bases that have all their parts, oldest first.
+    /// The base snapshots whose parts are all listed, oldest first.
     pub(crate) fn bases(&self) -> impl DoubleEndedIterator<Item = &BaseName> {
         let all = self
             .objects
@@ -44,7 +47,7 @@ impl Listing {
         all.filter(|base| self.base_bytes(base).is_some())
     }
 
-    /// The size of a base; `None` if a part is missing.
+    /// The total size of a base snapshot's parts in bytes, or `None` if a part is missing.
     pub(crate) fn base_bytes(&self, base: &BaseName) -> Option<u64> {
         (0..base.parts).map(|number| self.objects.get(&base.part(number))).sum()
     }
@@ -53,7 +56,8 @@ impl Listing {
         log.map(|&log| self.objects[&Object::Log(log)]).sum()
     }
 
-    /// The index and the log hash of the newest state.
+    /// The index and the log hash of the timeline's newest state, or `None` if there is neither a
+    /// log object nor a complete base snapshot.
     pub(crate) fn end(&self) -> Option<(u64, u64)> {
         let log = self.log().next_back().map(|log| (log.last, log.log_hash));
         self.bases().map(|base| (base.index, base.log_hash)).chain(log).max()
@@ -67,10 +71,12 @@ impl Listing {
         }
     }
 
-    /// The objects that no state in the window of retention needs, in the order in which they can
-    /// be deleted. `abandoned` is a base that will never get a manifest.
+    /// Returns the objects that are not needed to restore any state in the retention window, in the
+    /// order in which they can be deleted. `abandoned` is a base snapshot whose upload failed, so
+    /// that it will never get a manifest.
     ///
-    /// The last base before the window stays, and one more for a restore that is reading it.
+    /// The last two base snapshots before the window are kept: the newer one to restore the start
+    /// of the window, and the older one because a running restore may still be reading it.
     pub(crate) fn expired(&self, now: Lifetime, abandoned: Option<BaseId>) -> Vec<Object> {
         let needed = self.log().filter(|log| !log.lifetime.is_over(now)).map(|log| log.after).min();
         let is_old = |base: &&BaseName| {
@@ -79,7 +85,8 @@ impl Listing {
         let old_count = self.bases().take_while(is_old).count();
         let kept: BTreeSet<BaseId> =
             self.bases().skip(old_count.saturating_sub(2)).map(BaseName::id).collect();
-        // Until a base is old, an earlier one may merely be missing from the listing.
+        // Delete no log objects until a base has left the window: an earlier base, which needs
+        // them, may merely be missing from the listing.
         let oldest = if old_count > 0 { kept.first().copied() } else { None }.unwrap_or_default();
 
         let is_unused = |base: BaseId| {
@@ -96,8 +103,8 @@ impl Listing {
             Object::Replay(record) => Some(record) != self.last_replay(),
         };
         let mut expired: Vec<Object> = self.objects.keys().copied().filter(is_expired).collect();
-        // Oldest first, for a bucket that locks each object for some time. The sort is stable, so a
-        // manifest stays before its parts.
+        // Delete the oldest first, because a bucket may lock each object for some time after its
+        // upload. The sort is stable, so a manifest stays before its parts.
         expired.sort_by_key(|object| match object {
             Object::Base(base) => (base.index, base.lifetime.uptime_ms),
             Object::Part { base, .. } => (base.index, base.uptime_ms),

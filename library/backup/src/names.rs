@@ -1,5 +1,5 @@
-//! The names of objects. They say what each object covers and which state it continues, so a
-//! listing shows what can be restored.
+//! The names of objects. A name says which entries the object covers and which state it continues,
+//! so a listing alone shows what can be restored.
 //!
 //! ```text
 //! TIMELINE-CLUSTER-HISTORY/
@@ -9,8 +9,8 @@
 //!     replay-INDEX-TIME-IS_OK
 //! ```
 //!
-//! The random nonce keeps two members from writing one name. A name is authenticated with its
-//! object's content.
+//! The random nonce prevents two members from writing to the same name. An object's name is
+//! authenticated together with its content.
 
 use std::fmt;
 use std::str::Split;
@@ -18,7 +18,8 @@ use std::time::Duration;
 
 use crate::point::{Moment, Point, Timeline, Timestamp};
 
-/// The largest index or time in a name. Below it, arithmetic does not overflow.
+/// The maximum value of an index, time or other decimal number in a name. The limit keeps
+/// arithmetic on these numbers from overflowing.
 const MAX_NUMBER: u64 = 1 << 62;
 
 /// The directory of a timeline.
@@ -26,40 +27,47 @@ const MAX_NUMBER: u64 = 1 << 62;
 pub(crate) struct Directory {
     pub(crate) timeline: Timeline,
     pub(crate) cluster_id: u64,
-    /// The id by which a cluster finds its own timelines. Unlike the cluster id, it is random.
+    /// The cluster's history id, by which a cluster recognizes its own timelines. Unlike the
+    /// cluster id, it is random.
     pub(crate) history_id: u64,
 }
 
-/// The data from which an object's expiry follows.
+/// The upload time and the retention of an object, which determine when it expires.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct Lifetime {
-    /// The timeline's uptime at the upload, in milliseconds. Each leader continues the uptime with
-    /// its monotonic clock, so it never advances faster than the true time.
+    /// The timeline's uptime when the object was uploaded, in milliseconds. Each leader continues
+    /// counting from its predecessor's last value with its own monotonic clock, so the uptime never
+    /// advances faster than real time.
     pub(crate) uptime_ms: u64,
-    /// The uploader's retention, in seconds. No later leader shortens it.
+    /// The retention that the uploader was configured with, in seconds. A later leader never
+    /// shortens it.
     pub(crate) retention_s: u32,
 }
 
-/// The name of an object with the entries in `(after, last]`; none if the cluster was idle.
+/// The name of a log object, which holds the entries in `(after, last]`. The range is empty if the
+/// cluster was idle.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct LogName {
     pub(crate) last: u64,
     pub(crate) lifetime: Lifetime,
-    /// A time at which `last` was the newest entry. If the time of that entry is uncertain, this is
-    /// its lower bound, so that no report claims too much.
+    /// A wall-clock time at which `last` was the newest entry. If the time of that entry is
+    /// uncertain, this is its lower bound, so that the backup is never reported as more recent than
+    /// it is.
     pub(crate) time: Timestamp,
     pub(crate) after: u64,
-    /// The cursor of the state after `last`, or of an earlier state.
+    /// The state machine's cursor after the entry `last`. If the object was closed at its size
+    /// limit, this is the cursor of an earlier state.
     pub(crate) cursor: u128,
     /// The hash of the whole log up to `after`, which identifies the object's predecessor.
     pub(crate) hash_before: u64,
     /// The hash of the whole log up to `last`.
     pub(crate) log_hash: u64,
-    /// The lowest time in the object, including `time`.
+    /// The minimum of `time` and the times of the object's entries.
     pub(crate) earliest: Timestamp,
-    /// The highest time in the object, including `time`.
+    /// The maximum of `time` and the times of the object's entries.
     pub(crate) latest: Timestamp,
-    /// Whether the log led back to a base when the object was uploaded.
+    /// Whether, at the time of the upload, the archived log led back to a base snapshot without a
+    /// gap.
     pub(crate) has_base: bool,
     pub(crate) nonce: u32,
 }
@@ -79,7 +87,7 @@ pub(crate) struct BaseName {
     pub(crate) parts: u64,
 }
 
-/// The fields that a base shares with its parts.
+/// The identity of a base snapshot: the fields that the names of its manifest and its parts share.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct BaseId {
     pub(crate) index: u64,
@@ -90,15 +98,16 @@ pub(crate) struct BaseId {
 /// The recorded result of a full replay of a timeline.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ReplayRecord {
-    /// The index of the timeline's last entry at the time.
+    /// The index of the timeline's last entry at the time of the replay.
     pub index: u64,
-    /// The time of the replay, by the clock of the machine that has run it.
+    /// The time of the replay, by the clock of the machine that ran it.
     pub time: Timestamp,
-    /// Whether all states could be restored.
+    /// Whether the replay succeeded, that is, all states could be restored.
     pub is_ok: bool,
 }
 
-/// An object of a timeline. A base sorts before its parts.
+/// The name of an object within a timeline's directory. A base snapshot's manifest sorts before its
+/// parts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Object {
     Base(BaseName),
@@ -107,7 +116,7 @@ pub(crate) enum Object {
     Replay(ReplayRecord),
 }
 
-/// An object of an archive.
+/// The full name of an object: its timeline's directory, and its name within that directory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Name(pub(crate) Directory, pub(crate) Object);
 
@@ -117,7 +126,8 @@ impl Lifetime {
         Lifetime { uptime_ms, retention_s }
     }
 
-    /// Whether both the object's own retention and the current one have passed.
+    /// Whether the object has left the retention window at the uptime `now`. The longer of the
+    /// object's own retention and the current retention applies.
     pub(crate) fn is_over(self, now: Lifetime) -> bool {
         let retention_s = self.retention_s.max(now.retention_s);
         self.uptime_ms + 1000 * u64::from(retention_s) <= now.uptime_ms
@@ -204,7 +214,8 @@ impl fmt::Display for Name {
 }
 
 impl Name {
-    /// Returns `None` for anything else that is in the bucket.
+    /// Parses an object's name. Returns `None` unless `text` is exactly in the format that this
+    /// crate writes, since the bucket may also have unrelated objects.
     pub(crate) fn parse(text: &str) -> Option<Name> {
         let (directory, object) = text.split_once('/')?;
         let name =
@@ -213,7 +224,7 @@ impl Name {
     }
 }
 
-/// The fields of a name that are not parsed yet.
+/// A parser for the hyphen-separated fields of a name.
 struct Fields<'a>(Split<'a, char>);
 
 impl Fields<'_> {

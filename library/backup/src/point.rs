@@ -1,4 +1,5 @@
-//! How a state in an archive is named: by its place in a timeline, or by the time of day.
+//! The ways to identify a state in an archive: by its position in a timeline, by wall-clock time,
+//! or by cursor.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// A URL, a key or a target that is not valid.
+/// The error for an invalid URL, key file, restore target or other setting.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct SettingError(String);
@@ -18,8 +19,8 @@ impl SettingError {
     }
 }
 
-/// One history of a cluster. A restore, a forced new cluster and a rollback each start a new one.
-/// Formatted as 16 hexadecimal digits.
+/// The id of one history of a cluster. A restore, a forced new cluster and a rollback each start a
+/// new timeline. Formatted as 16 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Timeline(pub u64);
 
@@ -32,44 +33,46 @@ pub struct Timestamp(pub u64);
 /// `TIMELINE@INDEX-HASH`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Point {
-    /// The timeline.
+    /// The timeline that contains the entry.
     pub timeline: Timeline,
     /// The index of the entry in the Raft log.
     pub index: u64,
-    /// The low bits of the hash of the log up to the entry. With them, the point keeps its meaning
-    /// even if a copy of the cluster writes other entries to the timeline. A target may omit them.
+    /// The low 32 bits of the hash of the log up to the entry. The hash keeps the point unambiguous
+    /// even if a copy of the cluster writes different entries to the timeline. It may be omitted in
+    /// a restore target.
     pub hash: Option<u32>,
 }
 
 /// A [`Point`] with its time and cursor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Moment {
-    /// The point.
+    /// The restore point that identifies the state.
     pub point: Point,
     /// A time at which the cluster had this state.
     pub time: Timestamp,
-    /// The state machine's [cursor](tenure_runtime::capability::Incremental::cursor) at the point;
-    /// 0 if it has none. At the end of a range it may be an earlier one.
+    /// The state machine's [cursor](tenure_runtime::capability::Incremental::cursor) at the point,
+    /// or 0 if the state machine has no cursor. At the end of a range, this may be the cursor of an
+    /// earlier state.
     pub cursor: u128,
 }
 
-/// What to restore. Parsed from `latest`, a time, or a point.
+/// The state to restore. Parsed from `latest`, an RFC 3339 time, or a point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Target {
     /// The newest state.
     Latest,
-    /// The state with all entries up to this time.
+    /// The state after all entries that were written up to this time.
     Time(Timestamp),
     /// The first state whose [cursor](tenure_runtime::capability::Incremental::cursor) is at least
-    /// `first`, if that is at most `last`.
+    /// `first`. The target matches no state if that cursor exceeds `last`.
     Cursor {
         /// The lowest acceptable cursor.
         first: u128,
         /// The highest acceptable cursor.
         last: u128,
     },
-    /// Exactly this point.
+    /// The state at exactly this point.
     Point(Point),
 }
 
@@ -86,7 +89,7 @@ impl Point {
 }
 
 impl Timestamp {
-    /// Converts a time since the Unix epoch.
+    /// Creates a timestamp from the time elapsed since the Unix epoch.
     pub fn from_unix(unix_time: Duration) -> Timestamp {
         Timestamp(unix_time.as_micros() as u64)
     }

@@ -1,4 +1,4 @@
-//! A bucket that is a directory, as on a network file system.
+//! A bucket that stores its objects in a directory, for example on a network file system.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -13,7 +13,8 @@ use tokio::sync::Semaphore;
 
 use super::{Bucket, Pending, check_size};
 
-/// A file system that hangs keeps each thread that calls it. It must not take all of them.
+/// The maximum number of concurrent file operations. A hung file system blocks every thread that
+/// calls it, and must not exhaust tokio's blocking pool.
 const MAX_THREADS: usize = 8;
 
 #[derive(Debug)]
@@ -55,8 +56,8 @@ impl Bucket for Directory {
                 DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
                 File::open(directory.join(".."))?.sync_all()?;
             }
-            // Not truncated: an attempt that has timed out may still be writing the same bytes, and
-            // may have renamed the file.
+            // Do not truncate: an earlier attempt that timed out may still be writing the same
+            // bytes to this file, and may rename it to its final name.
             let mut file = File::options()
                 .write(true)
                 .create(true)
@@ -106,10 +107,11 @@ impl Bucket for Directory {
     }
 }
 
-/// The names and sizes of the files in a directory.
+/// Returns the names and sizes of the files in a directory.
 ///
-/// A scan may miss a file that is created meanwhile and still see a later one, which would look
-/// like a gap. So a second scan adds the files that are no newer than those of the first.
+/// A scan may miss a file that is created while it runs and still see a later file, which would
+/// look like a gap in the backup. A second scan therefore adds the files that are no newer than the
+/// newest file of the first scan.
 fn list_files(directory: &Path) -> io::Result<BTreeMap<OsString, u64>> {
     let mut files = BTreeMap::new();
     let mut newest = None;

@@ -1,4 +1,4 @@
-//! Where objects are stored.
+//! The `Bucket` trait, which abstracts object storage, and its implementations.
 
 mod directory;
 #[cfg(test)]
@@ -15,34 +15,36 @@ use bytes::Bytes;
 
 use crate::point::SettingError;
 
-/// No object is larger, so nothing larger is read.
+/// The maximum size of an object. No larger object is uploaded, so a larger one is rejected as
+/// damaged.
 const MAX_OBJECT_BYTES: u64 = 128 << 20;
 
 /// The future of a request to a bucket.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
-/// A store of named objects. Names have letters, digits, hyphens and one slash.
+/// An object store, such as an S3 bucket. Object names consist of letters, digits, hyphens and one
+/// slash.
 ///
 /// Few guarantees are required. A failed or dropped request may still take effect at any later
 /// time. An object may be listed late, or while it is incomplete. The caller applies timeouts and
 /// retries.
 pub trait Bucket: Debug + Send + Sync + 'static {
-    /// Stores an object. A name is only ever reused with the same contents.
+    /// Stores an object. If a name is stored more than once, the content is always the same.
     fn put<'a>(&'a self, name: &'a str, object: Bytes) -> Pending<'a, ()>;
 
-    /// Reads an object. The error for a missing one has the kind
-    /// [`NotFound`](io::ErrorKind::NotFound).
+    /// Reads an object. Fails with [`NotFound`](io::ErrorKind::NotFound) if the object does not
+    /// exist.
     fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Bytes>;
 
-    /// The names and sizes of all objects, or of those that have `directory` before their slash, in
-    /// any order.
+    /// Lists the names and sizes in bytes of the objects, in any order. If `directory` is given,
+    /// lists only the objects whose names begin with `directory` and a slash.
     fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>>;
 
     /// Deletes an object, if it exists.
     fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()>;
 }
 
-/// The bucket at a URL. Nothing is requested yet.
+/// Opens the bucket at a URL, without sending any request.
 pub(crate) fn open(url: &str) -> Result<Arc<dyn Bucket>, SettingError> {
     match url.split_once("://") {
         Some(("file", path)) if path.starts_with('/') => {

@@ -1,7 +1,8 @@
-//! A bucket of Amazon S3, or of a store that has its API. The endpoint, the region and the
-//! credentials come from the variables `AWS_…`, or from the machine's or the pod's role.
+//! A bucket in Amazon S3 or an S3-compatible store. The endpoint, the region and the credentials
+//! come from the `AWS_…` environment variables, or from the role of the machine or pod.
 //!
-//! Only plain PUT, GET, DELETE and complete listings are used. Stores differ in everything else.
+//! Only plain PUT, GET, DELETE and complete listings are used, because S3-compatible stores differ
+//! in all other features.
 
 use std::io;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use crate::point::SettingError;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum wait for the next page of a listing.
 const PAGE_TIMEOUT: Duration = Duration::from_mins(1);
-/// The default size of a page of a listing.
+/// S3's default number of keys in one page of a listing.
 const MAX_PAGE_KEYS: usize = 1000;
 
 #[derive(Debug)]
@@ -39,7 +40,7 @@ pub(super) struct S3 {
 }
 
 impl S3 {
-    /// `location` is `BUCKET` or `BUCKET/PREFIX`.
+    /// Creates a client for `location`, which is `BUCKET` or `BUCKET/PREFIX`.
     pub(super) fn new(location: &str) -> Result<S3, SettingError> {
         let invalid = |error: &dyn std::fmt::Display| SettingError::new(error.to_string());
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
@@ -78,9 +79,9 @@ impl S3 {
 
 /// Lists the objects below a path.
 ///
-/// `object_store` 0.14.2 fails a whole page for one key that is valid in S3 and is not a [`Path`],
-/// such as a key with two slashes in a row. Another program's object must not prevent a restore,
-/// so the page is halved until it has only that key, which is then skipped.
+/// `object_store` 0.14.2 fails a whole page if one key is valid in S3 but is not a valid [`Path`],
+/// such as a key with two consecutive slashes. Another program's object must not prevent a restore,
+/// so the page size is halved until the page has only that key, which is then skipped.
 async fn list_all(
     store: &impl PaginatedListStore,
     directory: &Path,
@@ -121,7 +122,7 @@ fn no_response() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, why)
 }
 
-/// The listed key that has caused an error.
+/// Returns the key that made a listing fail, if the error is about an invalid key.
 fn invalid_key(error: &object_store::Error) -> Option<&str> {
     use object_store::path::Error::{BadSegment, EmptySegment};
     match error {
@@ -132,7 +133,8 @@ fn invalid_key(error: &object_store::Error) -> Option<&str> {
     }
 }
 
-/// Refuses a malformed variable by its name. The error omits the value, which may be a secret.
+/// Validates an `AWS_…` environment variable. The error names the variable but omits its value,
+/// which may be a secret.
 fn check_variable(name: &str, value: &str) -> Result<(), SettingError> {
     use AmazonS3ConfigKey as Key;
     if !name.starts_with("AWS_") {
@@ -203,7 +205,8 @@ impl Bucket for S3 {
     }
 }
 
-/// An HTTP/1.1 client with a connection for each request. There is one request every few seconds.
+/// An HTTP/1.1 client that opens a new connection for each request. It needs no connection pool,
+/// since the backup usually sends a request only every few seconds.
 #[derive(Clone)]
 struct Http(Arc<Tls>);
 

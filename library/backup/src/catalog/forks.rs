@@ -1,10 +1,10 @@
 //! Sorts the objects of a timeline into branches.
 //!
-//! Each log object names the hash of the log before it and after it, so the objects form chains. A
-//! chain ends where a leader was deposed, a member has stopped, or a gap begins. If another chain
-//! has the same hash at that index, the two are duplicates. If the hash differs, two copies of the
-//! cluster have written to the timeline. Buckets cannot prevent that: they have no reliable
-//! conditional writes.
+//! The name of each log object has the hash of the log before and after its entries, so the objects
+//! form chains. A chain ends where a leader was deposed, a member stopped, or a gap begins. If
+//! another chain has the same hash at that index, the two chains are duplicates. If the hashes
+//! differ, two copies of the cluster have written to the timeline, which has therefore forked.
+//! Buckets cannot prevent a fork, because they have no reliable conditional writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,13 +15,14 @@ use crate::error::ObjectError;
 use crate::listing::Listing;
 use crate::names::{BaseName, Directory, LogName};
 
-/// The log hashes at indexes inside objects, each of which has cost a download.
+/// A cache of log hashes, by log object and index. Computing the hash at an index inside an object
+/// requires downloading the object.
 pub(crate) type HashCache = BTreeMap<(LogName, u64), u64>;
 
-/// An index, and the hash of the log up to it.
+/// A position in the log: an index, and the hash of the log up to that index.
 type State = (u64, u64);
 
-/// The objects of a branch so far.
+/// A branch under construction: the objects that have been assigned to it so far.
 #[derive(Default)]
 struct Draft {
     states: BTreeSet<State>,
@@ -31,7 +32,7 @@ struct Draft {
 }
 
 impl Archive {
-    /// The branches of a timeline. Fails only if a request to the bucket does.
+    /// Groups the objects of a timeline into branches. Fails only if a request to the bucket fails.
     pub(crate) async fn branches(
         &self,
         listing: &Listing,
@@ -51,7 +52,8 @@ impl Archive {
         let mut drafts: Vec<Draft> = Vec::new();
         for (state, base) in items.into_iter().rev() {
             if let (Some(base), [only]) = (base, &mut drafts[..]) {
-                // This saves a download for each base. A replay checks the hash in any case.
+                // With only one branch, assume that the base belongs to it. This saves a download
+                // for each base, and a replay checks the hash anyway.
                 only.bases.push(base);
                 continue;
             }
@@ -59,7 +61,8 @@ impl Archive {
             for draft in &drafts {
                 hashes.push(self.hash_at(listing.directory, &draft.log, state.0, cache).await?);
             }
-            // The item joins the branches that have its state, or else those with a gap there.
+            // The item joins the branches that contain its state. If none does, it joins the
+            // branches that have a gap at its index, or else starts a new branch.
             let wanted = hashes.contains(&Some(state.1)).then_some(state.1);
             if !hashes.contains(&wanted) {
                 drafts.push(Draft::default());
@@ -76,7 +79,8 @@ impl Archive {
         Ok(drafts.into_iter().map(|draft| draft.finish(listing, has_forked)).collect())
     }
 
-    /// The hash of the log up to an index; `None` if no readable object of `log` covers the index.
+    /// Returns the hash of the log up to `index`, or `None` if no readable object in `log` covers
+    /// the index.
     pub(crate) async fn hash_at(
         &self,
         directory: Directory,
@@ -109,7 +113,8 @@ impl Archive {
 }
 
 impl Draft {
-    /// Adds the objects that lead to a state. `all` is ordered by the objects' last entries.
+    /// Adds the chain of log objects that leads to the state `end`. `all` has the timeline's log
+    /// objects, ordered by their last index.
     fn add_chain(&mut self, all: &[LogName], end: State, is_duplicate: bool) {
         let added = if is_duplicate { &mut self.duplicates } else { &mut self.log };
         let mut pending = vec![end];

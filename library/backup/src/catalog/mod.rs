@@ -1,7 +1,7 @@
-//! The states that an archive can restore.
+//! The catalog of the states that can be restored from an archive.
 //!
-//! An archive has timelines. A timeline has one [`Branch`], unless two copies of a cluster have
-//! written to it. A branch has one [`Range`], unless it has gaps.
+//! An archive consists of timelines. A timeline has one [`Branch`], unless two copies of a cluster
+//! have written to it. A branch has one [`Range`], unless it has gaps.
 
 mod forks;
 
@@ -14,39 +14,41 @@ use crate::listing::Listing;
 use crate::names::{BaseName, Directory, Lifetime, LogName, Name, Object, ReplayRecord};
 use crate::point::{Moment, Timeline, Timestamp};
 
-/// The contents of an archive.
+/// The contents of an archive: the branches of all timelines, with their restorable ranges.
 #[derive(Clone, Default, Debug)]
 pub struct Catalog {
     branches: Vec<Branch>,
 }
 
-/// One linear history in a timeline.
+/// One linear history in a timeline. A timeline has several branches only if two copies of a
+/// cluster have written to it.
 #[derive(Clone, Debug)]
 pub struct Branch {
-    /// The restorable states, oldest first.
+    /// The ranges of restorable states, oldest first.
     pub ranges: Vec<Range>,
     /// The result of the timeline's last full replay, if one was recorded.
     pub last_replay: Option<ReplayRecord>,
-    /// Whether the timeline has other branches, to which its last replay may belong.
+    /// Whether the timeline has other branches. If so, `last_replay` may describe one of them.
     has_siblings: bool,
     pub(crate) directory: Directory,
-    /// The log objects without duplicates, ordered by their last entries.
+    /// The log objects without duplicates, ordered by their last index.
     pub(crate) log: Vec<LogName>,
 }
 
 /// A contiguous range of restorable states.
 #[derive(Clone, Debug)]
 pub struct Range {
-    /// The oldest state.
+    /// The oldest restorable state of the range.
     pub first: Moment,
-    /// The newest state.
+    /// The newest restorable state of the range.
     pub last: Moment,
-    /// The size of the range's objects.
+    /// The total size of the range's objects, in bytes.
     pub size_bytes: u64,
     pub(crate) directory: Directory,
-    /// At least one base, oldest first.
+    /// The base snapshots, oldest first. There is at least one.
     pub(crate) bases: Vec<BaseName>,
-    /// The log objects, ordered by their last entries. Those of different members may overlap.
+    /// The log objects, ordered by their last index. Objects that different members uploaded may
+    /// overlap.
     pub(crate) log: Vec<LogName>,
 }
 
@@ -60,11 +62,13 @@ pub struct Gap {
 }
 
 impl Archive {
-    /// Lists all timelines. Without the key, a timeline that has forked may show as one branch.
+    /// Lists the bucket, and returns the catalog of all timelines.
+    ///
+    /// Without the encryption key, a timeline that has forked may appear as one branch.
     ///
     /// # Errors
     ///
-    /// [`ArchiveError::List`].
+    /// Returns [`ArchiveError::List`] if a request to the bucket fails.
     pub async fn catalog(&self) -> Result<Catalog, ArchiveError> {
         let mut branches = Vec::new();
         for listing in Listing::group(self.list(None).await.map_err(ArchiveError::List)?) {
@@ -76,12 +80,12 @@ impl Archive {
         Ok(Catalog { branches })
     }
 
-    /// Stores the result of a full replay of a branch, which the cluster then reports in its
-    /// metrics. After a failure its leader takes a new base snapshot.
+    /// Records the result of a full replay of a branch in the bucket. The cluster then reports the
+    /// result in its metrics. If the replay failed, the leader uploads a new base snapshot.
     ///
     /// # Errors
     ///
-    /// If the bucket refuses the upload.
+    /// Fails if the upload fails.
     pub async fn record_replay(
         &self,
         branch: &Branch,
@@ -89,7 +93,8 @@ impl Archive {
         is_ok: bool,
     ) -> io::Result<()> {
         let record = ReplayRecord { index: branch.uploaded().point.index, time, is_ok };
-        // The name is all there is to it. Some stores do not list empty objects.
+        // The name holds the whole record. The content is one byte, because some stores do not list
+        // empty objects.
         self.put(&Name(branch.directory, Object::Replay(record)).to_string(), "\n".into()).await
     }
 }
@@ -107,12 +112,13 @@ impl Catalog {
 }
 
 impl Branch {
-    /// The timeline.
+    /// The timeline to which the branch belongs.
     pub fn timeline(&self) -> Timeline {
         self.directory.timeline
     }
 
-    /// The id of the cluster. Clusters that were started with the same options have the same id.
+    /// The id of the cluster that wrote the branch. Clusters that were bootstrapped with the same
+    /// options have the same id.
     pub fn cluster_id(&self) -> u64 {
         self.directory.cluster_id
     }
@@ -124,8 +130,9 @@ impl Branch {
         ends.max_by_key(|end| end.point.index).expect("a branch has an object")
     }
 
-    /// The newest restorable state whose objects a member is known to have read back. A member does
-    /// that before its next upload, so this lags one object behind.
+    /// The newest restorable state whose objects are known to have been verified by reading them
+    /// back. A member verifies each object before it uploads the next, so this state lags one log
+    /// object behind the newest upload.
     pub fn verified(&self) -> Option<Moment> {
         self.ranges.iter().rev().find_map(|range| {
             let newest = range.log.iter().rposition(|log| log.has_base)?;
@@ -168,13 +175,15 @@ impl Branch {
         gaps
     }
 
-    /// Whether the branch has a complete base, or its log records that it had one.
+    /// Whether the branch has a complete base snapshot, or one of its log objects records that it
+    /// once had one.
     pub(crate) fn has_had_base(&self) -> bool {
         !self.ranges.is_empty() || self.log.iter().any(|log| log.has_base)
     }
 
-    /// The last replay, if it has reached entries that the bucket no longer has. No object names
-    /// its successor, so this is the only evidence that the newest objects were deleted.
+    /// Returns the last replay if it reached entries that the bucket no longer has. No object
+    /// refers to its successor, so such a replay is the only evidence that the newest objects were
+    /// deleted.
     pub(crate) fn replay_beyond_end(&self) -> Option<ReplayRecord> {
         self.last_replay
             .filter(|replay| !self.has_siblings && replay.index > self.uploaded().point.index)
@@ -188,12 +197,13 @@ impl Branch {
 }
 
 impl Range {
-    /// The states from which a replay can begin, oldest first.
+    /// The states of the range's base snapshots, oldest first. A replay can begin at any of them.
     pub fn bases(&self) -> impl Iterator<Item = Moment> {
         self.bases.iter().map(|base| base.moment(self.directory.timeline))
     }
 
-    /// The ranges of one branch, whose objects are given in ascending order.
+    /// Builds the ranges of one branch from its base snapshots and log objects, both in ascending
+    /// order.
     fn from_objects(listing: &Listing, bases: &[BaseName], log: &[LogName]) -> Vec<Range> {
         let directory = listing.directory;
         let runs = contiguous_runs(log);
@@ -220,7 +230,8 @@ impl Range {
     }
 }
 
-/// Splits log objects at their gaps. Each run comes with the index after which it begins.
+/// Splits log objects, ordered by their last index, into runs without gaps. Returns each run with
+/// the index after which it begins.
 fn contiguous_runs(mut log: &[LogName]) -> Vec<(u64, &[LogName])> {
     let mut runs = Vec::new();
     while let Some(newest) = log.last() {

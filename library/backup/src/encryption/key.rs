@@ -1,4 +1,4 @@
-//! An operator's key, and the cipher of one object.
+//! An operator's encryption key, and the derivation of each object's AES-256-GCM key from it.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::digest::{SHA256, digest};
@@ -24,7 +24,7 @@ impl Key {
         self.id
     }
 
-    /// Encrypts `object[start..]`, and appends the tag.
+    /// Encrypts `object[start..]` in place, and appends the authentication tag.
     pub(super) fn seal(&self, salt: &[u8], associated: &[u8], object: &mut Vec<u8>, start: usize) {
         let tag = self.derive(salt).seal_in_place_separate_tag(
             nonce(),
@@ -35,7 +35,8 @@ impl Key {
             .extend_from_slice(tag.expect("an object is far below the limit of AES-GCM").as_ref());
     }
 
-    /// Decrypts in place. Returns the length of the content; `None` if the tag is wrong.
+    /// Decrypts `sealed` in place. Returns the length of the plaintext, or `None` if authentication
+    /// fails.
     pub(super) fn open(&self, salt: &[u8], associated: &[u8], sealed: &mut [u8]) -> Option<usize> {
         Some(self.derive(salt).open_in_place(nonce(), Aad::from(associated), sealed).ok()?.len())
     }

@@ -1,4 +1,4 @@
-//! The key of a build without the feature `encryption`. No such key can exist.
+//! A stub of the key type for builds without the feature `encryption`. It cannot be constructed.
 
 use crate::point::SettingError;
 

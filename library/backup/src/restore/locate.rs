@@ -1,4 +1,5 @@
-//! Finds the one state that a target means. A target that could mean several is an error.
+//! Resolves a restore target to exactly one state. A target that matches several states is an
+//! error.
 
 use crate::archive::Archive;
 use crate::catalog::{Branch, Catalog, HashCache, Range};
@@ -7,11 +8,12 @@ use crate::error::{ArchiveError, Candidate};
 use crate::names::{LogName, Name, Object};
 use crate::point::{Moment, Point, Target, Timeline, Timestamp};
 
-/// A point, with the range that restores it.
+/// A point, and the range that contains it.
 type Located<'a> = (&'a Range, Point);
 
 impl Archive {
-    /// Returns the target's point; for a cursor, a point that is not before the target.
+    /// Resolves a target to a point. For a cursor target, which only a replay can resolve exactly,
+    /// the point is at or after the target.
     pub(super) async fn locate<'a>(
         &self,
         catalog: &'a Catalog,
@@ -31,8 +33,8 @@ impl Archive {
         for branch in branches {
             let found = match self.locate_in(branch, target).await {
                 Err(error @ ArchiveError::List(_)) => return Err(error),
-                // A point is known not to be on this branch. Any other target may be meant for the
-                // branch although its backup does not reach it.
+                // A point that is not found is certainly not on this branch. Any other target may
+                // refer to this branch even though the branch's backup does not cover it.
                 Err(_) if matches!(target, Target::Point(_)) => continue,
                 result => result.ok(),
             };
@@ -97,7 +99,8 @@ impl Archive {
         }
     }
 
-    /// The point at an index. It has no hash if the object with that entry cannot be read.
+    /// Returns the branch's point at `index`. The point has no hash if the log object with that
+    /// entry cannot be read.
     async fn point_at(&self, branch: &Branch, index: u64) -> Result<Point, ArchiveError> {
         let timeline = branch.timeline();
         if let Some(base) =
@@ -113,9 +116,11 @@ impl Archive {
             .map_or(unknown, |hash| Point::new(timeline, index, hash)))
     }
 
-    /// The last entry at a time; `None` if the time is outside the log or in a gap.
+    /// Returns the index of the last entry that was written by `time`, or `None` if the time is
+    /// outside the log or in a gap.
     ///
-    /// Times need not ascend, since each leader has its own clock. So every object is considered.
+    /// Every log object is considered, because each leader has its own clock, so times need not
+    /// ascend.
     async fn index_at(
         &self,
         branch: &Branch,
@@ -142,18 +147,20 @@ impl Archive {
                 Err(why) => unreadable.push((name, why)),
             }
         }
-        // The time at which a range ends is a part of it.
+        // A range includes the time at which it ends.
         let ending = branch.ranges.iter().filter(|range| range.last.time == time);
         let certain = ending.map(|range| range.last.point.index).chain(cut.certain).min();
-        // A range begins at the time of its first base. The log cannot tell: after a gap it may
-        // begin later, and its later objects may be from a clock that was set back.
+        // A range begins at the time of its first base. The log objects do not show that time:
+        // after a gap the log may begin later, and later objects may be dated by a clock that was
+        // set back.
         let is_covered = |&index: &u64| {
             let beginning = branch.ranges.iter().find(|range| range.first.point.index == index);
             beginning.map_or(Some(index) == cut.possible, |range| range.first.time <= time)
         };
         let index = certain.filter(is_covered);
 
-        // Another member may have uploaded the same entries.
+        // An unreadable object is harmless if the index was found within its range: another member
+        // has then uploaded the same entries.
         let is_replaced =
             |name: &LogName| index.is_some_and(|index| (name.after..=name.last).contains(&index));
         if let Some((name, why)) = unreadable.into_iter().find(|(name, _)| !is_replaced(name)) {
@@ -173,17 +180,17 @@ impl Archive {
     }
 }
 
-/// The bounds of the place at which a time cuts the log.
+/// The lower and upper bound of the index of the last entry that was written by a given time.
 struct Cut {
     time: Timestamp,
-    /// The index before the first entry that may be later than the time.
+    /// The lower bound: the index before the first entry that may have been written after `time`.
     certain: Option<u64>,
-    /// The index of the last entry that may be no later than the time.
+    /// The upper bound: the index of the last entry that may have been written by `time`.
     possible: Option<u64>,
 }
 
 impl Cut {
-    /// Notes that the log has grown from `after` to `last` within a span of time.
+    /// Updates the bounds for the entries in `(after, last]`, which were written within `span`.
     fn add(&mut self, after: u64, last: u64, span: Span) {
         if span.latest > self.time {
             self.certain = Some(self.certain.map_or(after, |certain| certain.min(after)));

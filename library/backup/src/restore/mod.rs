@@ -1,8 +1,8 @@
-//! From a target to a state: loads a base, replays the log, and verifies both against what the
-//! cluster had.
+//! Restores the state at a target: loads a base snapshot, replays the log, and verifies the result
+//! against the hashes that the cluster recorded.
 //!
-//! The result is exactly the state that was asked for, or an error. A restore never stops early at
-//! what it cannot read.
+//! The result is either exactly the requested state or an error. A restore never returns an earlier
+//! state because an object is unreadable.
 
 mod locate;
 
@@ -28,20 +28,21 @@ const DOWNLOADS: usize = 8;
 #[derive(Clone, Debug)]
 pub struct Plan {
     range: Range,
-    /// The position of the base in the range.
+    /// The index in `range.bases` of the base snapshot from which the replay starts.
     base: usize,
-    /// Whether an earlier base is used if that one cannot be read.
+    /// Whether to fall back to an earlier base snapshot if the chosen one is unusable.
     may_fall_back: bool,
-    /// The last point that is replayed, at most.
+    /// The point at which the replay ends. A replay to a cursor may end earlier.
     last: Point,
     target: Target,
-    /// See [`Replay::limit_memory`].
+    /// The amount of unsaved state, in bytes, at which the replay writes a checkpoint. See
+    /// [`Replay::limit_memory`].
     pub max_unsaved_bytes: u64,
 }
 
 /// Callbacks for the progress of a replay.
 pub trait Observer<M> {
-    /// Called with the number of objects read so far, and their total.
+    /// Called after each object, with the number of objects read so far and the total number.
     fn on_progress(&mut self, _done: usize, _total: usize) {}
 
     /// Called after the base snapshot has been loaded.
@@ -54,7 +55,7 @@ pub trait Observer<M> {
 impl<M> Observer<M> for () {}
 
 impl Plan {
-    /// A plan from the last base snapshot of a range to its end.
+    /// Returns a plan that replays from the last base snapshot of a range to the end of the range.
     pub fn to_end(range: &Range) -> Plan {
         Plan {
             range: range.clone(),
@@ -66,8 +67,8 @@ impl Plan {
         }
     }
 
-    /// A plan with the same end that starts from the last base that is not after `time`, or else
-    /// from the first.
+    /// Moves the plan's start back to the last base snapshot that is not after `time`, or to the
+    /// range's first base snapshot if there is none. The end is unchanged.
     #[must_use]
     pub fn since(self, time: Timestamp) -> Plan {
         Plan {
@@ -79,8 +80,9 @@ impl Plan {
         }
     }
 
-    /// One plan for each base snapshot, ending at the next one or at the end of the range.
-    /// These plans never fall back to an earlier base.
+    /// Returns one plan for each base snapshot of a range. Each plan ends at the next base
+    /// snapshot, or at the end of the range. These plans never fall back to an earlier base
+    /// snapshot.
     pub fn stages(range: &Range) -> impl Iterator<Item = Plan> {
         (0..range.bases.len()).map(|base| {
             let last = range
@@ -105,17 +107,19 @@ impl Plan {
         self.range.bases[self.base]
     }
 
-    /// The log objects with entries between the base and the last point.
+    /// The log objects that have entries between the base snapshot and the plan's last point.
     fn log(&self) -> Vec<LogName> {
         let is_needed =
             |log: &&LogName| log.after.max(self.base().index) < log.last.min(self.last.index);
         self.range.log.iter().filter(is_needed).copied().collect()
     }
 
-    /// `reached` is the last state that is known to be good.
+    /// Builds the error for an unusable object, with the nearest states that can be restored
+    /// without it. `reached` is the last state that was replayed successfully.
     fn failure(&self, object: Object, why: ObjectError, reached: Option<Moment>) -> ArchiveError {
         let index = if let Object::Log(log) = object { log.last } else { self.base().index + 1 };
-        // With another key or another bucket, the next base may fail just the same.
+        // If the key or the bucket is at fault, the next base may fail in the same way, so it is
+        // not suggested.
         let is_local = !matches!(
             why,
             ObjectError::Bucket(_) | ObjectError::WrongKey(_) | ObjectError::NotEncrypted
@@ -136,13 +140,13 @@ impl Archive {
     /// does, with the state at `target`. `timeline` is required if the archive has several, unless
     /// the target is a point. `machine` must be in its initial state. Returns the restored point.
     ///
-    /// All members need the same state, and refuse each other otherwise. So restore the others to
-    /// the point that is returned for the first.
+    /// All members must start from the same state, or they reject each other. Restore the first
+    /// member to any target, and the other members to the point that this returns.
     ///
     /// # Errors
     ///
-    /// See [`ArchiveError`]; the target must not be a cursor. The member cannot be started then,
-    /// and the restore can be repeated.
+    /// Fails if the target is a cursor, and for the reasons in [`ArchiveError`]. After an error the
+    /// member cannot be started, but the restore can be repeated.
     pub async fn restore<M: StateMachine>(
         &self,
         options: &Options,
@@ -186,7 +190,8 @@ impl Archive {
     ) -> Result<Plan, ArchiveError> {
         let (range, last) = self.locate(catalog, timeline, target).await?;
         let is_before = |base: &BaseName| match target {
-            // A base with that very cursor may have later entries, which have not moved it.
+            // A base with exactly that cursor may be past the target: it may include later entries
+            // that did not advance the cursor.
             Target::Cursor { first, .. } => base.cursor < first,
             Target::Latest | Target::Time(_) | Target::Point(_) => base.index <= last.index,
         };
@@ -194,7 +199,8 @@ impl Archive {
         Ok(Plan { base, last, target, ..Plan::to_end(range) })
     }
 
-    /// Executes a plan. It blocks while it applies entries.
+    /// Executes a plan, and returns the replayed state and its moment. Blocks the thread while it
+    /// applies entries.
     #[doc(hidden)]
     pub async fn replay<M: StateMachine, D: Disk>(
         &self,
@@ -230,7 +236,8 @@ impl Archive {
                     replayer.replay = replayer.replay.limit_memory(plan.max_unsaved_bytes)?;
                 }
                 Ok(_) => {}
-                // Another leader may have uploaded the same entries.
+                // Do not fail yet: another leader may have uploaded the same entries in another
+                // object.
                 Err(why) => {
                     failure = failure
                         .filter(|(first, _): &(LogName, _)| first.last > replayer.index())
@@ -238,7 +245,8 @@ impl Archive {
                 }
             }
             observer.on_progress(base.parts as usize + at + 1, total);
-            // With the downloads ahead, nothing else here would let the caller cancel.
+            // If the downloads are ahead of the replay, nothing else in this loop yields, and the
+            // caller could not cancel it.
             tokio::task::yield_now().await;
         }
         let reached = replayer.moment();
@@ -259,7 +267,8 @@ impl Archive {
         }
     }
 
-    /// Downloads the plan's base, or else the last earlier one that is intact.
+    /// Downloads the plan's base snapshot into `restore`. If the snapshot is unusable and the plan
+    /// allows it, falls back to the newest intact earlier one, and updates the plan.
     async fn fetch_any_base<M: StateMachine, D: Disk>(
         &self,
         plan: &mut Plan,
@@ -308,7 +317,8 @@ impl Archive {
         Ok(manifest)
     }
 
-    /// The contents of objects, in order. The next few are read and decrypted meanwhile.
+    /// Downloads and decrypts objects concurrently, and returns a stream of their contents in the
+    /// order of `names`.
     fn download(
         &self,
         names: Vec<Name>,
@@ -326,16 +336,16 @@ impl Archive {
 }
 
 impl Target {
-    /// Whether a state has gone past it.
+    /// Whether this is a cursor target whose highest acceptable cursor is below `cursor`.
     fn precedes_cursor(&self, cursor: u128) -> bool {
         matches!(*self, Target::Cursor { last, .. } if last < cursor)
     }
 }
 
-/// A replay on its way.
+/// The state of a replay in progress.
 struct Replayer<'a, M, D: Disk> {
     replay: Replay<M, D>,
-    /// The time of the last entry.
+    /// The time of the last applied entry, or of the base snapshot if no entry has been applied.
     time: Timestamp,
     plan: &'a Plan,
 }
@@ -370,7 +380,8 @@ impl<M: StateMachine, D: Disk> Replayer<'_, M, D> {
         }
     }
 
-    /// Applies those entries of an object that the state lacks, up to the target.
+    /// Applies the entries of a log object that are not applied yet, stopping at the target.
+    /// Verifies the log hash before the entries, and the state hash after the object's last entry.
     fn apply(
         &mut self,
         name: &LogName,

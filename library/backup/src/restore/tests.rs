@@ -1,4 +1,4 @@
-//! Ranges, targets and retention, as far as they follow from the names of objects.
+//! Tests of ranges, targets and retention that need only the names of objects, not their content.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ fn lifetime(uptime_s: u64, retention_s: u32) -> Lifetime {
     Lifetime { uptime_ms: 1000 * uptime_s, retention_s }
 }
 
-/// The time, the uptime and the log hash of each state are its index.
+/// Returns the name of a base snapshot whose time, uptime in seconds and log hash all equal
+/// `index`.
 fn base(index: u64) -> BaseName {
     let time = Timestamp(index);
     BaseName {

@@ -1,5 +1,6 @@
-//! The leader's second task. It checks that the log leads back to a complete base, uploads a base
-//! when one is due, and deletes what has expired.
+//! The leader's maintenance task, which runs beside the log upload. It checks that the archived log
+//! leads back to a complete base snapshot, uploads a new base snapshot when one is due, and deletes
+//! expired objects.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,28 +21,32 @@ use crate::format::Manifest;
 use crate::listing::Listing;
 use crate::names::{BaseId, BaseName, LogName, Name, Object};
 
-/// The maximum attempts for each object of a base. The upload holds a checkpoint on the disk, so it
-/// must not wait for the bucket for long.
+/// The maximum number of upload attempts for each object of a base snapshot. The upload keeps a
+/// checkpoint from being deleted from the disk, so it must not retry for long.
 const BASE_ATTEMPTS: u32 = 3;
-/// The maximum wait for a checkpoint, which a full disk may prevent.
+/// The maximum wait for the first chunk of a checkpoint. A full disk may prevent the member from
+/// writing a checkpoint.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_mins(10);
 /// Maximum concurrent deletes.
 const DELETES: usize = 4;
 
-/// The task's knowledge of its timeline.
+/// The maintenance task's view of its timeline, as of the last listing.
 struct Survey {
     /// The last listing, without the objects that have expired.
     listing: Listing,
     hashes: HashCache,
     has_forked: bool,
-    /// Whether the newest base has an old key, or is older than a replay that has failed.
+    /// Whether the newest base snapshot must be replaced, because it is encrypted with an old key
+    /// or predates a failed replay.
     is_base_obsolete: bool,
-    /// The last base whose upload has failed before its manifest.
+    /// The last base snapshot whose upload failed before the manifest was sent. Its parts can be
+    /// deleted at once.
     abandoned: Option<BaseId>,
 }
 
 impl<M: StateMachine> Writer<'_, M> {
-    /// Returns only if the timeline has forked.
+    /// Repeatedly checks the timeline, deletes expired objects, and uploads a base snapshot if one
+    /// is due. Returns only if the timeline has forked.
     pub(super) async fn maintain_bases(&self) {
         let settings = &self.context.settings;
         let mut survey = Survey {
@@ -60,7 +65,7 @@ impl<M: StateMachine> Writer<'_, M> {
             if survey.has_forked {
                 return;
             }
-            // Before the upload, since the bucket may be full.
+            // Delete before uploading, since the bucket may be full.
             self.delete_expired(&mut survey).await;
             let has_failed = self.is_base_due(&survey) && !self.replace_base(&mut survey).await;
             self.context.metrics().has_snapshot_failed.set(has_failed.into());
@@ -77,8 +82,8 @@ impl<M: StateMachine> Writer<'_, M> {
         }
     }
 
-    /// Resolves when the newest base is gone, as after a bucket was emptied. That is cheaper to ask
-    /// than a listing.
+    /// Waits until the newest base snapshot is missing or unusable, for example because the bucket
+    /// was emptied. Polls the snapshot's manifest, which is cheaper than a listing.
     async fn await_lost_base(&self) {
         loop {
             sleep(self.context.settings.idle_interval()).await;
@@ -89,7 +94,8 @@ impl<M: StateMachine> Writer<'_, M> {
         }
     }
 
-    /// Reads an object, and returns the id of its key; `None` if it is missing or unusable.
+    /// Downloads an object, and returns the id of its encryption key, or `None` if the object is
+    /// missing or unusable.
     async fn key_of(&self, object: Object) -> io::Result<Option<u64>> {
         match self.context.read(self.context.archive.get(Name(self.directory, object))).await {
             Err(ObjectError::Bucket(error)) => Err(error),
@@ -97,7 +103,7 @@ impl<M: StateMachine> Writer<'_, M> {
         }
     }
 
-    /// Waits until the log has a tail with some property.
+    /// Waits until the newest uploaded log object satisfies `is_wanted`, and returns its name.
     async fn await_tail(&self, is_wanted: impl Fn(&LogName) -> bool) -> LogName {
         loop {
             if let Some(tail) = self.progress().tail.filter(&is_wanted) {
@@ -109,7 +115,8 @@ impl<M: StateMachine> Writer<'_, M> {
 
     // ---- Checks -------------------------------------------------------------------------------
 
-    /// Lists the timeline, and follows the log from its tail back to a base.
+    /// Lists the timeline, and checks that it has not forked or lost objects, and that the log
+    /// leads from its tail back to a base snapshot. Updates `survey` and the metrics.
     async fn survey(&self, survey: &mut Survey) -> io::Result<()> {
         let context = self.context;
         let tail = self.await_tail(|_| true).await;
@@ -120,8 +127,9 @@ impl<M: StateMachine> Writer<'_, M> {
             own.unwrap_or(Listing { directory: self.directory, objects: BTreeMap::new() });
         let branches = context.read(context.archive.branches(&listing, &mut survey.hashes)).await?;
         survey.hashes.retain(|&(log, _), _| listing.objects.contains_key(&Object::Log(log)));
-        // A machine that was reverted to a snapshot of its memory goes on without an election. Its
-        // uploads conflict with nothing if the objects at their indexes have expired.
+        // A machine that was reverted to a snapshot of its memory continues without an election.
+        // Its uploads cause no visible fork if the objects at the same indexes have expired, so
+        // also check whether the timeline is ahead of this member.
         let applied = context.mark().await.index();
         let is_rolled_back = listing.end().is_some_and(|(index, _)| index > applied);
         survey.has_forked = branches.len() > 1 || is_rolled_back;
@@ -158,7 +166,8 @@ impl<M: StateMachine> Writer<'_, M> {
         Ok(())
     }
 
-    /// Notes the newest base from which the log leads to `tail`.
+    /// Finds the newest base snapshot from which the log leads to `tail`, and records it in the
+    /// writer's progress. Also determines whether that snapshot is obsolete.
     async fn find_base(
         &self,
         survey: &mut Survey,
@@ -210,7 +219,7 @@ impl<M: StateMachine> Writer<'_, M> {
             || progress.log_bytes >= base_bytes.max(settings.min_log_bytes)
     }
 
-    /// Returns whether a new base was uploaded.
+    /// Uploads a new base snapshot, and returns whether the upload succeeded.
     async fn replace_base(&self, survey: &mut Survey) -> bool {
         let log_bytes = self.progress().log_bytes;
         let (base, bytes) = match self.upload_base(&mut survey.abandoned).await {
@@ -230,7 +239,10 @@ impl<M: StateMachine> Writer<'_, M> {
         true
     }
 
-    /// Returns the base and its size. A checkpoint that lacks damaged data is an error.
+    /// Uploads a checkpoint as a base snapshot: first the parts, then the manifest. Returns the
+    /// snapshot's name and its size in bytes.
+    ///
+    /// Fails rather than upload an incomplete checkpoint, such as one that lacks a damaged value.
     async fn upload_base(
         &self,
         abandoned: &mut Option<BaseId>,
@@ -274,7 +286,8 @@ impl<M: StateMachine> Writer<'_, M> {
 
         // A base that is ahead of the log would look as if there were a gap before it.
         self.await_tail(|tail| tail.last >= base.index && tail.lifetime >= base.lifetime).await;
-        // A manifest may take effect although its upload fails.
+        // The parts must be kept from here on: the manifest's upload may take effect even if it
+        // reports a failure.
         *abandoned = None;
         let manifest =
             Manifest { snapshot, state_hash: position.state_hash, state_machine: M::name() }
@@ -289,14 +302,15 @@ impl<M: StateMachine> Writer<'_, M> {
         for object in &expired {
             survey.listing.objects.remove(object);
         }
-        // A day's objects expire at once. The rest can wait, but a base that is due cannot.
+        // A day's objects can expire at once. Limit the time spent on deletes, so that they do not
+        // delay a base that is due.
         let deadline = Instant::now() + self.context.settings.idle_interval();
         let runs = expired.chunk_by(|one, next| discriminant(one) == discriminant(next));
         for batch in runs.flat_map(|run| run.chunks(DELETES)).collect::<Vec<_>>() {
             let deletes = batch
                 .iter()
                 .map(|&object| self.context.archive.delete(Name(self.directory, object)));
-            // A bucket may refuse deletes, to protect the backup.
+            // A bucket may be configured to reject deletes, to protect the backup.
             if let Err(error) = try_join_all(deletes).await {
                 return self.context.failed("delete expired objects", &error).await;
             }

@@ -1,4 +1,4 @@
-//! The access of the backup's tasks to their member and to the bucket.
+//! The context through which the backup's tasks access their member and the bucket.
 
 use std::fmt::Display;
 use std::future::pending;
@@ -19,18 +19,19 @@ use crate::error::ObjectError;
 use crate::names::{Directory, Name};
 use crate::point::Timestamp;
 
-/// The pause after a failure.
+/// The delay before a failed operation is retried. Polling intervals are derived from it.
 pub(super) const RETRY: Duration = Duration::from_secs(1);
 const MIN_READ_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_READ_TIMEOUT: Duration = Duration::from_mins(5);
 /// The minimum time between two log lines about failures.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
-/// The applied state at one moment.
+/// The position of the member's applied state, with a clock sample taken at that position.
 #[derive(Clone, Copy)]
 pub(super) struct Mark {
     pub(super) position: Position,
-    /// The moment. Its term is 0 unless the mark is confirmed.
+    /// The cluster time and wall-clock time of the mark. The sample's term is 0 unless a quorum has
+    /// confirmed the mark.
     pub(super) clock: ClockSample,
 }
 
@@ -39,13 +40,15 @@ impl Mark {
         self.position.index.0
     }
 
-    /// Whether a quorum has confirmed that no later write was acknowledged before the mark's time.
+    /// Whether a quorum has confirmed that the mark includes every write that was acknowledged
+    /// before the mark's time.
     pub(super) fn is_confirmed(&self) -> bool {
         self.clock.term != Term(0)
     }
 }
 
-/// A member with its archive.
+/// The state that the backup's tasks share: the member, its archive, the settings and the retry
+/// state.
 pub(super) struct Context<M: StateMachine> {
     pub(super) archive: Archive,
     pub(super) member: Member<M>,
@@ -58,7 +61,8 @@ struct Retries {
     read_timeout: Duration,
     list_timeout: Duration,
     last_logged: Option<Instant>,
-    /// The end of the archive when this member has last given up its leadership for it.
+    /// The archive's last index when this member last tried to transfer its leadership because it
+    /// could not continue the archive.
     declined_at: Option<u64>,
 }
 
@@ -81,20 +85,21 @@ impl<M: StateMachine> Context<M> {
         self.member.leadership().borrow().is_leader
     }
 
-    /// The progress that this member has last heard of.
+    /// Returns the latest backup progress that was reported to this member.
     pub(super) async fn archived(&self) -> Archived {
         self.member.inspect(|replica| replica.archived().clone()).await.unwrap_or_default()
     }
 
-    /// Waits until this member, as the leader, has confirmed its state with a quorum.
+    /// Takes a confirmed mark with a linearizable read. Retries until this member is the leader and
+    /// a quorum confirms the read.
     pub(super) async fn mark(&self) -> Mark {
         loop {
             let host = self.member.host().clone();
             let asked_at = Instant::now();
             let read = move |replica: &Replica<M>| {
                 let (position, cluster_time) = replica.position()?;
-                // The read has every write that was acknowledged before it was asked for, so that
-                // is the time for which it can vouch.
+                // The read is only guaranteed to include the writes that were acknowledged before
+                // it was requested, so backdate the sample to the time of the request.
                 let waited = asked_at.elapsed();
                 let clock = ClockSample {
                     term: replica.node().current_term(),
@@ -112,7 +117,8 @@ impl<M: StateMachine> Context<M> {
         }
     }
 
-    /// This member's own state, of which it only knows that the last entry was written by now.
+    /// Takes an unconfirmed mark of this member's applied state, without contacting a quorum. The
+    /// mark's time is only an upper bound of the time of the last applied entry.
     pub(super) async fn local_mark(&self) -> Option<Mark> {
         let inspect = |replica: &Replica<M>| {
             Some((replica.position()?.0, replica.node().log().applied_time()))
@@ -122,7 +128,8 @@ impl<M: StateMachine> Context<M> {
         Some(Mark { position, clock: ClockSample { term: Term(0), cluster_time, time } })
     }
 
-    /// At least one entry after an index, up to a mark; `None` if they were compacted.
+    /// Reads at least one entry after the index `after`, and none beyond `mark`. Returns `None` if
+    /// the entries were compacted.
     pub(super) async fn entries(&self, after: u64, mark: &Mark) -> Option<Vec<Entry>> {
         assert!(after < mark.index(), "only applied entries are read");
         loop {
@@ -136,8 +143,8 @@ impl<M: StateMachine> Context<M> {
         }
     }
 
-    /// Transfers the leadership, since this member cannot continue the archive at `index`. All
-    /// members may be in that position, so each tries once for each index.
+    /// Tries to transfer the leadership, because this member cannot continue the archive after
+    /// `index`. The same may be true of all members, so each member tries only once per index.
     pub(super) async fn decline(&self, index: u64, why: &str) {
         let member = &self.member;
         let has_successor =
@@ -152,7 +159,8 @@ impl<M: StateMachine> Context<M> {
 
     // ---- The bucket ---------------------------------------------------------------------------
 
-    /// Gives up on a download that hangs. The limit adapts to the size of the objects.
+    /// Runs a download with an adaptive timeout, so that a hung request is abandoned. The timeout
+    /// follows the duration of recent downloads, and thus the size of the objects.
     pub(super) async fn read<T, E: From<io::Error>>(
         &self,
         request: impl Future<Output = Result<T, E>>,
@@ -165,7 +173,8 @@ impl<M: StateMachine> Context<M> {
         result
     }
 
-    /// Gives up on a listing that takes twice as long as the one before.
+    /// Lists the bucket with an adaptive timeout: twice the duration of the previous listing, but
+    /// at least `MIN_READ_TIMEOUT` and the idle interval.
     pub(super) async fn list(
         &self,
         directory: Option<Directory>,
@@ -180,7 +189,7 @@ impl<M: StateMachine> Context<M> {
 
     // ---- Reports ------------------------------------------------------------------------------
 
-    /// Reports a failure, and pauses.
+    /// Counts a failure, logs it at most once per `LOG_INTERVAL`, and waits for the retry delay.
     pub(super) async fn failed(&self, action: &str, error: &(dyn Display + Sync)) {
         self.metrics().failures.inc();
         if self.retries().last_logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {

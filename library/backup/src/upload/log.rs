@@ -1,4 +1,4 @@
-//! The uploads of the log.
+//! The leader's task that uploads the log.
 
 use tenure_runtime::StateMachine;
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -39,7 +39,8 @@ impl<M: StateMachine> Writer<'_, M> {
         }
     }
 
-    /// Uploads at least one object, and all entries up to a mark.
+    /// Uploads all entries after `tail` up to `mark`, and returns the new tail. Uploads one object
+    /// even if there are no new entries.
     async fn upload_through(&self, mut tail: Tail, mut mark: Mark) -> Tail {
         loop {
             let Some(next) = self.upload_next(&tail, &mark).await else {
@@ -58,7 +59,8 @@ impl<M: StateMachine> Writer<'_, M> {
         }
     }
 
-    /// A tail from which the log continues at a mark. The log needs a new base then.
+    /// Restarts the archived log at `mark`, after a gap or in a new timeline, and requests a new
+    /// base snapshot. Returns a placeholder tail from which the uploads continue.
     fn begin_at(&self, mark: &Mark) -> Tail {
         self.progress().gap_end = mark.index();
         self.base_due.notify_one();
@@ -72,8 +74,8 @@ impl<M: StateMachine> Writer<'_, M> {
         Tail { name, clock: mark.clock }
     }
 
-    /// Uploads the entries after `tail`, up to the mark or the size of an object. Returns `None` if
-    /// the entries were compacted.
+    /// Uploads one log object with the entries after `tail`, up to `mark` or the object size limit.
+    /// Returns the new tail, or `None` if the entries were compacted.
     pub(super) async fn upload_next(&self, tail: &Tail, mark: &Mark) -> Option<Tail> {
         let mut log = self.read_entries(tail, mark).await?;
         let mut name = LogName {
@@ -142,17 +144,18 @@ impl<M: StateMachine> Writer<'_, M> {
     }
 }
 
-/// Ends an object at a mark. Returns the time up to which the object is complete.
+/// Updates the clock sample of a log object that ends at a confirmed mark. Returns the time up to
+/// which the archived log is then complete.
 fn close(log: &mut Log, mut mark: ClockSample) -> Timestamp {
     if let Some((entry, span)) = log.entries.last() {
-        // The mark's read may include entries that were written after it was asked for.
+        // The mark's read may include entries that were written after the read was requested.
         mark = mark.advanced_to(mark.time_of(entry.time).max(span.earliest));
         log.clock = mark;
     } else if log.clock.agrees_with(&mark) {
         mark = mark.advanced_to(log.clock.time);
         log.clock = mark;
     }
-    // Otherwise the wall clock was set while the cluster was idle. The old sample stays, so that
-    // the next entries show the jump.
+    // Otherwise the wall clock was adjusted while the cluster was idle. Keep the old sample, so
+    // that the time spans of the next entries reflect the jump.
     mark.time
 }

@@ -1,10 +1,11 @@
-//! A member's part in the backup.
+//! The backup's tasks, which run on every member.
 //!
-//! The leader uploads the log every few seconds and a base from time to time, reads each object
-//! back, and deletes what has expired. The other members check that they can read the uploads.
+//! The leader uploads the log every few seconds and a base snapshot periodically, verifies each
+//! object by reading it back, and deletes expired objects. The other members check that they can
+//! read the uploads.
 //!
-//! Nothing is fenced. Any member may upload committed entries, under names of its own, and a
-//! deposed leader only deletes what no state in the window of retention needs.
+//! No fencing is needed. Any member may upload committed entries, under unique names, and a deposed
+//! leader deletes only objects that no state in the retention window needs.
 
 mod bases;
 mod context;
@@ -28,15 +29,16 @@ use crate::names::{Name, Object};
 use crate::point::{SettingError, Timestamp};
 
 impl Archive {
-    /// Takes part in the backup until `member` stops. Call it on every member, each with
-    /// [`max_unarchived_bytes`](field@tenure_runtime::Options::max_unarchived_bytes).
+    /// Runs the backup's tasks until `member` stops. Call this on every member, and configure each
+    /// member with [`max_unarchived_bytes`](field@tenure_runtime::Options::max_unarchived_bytes).
     ///
-    /// Failures, and even panics of the bucket, never stop the member. They are logged, shown in
-    /// its [metrics](tenure_runtime::metrics::ArchiveMetrics), and retried.
+    /// Failures, and even panics in the bucket's implementation, never stop the member. They are
+    /// logged, counted in the member's [metrics](tenure_runtime::metrics::ArchiveMetrics), and
+    /// retried.
     ///
     /// # Errors
     ///
-    /// At once, if the settings are [not valid](Settings::check).
+    /// Fails immediately if the settings are [invalid](Settings::check).
     pub async fn upload<M: StateMachine>(
         &self,
         member: Member<M>,
@@ -58,9 +60,9 @@ impl Archive {
         Ok(())
     }
 
-    /// Uploads the entries that `member` has applied and the archive lacks. Call it before a clean
-    /// stop, when the member takes no more proposals and [`upload`](Self::upload) still runs. The
-    /// member need not lead, and needs no quorum.
+    /// Uploads the entries that `member` has applied and the archive lacks. Call this before a
+    /// clean shutdown, when the member accepts no more proposals and [`upload`](Self::upload) is
+    /// still running. The member need not be the leader, and needs no quorum.
     ///
     /// Returns whether the entries were uploaded within `limit`.
     pub async fn flush<M: StateMachine>(
@@ -86,7 +88,8 @@ async fn take_part<M: StateMachine>(context: &Context<M>) {
 }
 
 async fn lead<M: StateMachine>(context: &Context<M>) {
-    // Taken before any request to the bucket, this dates the election even if the bucket is down.
+    // Take the mark before any request to the bucket, so that it records the time of the election
+    // even if the bucket is down.
     let mut first_mark = context.mark().await;
     let mut start = resume::find_start(context).await;
     loop {
@@ -103,15 +106,15 @@ async fn lead<M: StateMachine>(context: &Context<M>) {
     }
 }
 
-/// While another member leads, reads its newest object from time to time. That reveals members with
-/// different keys, buckets or permissions, before an election or a restore would.
+/// Periodically reads the newest log object while another member is the leader. This detects
+/// members with different keys, buckets or permissions before an election or a restore would.
 async fn check_leader<M: StateMachine>(context: &Context<M>) {
     loop {
         sleep(context.settings.idle_interval()).await;
         if context.is_leader() {
             continue;
         }
-        // Only the leader knows these.
+        // Only the leader maintains these metrics.
         context.metrics().has_snapshot_failed.set(0);
         context.metrics().has_replay_failed.set(0);
         context.metrics().has_gap.set(0);

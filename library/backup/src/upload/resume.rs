@@ -1,7 +1,8 @@
 //! Decides where a member continues the backup.
 //!
-//! A timeline is continued only if its newest state is an ancestor of the member's own. After a
-//! rollback it is not, and the member begins a new timeline, which leaves the old one as it is.
+//! A timeline is continued only if its newest state is an ancestor of the member's state. After a
+//! rollback that is not the case, so the member begins a new timeline and leaves the old one
+//! unchanged.
 
 use std::cmp::Reverse;
 
@@ -19,14 +20,15 @@ use crate::listing::Listing;
 use crate::names::{Directory, LogName, Name, Object};
 use crate::point::Timeline;
 
-/// The maximum number of objects that are tried as the tail. An upload that was cut off may be
-/// listed, but each member has only one in flight.
+/// The maximum number of a timeline's newest log objects that are tried as the tail. An interrupted
+/// upload may be listed as a damaged object, but each member has only one log upload in flight.
 const MAX_UNREADABLE: usize = 8;
 
-/// The place at which uploads continue.
+/// The timeline and position at which a member resumes the uploads.
 pub(super) struct Start {
     pub(super) directory: Directory,
-    /// `None` if the log begins at the present.
+    /// The log object to continue from, or `None` if the archived log restarts at the member's
+    /// current state.
     pub(super) tail: Option<Tail>,
     pub(super) uptime_ms: u64,
 }
@@ -36,14 +38,17 @@ pub(super) struct Start {
 enum Ancestry {
     Ancestor,
     Unrelated,
-    /// The entries between the two were compacted.
+    /// The relation cannot be determined, because the entries between the two states were
+    /// compacted.
     Unknown,
 }
 
-/// An object that keeps this member from continuing its timeline.
+/// The name of an unreadable object that prevents this member from continuing its timeline, and the
+/// error.
 type Unreadable = (Name, ObjectError);
 
-/// The start of a new leader. Waits while the bucket or the timeline cannot be read.
+/// Determines where a new leader resumes the uploads. Retries while the bucket or the timeline
+/// cannot be read.
 pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
     loop {
         let known = Name::parse(&context.archived().await.object);
@@ -54,7 +59,8 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
             return start;
         }
         let mut listings = list(context, known).await;
-        // Taken after the listing, the mark is not behind anything that this cluster has uploaded.
+        // Take the mark after the listing, so that it is not behind any listed object that this
+        // cluster has uploaded.
         let mark = context.mark().await;
         let own = new_directory(context, &mark);
         if let Some(other) = listings.iter().find(|it| it.directory.cluster_id != own.cluster_id) {
@@ -96,8 +102,9 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
     }
 }
 
-/// A start without a gap, after the object that this member has heard of, or else after a listed
-/// one.
+/// Finds a start that leaves no gap in the archived log. It continues after `known`, the newest
+/// object that was reported to this member, or else after an object from a listing. Returns `None`
+/// if there is no such start.
 pub(super) async fn find_tail<M: StateMachine>(
     context: &Context<M>,
     known: Option<Name>,
@@ -126,8 +133,10 @@ pub(super) fn new_timeline<M: StateMachine>(context: &Context<M>, mark: &Mark, w
     Start { directory, tail: None, uptime_ms: 0 }
 }
 
-/// A directory that no member has used. Even the first timeline of a history gets a random id: an
-/// empty listing may be that of a file system that is not mounted yet, and hide an older timeline.
+/// Returns the directory of a new timeline, with a random timeline id.
+///
+/// Even the first timeline of a history gets a random id: an empty listing may come from a file
+/// system that is not mounted yet, and hide an older timeline.
 fn new_directory<M: StateMachine>(context: &Context<M>, mark: &Mark) -> Directory {
     Directory {
         timeline: Timeline(context.member.host().random()),
@@ -136,7 +145,8 @@ fn new_directory<M: StateMachine>(context: &Context<M>, mark: &Mark) -> Director
     }
 }
 
-/// All timelines, longest first. `known` is included, since a listing may lack the newest objects.
+/// Lists all timelines in descending order of their last index, retrying until the listing
+/// succeeds. Adds the object `known`, since a listing may lack the newest objects.
 async fn list<M: StateMachine>(context: &Context<M>, known: Option<Name>) -> Vec<Listing> {
     loop {
         match context.list(None).await {
@@ -168,7 +178,8 @@ async fn own_timeline<'a, M: StateMachine>(
             Ancestry::Unknown => {
                 // This member may have installed a snapshot, while the others have kept the log.
                 context.decline(end.0, "this member lacks entries that the backup needs").await;
-                // A process that has heard of uploads to the timeline was not rolled back since.
+                // If uploads to the timeline were reported to this process, its state has not been
+                // rolled back since.
                 return listings.iter().find(|it| {
                     it.end() <= Some(end) && known.is_some_and(|name| name.0 == it.directory)
                 });
@@ -178,7 +189,8 @@ async fn own_timeline<'a, M: StateMachine>(
     None
 }
 
-/// Hashes this member's log from an archived state up to the mark.
+/// Determines whether an archived state (an index and a log hash) is an ancestor of `mark`, by
+/// extending its hash with this member's entries up to the mark.
 async fn ancestry<M: StateMachine>(
     context: &Context<M>,
     (mut index, mut hash): (u64, u64),
@@ -196,7 +208,8 @@ async fn ancestry<M: StateMachine>(
     }
 }
 
-/// Continues after the newest object that is intact.
+/// Returns a start after the timeline's newest intact log object. The start has no tail if no such
+/// object is found.
 async fn continue_timeline<M: StateMachine>(
     context: &Context<M>,
     listing: &Listing,
@@ -224,7 +237,8 @@ async fn continue_timeline<M: StateMachine>(
     Ok(start)
 }
 
-/// The clock sample of the tail. It keeps its term only if the archived log ends in a command.
+/// Returns the clock sample to continue with after the tail `name`. The sample keeps its term only
+/// if the archived log ends in a command.
 ///
 /// Only a command identifies the leader that took the sample. A cluster that was rolled back reuses
 /// a term, and begins it with the same no-op entry as the lost leader did. The lost leader's sample
@@ -251,7 +265,8 @@ async fn inherited_sample<M: StateMachine>(
     }
 }
 
-/// The uptime of the newest base that is intact, in milliseconds; 0 if there is none.
+/// Returns the uptime of the newest base snapshot whose manifest is intact, in milliseconds, or 0
+/// if there is none.
 async fn uptime_of_bases<M: StateMachine>(
     context: &Context<M>,
     listing: &Listing,

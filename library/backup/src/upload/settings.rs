@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::point::SettingError;
 
-/// The valid sizes at which an object is closed. The last entry or chunk comes on top, and the sum
-/// must stay below the size that a restore reads.
+/// The valid range of `Settings::object_bytes`. An object can exceed that setting by its last entry
+/// or chunk, and must still be below the maximum size that a restore reads.
 const OBJECT_BYTES: RangeInclusive<usize> = 1 << 10..=32 << 20;
 const MAX_DURATION: Duration = Duration::from_hours(100 * 365 * 24);
 
@@ -14,16 +14,18 @@ const MAX_DURATION: Duration = Duration::from_hours(100 * 365 * 24);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Settings {
-    /// How often new entries are uploaded; 5 s by default. If the whole cluster is lost, so are
-    /// about this interval's writes.
+    /// The interval between uploads of new entries; 5 s by default. If the whole cluster is lost,
+    /// the writes of about the last interval are lost too.
     pub interval: Duration,
-    /// For how long every state stays restorable; 7 days by default.
+    /// The time for which every state stays restorable; 7 days by default.
     pub retention: Duration,
     /// The maximum time between two base snapshots; a day by default.
     pub base_interval: Duration,
-    /// A new base snapshot is also taken when the log since the last one reaches both that
-    /// snapshot's size and this minimum; 64 MiB by default. This bounds both the upload volume and
-    /// the replay time.
+    /// The minimum amount of log, in bytes, that triggers a base snapshot before `base_interval`
+    /// has passed; 64 MiB by default.
+    ///
+    /// A new base snapshot is taken when the log since the last one reaches both that snapshot's
+    /// size and this minimum. This bounds both the upload volume and the replay time.
     pub min_log_bytes: u64,
     /// The size at which an object is closed and the next one is started; 8 MiB by default.
     pub object_bytes: usize,
@@ -47,7 +49,7 @@ impl Settings {
     ///
     /// # Errors
     ///
-    /// With the name of the first setting that is out of range.
+    /// Returns an error that names the first setting that is out of range.
     pub fn check(&self) -> Result<(), SettingError> {
         let durations = [
             ("interval", self.interval),

@@ -1,5 +1,5 @@
-//! An embedded state machine in a simulated cluster. The faults of buckets are the subject of
-//! `tenure-server-sim`.
+//! Tests of uploads and restores, with an embedded state machine in a simulated cluster.
+//! `tenure-server-sim` covers the faults of buckets in depth.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +14,7 @@ use crate::bucket::memory::Memory;
 use crate::names::{Name, Object};
 use crate::{Archive, ArchiveError, Encryption, Settings, Target, Timestamp};
 
-/// Enough for an election, and for several uploads.
+/// A wait that is long enough for an election and several uploads.
 const SETTLED: Duration = Duration::from_secs(30);
 
 #[derive(Default, Serialize, Deserialize)]
@@ -124,7 +124,8 @@ async fn a_new_leader_that_cannot_list_the_bucket_uploads_the_log_and_raises_an_
     assert_eq!(restored_count(&archive).await, 50);
 }
 
-/// One member that has counted to fifty, with its backup.
+/// Starts a single-member cluster with a backup, and counts to fifty. Returns the member, its
+/// bucket and its archive.
 async fn single_member() -> (Member<Counter>, Arc<Memory>, Archive) {
     let bucket = Arc::new(Memory::default());
     let archive = Archive::new(bucket.clone(), Encryption::none());
@@ -187,7 +188,8 @@ async fn an_object_that_is_deleted_before_the_newest_base_counts_as_a_gap() {
 
 #[tokio::test(start_paused = true)]
 async fn a_running_member_that_is_reverted_to_before_the_oldest_object_begins_a_timeline() {
-    // Two runs of one seed have the same timeline, and the longer one stands for the lost future.
+    // Two runs with the same seed have the same timeline. The longer run represents the history
+    // that the revert loses.
     let (future, future_bucket, _) = single_member().await;
     count_to_fifty(&future).await;
     count_to_fifty(&future).await;
@@ -204,7 +206,8 @@ async fn a_running_member_that_is_reverted_to_before_the_oldest_object_begins_a_
     assert!(matches!(latest, Err(ArchiveError::Ambiguous(_))), "{latest:?}");
 }
 
-/// A cluster of one member that has counted to fifty and crashed, with its backup.
+/// Starts a single-member cluster with a backup, counts to fifty, and crashes the member. Returns
+/// the cluster, its bucket and its archive.
 async fn crashed_member() -> (Cluster, Arc<Memory>, Archive) {
     let cluster = Cluster::new(1, 1);
     let bucket = Arc::new(Memory::default());
@@ -217,8 +220,8 @@ async fn crashed_member() -> (Cluster, Arc<Memory>, Archive) {
 
 #[tokio::test(start_paused = true)]
 async fn a_term_that_is_reused_after_a_rollback_is_not_dated_by_the_lost_leader() {
-    // Two runs of one seed have the same log. The first stands for the future that is rolled back,
-    // in which a leader has uploaded only its no-op entry.
+    // Two runs with the same seed have the same log. The first run represents the history that is
+    // rolled back, in which a leader has uploaded only its no-op entry.
     let (future, future_bucket, future_archive) = crashed_member().await;
     start(&future, 0, &future_archive).await;
     sleep(SETTLED).await;

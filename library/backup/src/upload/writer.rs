@@ -1,4 +1,5 @@
-//! The state that a member's two upload tasks share: one for the log, and one for the bases.
+//! The state that the leader's two tasks share: the task that uploads the log, and the task that
+//! maintains the base snapshots.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -14,19 +15,19 @@ use crate::clock::ClockSample;
 use crate::error::ObjectError;
 use crate::names::{BaseName, Directory, Lifetime, LogName, Name, Object};
 
-/// The log object after which the next one continues.
+/// The end of the archived log: the log object that the next upload continues.
 #[derive(Clone, Copy)]
 pub(super) struct Tail {
     pub(super) name: LogName,
-    /// See [`Log::clock`](crate::format::Log::clock).
+    /// The object's clock sample. See [`Log::clock`](crate::format::Log::clock).
     pub(super) clock: ClockSample,
 }
 
-/// The writer of one timeline.
+/// The state of a member's uploads to one timeline.
 pub(super) struct Writer<'a, M: StateMachine> {
     pub(super) context: &'a Context<M>,
     pub(super) directory: Directory,
-    /// Wakes the task that uploads bases.
+    /// Wakes the task that uploads base snapshots.
     pub(super) base_due: Notify,
     /// Wakes the task that uploads the log.
     pub(super) log_due: Notify,
@@ -35,23 +36,25 @@ pub(super) struct Writer<'a, M: StateMachine> {
     progress: Mutex<Progress>,
 }
 
-/// The objects that were uploaded and read back.
+/// The progress of the uploads, in terms of the objects that were uploaded and verified.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// The next report to the members.
+    /// The progress report that is sent to the members next.
     pub(super) archived: Archived,
-    /// The newest log object.
+    /// The newest log object that was uploaded and verified.
     pub(super) tail: Option<LogName>,
-    /// The index at which this writer's last gap ends.
+    /// The index at which this writer last restarted the archived log after a gap; 0 if it never
+    /// has.
     pub(super) gap_end: u64,
-    /// The newest base, and its size.
+    /// The newest base snapshot, and its size in bytes.
     pub(super) base: Option<(BaseName, u64)>,
-    /// The size of the log since that base.
+    /// The total size of the log objects after `base`, in bytes.
     pub(super) log_bytes: u64,
 }
 
 impl Progress {
-    /// The base, if the log continues from it.
+    /// Returns the newest base snapshot and its size, unless there is a gap in the archived log
+    /// after it.
     pub(super) fn connected_base(&self) -> Option<(BaseName, u64)> {
         self.base.filter(|(base, _)| base.index >= self.gap_end)
     }
@@ -75,7 +78,8 @@ impl<'a, M: StateMachine> Writer<'a, M> {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The lifetime of an object that is made now.
+    /// The lifetime to record in an object that is created now: the current uptime and the
+    /// configured retention.
     pub(super) fn lifetime(&self) -> Lifetime {
         let uptime_ms = self.uptime_at_start_ms + self.started_at.elapsed().as_millis() as u64;
         Lifetime::new(uptime_ms, self.context.settings.retention)
@@ -85,7 +89,7 @@ impl<'a, M: StateMachine> Writer<'a, M> {
         self.context.member.host().random() as u32
     }
 
-    /// Tells the members how far the backup has come. They keep the log after the tail.
+    /// Reports the backup's progress to all members, which retain the log entries after the tail.
     pub(super) async fn report(&self) {
         let archived = {
             let mut progress = self.progress();
@@ -101,8 +105,8 @@ impl<'a, M: StateMachine> Writer<'a, M> {
         self.context.member.report_archived(archived).await;
     }
 
-    /// Uploads an object until it reads back unchanged. Returns its size; `None` if all attempts
-    /// have failed.
+    /// Encrypts and uploads an object, and verifies it by reading it back, making at most
+    /// `attempts` attempts. Returns the stored size in bytes, or `None` if all attempts failed.
     pub(super) async fn store(&self, object: Object, bytes: &[u8], attempts: u32) -> Option<u64> {
         let context = self.context;
         let name = Name(self.directory, object).to_string();
