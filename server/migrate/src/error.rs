@@ -1,20 +1,20 @@
-//! Why a migration cannot go on.
+//! The errors of a migration.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use tenure_runtime::StartError;
 
-/// Why a directory was not taken over or exported. etcd's files are unchanged in any case.
+/// An error of a take-over or an export. The contents of etcd's files are unchanged in every case.
 #[derive(Debug, thiserror::Error)]
 pub enum MigrateError {
-    /// An etcd runs on the directory.
+    /// etcd is running on the data directory.
     #[error("{path} is locked: an etcd is running on this data directory. Stop it first")]
     Locked {
         /// The locked file.
         path: PathBuf,
     },
-    /// A file of etcd is missing or damaged.
+    /// One of etcd's files is missing or damaged.
     #[error(
         "{path}: {why}. etcd's files are unchanged. If the cluster has a quorum without this member, remove it with `member \
          remove`, empty its data directory and add it again. Otherwise try etcd on a copy, since it can \
@@ -23,16 +23,16 @@ pub enum MigrateError {
     Damaged {
         /// The file, or its directory.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the damage.
         why: String,
     },
-    /// The files are intact, but this version cannot continue them.
+    /// The files are intact, but this member cannot take them over with its version or settings.
     #[error("{why}. etcd's files are unchanged")]
     Unsupported {
-        /// The reason, and what to do.
+        /// The reason, and advice for the operator.
         why: String,
     },
-    /// The disk is too small.
+    /// The disk has too little free space for the conversion.
     #[error(
         "the conversion needs {} MiB of free space in {path}, which has {} MiB. etcd's files are unchanged: free some space, or \
          compact and defragment etcd",
@@ -40,24 +40,24 @@ pub enum MigrateError {
         free_bytes >> 20
     )]
     NoSpace {
-        /// The directory.
+        /// The directory that lacks space.
         path: PathBuf,
-        /// What is needed there.
+        /// The free space that the conversion needs in the directory.
         needed_bytes: u64,
-        /// What is available.
+        /// The free space that is available in the directory.
         free_bytes: u64,
     },
-    /// A request makes no sense for this directory or cluster.
+    /// The requested operation does not apply to this directory or cluster. The text says why.
     #[error("{0}")]
     Refused(String),
-    /// The disk has failed.
+    /// A file operation has failed.
     #[error("cannot {op} {path}: {source}")]
     File {
-        /// The operation.
+        /// The failed operation, as a verb such as `open`.
         op: &'static str,
-        /// The file.
+        /// The path of the file or directory.
         path: PathBuf,
-        /// The system's error.
+        /// The error from the operating system.
         r#source: io::Error,
     },
     /// Tenure's own files cannot be written or read.

@@ -1,15 +1,16 @@
 //! Migration from etcd and back (ADR 41).
 //!
-//! A member continues etcd's log, with the same indexes and terms. From the bottom up:
+//! A Tenure member continues etcd's log, with the same indexes and terms. The modules, from the
+//! bottom up:
 //!
 //! - `format`: etcd's WAL, snapshot files, member records and peer messages.
-//! - `translate`: etcd's entries as ours, and our proposals as etcd's.
-//! - `directory`: takes over a data directory, and exports one.
-//! - `bridge`: a replica among etcd's members, without I/O. It decides when to switch to Tenure's
-//!   protocol.
+//! - `translate`: converts etcd's entries to Tenure's, and Tenure's proposals to etcd's requests.
+//! - `directory`: takes over an etcd data directory, and exports a member to such a directory.
+//! - `bridge`: lets a replica take part in an etcd cluster, and decides when to switch to Tenure's
+//!   protocol. It does no I/O.
 //! - `peers`: etcd's peer protocol over HTTP.
 //!
-//! Only the server's wiring and the command line know this crate.
+//! Only the server's wiring and the command line depend on this crate.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

@@ -1,4 +1,4 @@
-//! etcd's messages, for the replica.
+//! Translates Raft messages from etcd members, and passes them to the replica.
 
 use tenure_kv::{KvReplica, Replica};
 use tenure_raft::{
@@ -11,12 +11,16 @@ use super::{Bridge, Presence, Transport};
 use crate::format::raftpb::{self, CAMPAIGN_TRANSFER, kind};
 use crate::translate::{Meaning, UnknownEntry, is_undecidable, meaning, translate};
 
-/// How many heartbeats may wait for their responses.
+/// Maximum number of unanswered heartbeats whose contexts are kept. The oldest are dropped first.
 const MAX_CONTEXTS: usize = 4_096;
 
 impl Bridge {
-    /// A message of an etcd has arrived. After an error the member must stop: it cannot follow this
-    /// leader.
+    /// Translates a message from an etcd member, and passes it to the replica.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an append contains an entry that this version cannot store. The member cannot
+    /// follow that leader, and must stop.
     pub fn on_message(
         &mut self,
         now: Time,
@@ -64,7 +68,7 @@ impl Bridge {
                 }
             }
             kind::PRE_VOTE => {
-                // etcd sends the term that it proposes in place of its own.
+                // In a pre-vote, etcd sends the proposed term instead of its current term.
                 let proposed_term = std::mem::replace(&mut term, Term(message.term - 1));
                 Message::PreVote { proposed_term, last }
             }
@@ -94,8 +98,10 @@ impl Bridge {
         Ok(())
     }
 
-    /// etcd's leader has sent a snapshot. Returns whether the member needs it: then it gets no
-    /// further input, and must be restarted with that state.
+    /// Handles a snapshot from etcd's leader, and returns whether the member must install it.
+    ///
+    /// After `true`, the bridge ignores further messages from etcd, and the caller must restart the
+    /// member with the snapshot's state.
     pub fn on_snapshot(
         &mut self,
         now: Time,
@@ -114,8 +120,8 @@ impl Bridge {
             return false;
         }
         let commit_index = node.log().commit_index();
-        // With all that may have been applied or compacted here, the snapshot fits the log or
-        // replaces it.
+        // A requested snapshot is usable if it covers every entry that may have been applied or
+        // compacted here: it then either matches the log or replaces it.
         let is_requested = self.resync.is_some() && last.index >= commit_index;
         if is_requested || last.index > commit_index && !node.log().matches(last) {
             self.is_installing = true;
@@ -137,8 +143,10 @@ impl Bridge {
         false
     }
 
-    /// None if the message is to be ignored. After the fence, etcd must not even learn of the new
-    /// term: it would campaign above it.
+    /// Returns the sender of a message, or `None` if the message must be ignored.
+    ///
+    /// A member above the fence ignores all messages: a response would reveal its term, and etcd
+    /// would campaign above that term.
     fn sender_of(&self, replica: &Replica, message: &raftpb::Message) -> Option<NodeId> {
         let is_for_us = message.to == replica.node().id().as_u64()
             && (1..Term::FENCE.0).contains(&message.term);
@@ -146,7 +154,7 @@ impl Bridge {
             .filter(|_| is_for_us && replica.node().follows_predecessor() && !self.is_installing)
     }
 
-    /// The entries of an append; none if they are not contiguous.
+    /// Translates the entries of an append. Returns `Ok(None)` if they are not contiguous.
     fn slice(
         &mut self,
         replica: &Replica,
@@ -158,7 +166,8 @@ impl Bridge {
         if append.term < node.current_term().0
             || prev.index > log.commit_index() && !log.matches(prev)
         {
-            // It is rejected. Its entries cannot be translated without the members before them.
+            // Raft will reject this append, so its entries are left out: they cannot be translated
+            // without the membership that precedes them.
             return Ok(LogSlice::parse(prev, Vec::new()).ok());
         }
         let mut configuration = log.configuration_at(prev.index.max(log.commit_index())).clone();
@@ -166,7 +175,7 @@ impl Bridge {
         for entry in &append.entries {
             let id = EntryId::new(Index(entry.index), Term(entry.term));
             if id.index <= log.commit_index() {
-                // Raft only compares its id.
+                // The entry is already committed here, so Raft only compares its id.
                 entries.push(Entry { id, time: ClusterTime(0), payload: Payload::Empty });
                 continue;
             }
@@ -192,6 +201,7 @@ impl Bridge {
     }
 }
 
+/// Passes a translated Raft message to the replica.
 fn step(now: Time, replica: &mut Replica, from: NodeId, term: Term, message: Message) {
     let to = replica.node().id();
     replica.on_peer(now, from, PeerMessage::Raft(Envelope { from, to, term, message }));

@@ -1,9 +1,9 @@
-//! A replica among etcd's members: translates between the two protocols, and decides when to
-//! switch. It does no I/O.
+//! The bridge, which lets a replica take part in an etcd cluster. It translates between the two
+//! peer protocols, and decides when to switch to Tenure's protocol. It does no I/O.
 //!
-//! Safety does not depend on anything here but the translation: the terms keep the protocols apart
-//! (see [`Term::FENCE`]). The rest keeps an etcd in the lead for as long as there is one, because
-//! the switch strands the clients of every etcd that is left.
+//! Only the translation matters for safety, because the terms keep the two protocols apart (see
+//! [`Term::FENCE`]). The rest of this module keeps an etcd member as the leader for as long as one
+//! is running, because after the switch the remaining etcd members cannot serve their clients.
 
 mod inbound;
 mod outbound;
@@ -20,61 +20,65 @@ use self::resync::Resync;
 use crate::format::raftpb::{self, kind};
 use crate::translate::{self, Rules, TokenEvent};
 
-/// How many bytes of the leader's latest appends are kept, to be [relayed](Bridge::relay).
+/// Maximum size of the leader's latest appends that are kept for [relaying](Bridge::relay).
 const MAX_RELAYED_BYTES: usize = 4 << 20;
 
-/// What runs at the address of a member.
+/// The kind of server that runs at a member's peer URLs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Presence {
-    /// An etcd.
+    /// An etcd member.
     Etcd,
     /// A Tenure member.
     Tenure,
-    /// Nothing that this member can reach.
+    /// No server that this member can reach.
     Down,
 }
 
-/// Sends a message to an etcd. Returns false if it was certainly not sent.
+/// A callback that sends a message to an etcd member, and returns `false` if the message was
+/// certainly not sent.
 pub type Transport<'a> = &'a mut dyn FnMut(raftpb::Message) -> bool;
 
 /// The settings of a bridge.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// What entries do.
+    /// The settings that determine the effect of etcd's entries.
     pub rules: Rules,
-    /// How long the etcd members that run may fail to elect a leader, in microseconds. Then they
-    /// are not waited for any more.
+    /// Maximum time without a leader, in microseconds, during which the member waits for the
+    /// running etcd members to elect one. Afterwards it allows the switch to Tenure's protocol.
     pub patience_us: u64,
 }
 
-/// See the [module](self).
+/// Translates between a replica and the etcd members of its cluster, and decides when the replica
+/// may switch to Tenure's protocol. See the [module documentation](self).
 #[derive(Clone, Debug)]
 pub struct Bridge {
     options: Options,
-    /// Members that are not listed have not been probed yet.
+    /// The kind of server that runs at each peer. A peer that is missing has not been probed yet.
     presence: BTreeMap<NodeId, Presence>,
-    /// The contexts of the heartbeats that are not answered yet, by the round that stands for each.
+    /// The contexts of etcd's unanswered heartbeats, each with the round that represents it in the
+    /// replica.
     contexts: VecDeque<(Round, Bytes)>,
     last_round: Round,
-    /// The latest appends of one leader, and their size.
+    /// The latest appends of the current term, each with its size in bytes.
     appends: VecDeque<(raftpb::Message, usize)>,
     appends_bytes: usize,
-    /// The entries that concern tokens and are not applied yet, with their terms.
+    /// The effects on auth tokens of the entries that are not applied yet, by index and with the
+    /// entry's term.
     token_events: BTreeMap<Index, (Term, TokenEvent)>,
     /// The users and roles at the last tick.
     users: Users,
-    /// The last entry that only etcd can execute.
+    /// The index of the last received entry that only etcd can execute.
     unknown_index: Index,
-    /// An etcd whose keys are probably wrong.
+    /// An etcd member whose keys are probably wrong.
     suspect: Option<NodeId>,
-    /// While the member asks for a snapshot.
+    /// The progress of the request for a snapshot, while the member needs one.
     resync: Option<Resync>,
-    /// A snapshot was accepted, and the member is about to restart with it.
+    /// Whether a snapshot was accepted, so that the member is about to restart with it.
     is_installing: bool,
 }
 
 impl Bridge {
-    /// For a replica that has just started.
+    /// Creates a bridge for a replica that has just started.
     pub fn new(options: Options, replica: &Replica) -> Bridge {
         Bridge {
             options,
@@ -92,7 +96,8 @@ impl Bridge {
         }
     }
 
-    /// A probe of a member has ended, or the connection to it has.
+    /// Records which kind of server runs at a peer, after a probe or after the connection to the
+    /// peer was lost.
     pub fn on_presence(
         &mut self,
         now: Time,
@@ -113,7 +118,8 @@ impl Bridge {
         self.suspect = suspect;
     }
 
-    /// To be called about once per heartbeat interval.
+    /// Does the periodic work: decides whether the switch is allowed, and requests a snapshot if
+    /// the member needs one. Call this about once per heartbeat interval.
     pub fn on_time(&mut self, now: Time, replica: &mut Replica, transport: Transport<'_>) {
         self.update_switch(now, replica);
         if !replica.node().follows_predecessor() || self.is_installing {
@@ -132,13 +138,14 @@ impl Bridge {
         let successor = suspect_leader.and_then(|leader| self.etcd_besides(replica, leader));
         let resync = self.resync.get_or_insert_with(|| Resync::new(replica));
         match suspect_leader.zip(successor) {
-            // The snapshot had better be another etcd's.
+            // The leader's keys are suspect, so the snapshot should come from another etcd member.
             Some((leader, successor)) => drop(transport(transfer(replica, leader, successor))),
             None => resync.on_time(now, replica, transport),
         }
     }
 
-    /// Allows the switch if no etcd can be expected to lead.
+    /// Allows the switch to Tenure's protocol if no etcd member can be expected to lead, and
+    /// forbids it otherwise.
     fn update_switch(&self, now: Time, replica: &mut Replica) {
         let may_be_etcd =
             |id| self.presence.get(&id).is_none_or(|&presence| presence == Presence::Etcd);
@@ -147,8 +154,11 @@ impl Bridge {
         replica.allow_switch(now, is_allowed && !self.is_installing && !self.needs_etcd(replica));
     }
 
-    /// Whether the member needs a snapshot that perhaps only an etcd can give, which it could not
-    /// after the switch. A member that campaigns needs none.
+    /// Whether the member needs a snapshot that possibly only an etcd member can provide, which is
+    /// impossible after the switch.
+    ///
+    /// This is false once another Tenure member has campaigned: that member needs no snapshot
+    /// itself, so it can provide one.
     fn needs_etcd(&self, replica: &Replica) -> bool {
         let log = replica.node().log();
         let has_unknown_entry =
@@ -156,13 +166,14 @@ impl Bridge {
         (has_unknown_entry || resync::is_needed(replica)) && !replica.has_seen_candidate()
     }
 
-    /// A voter that runs etcd.
+    /// Returns a voter other than `leader` that runs etcd.
     fn etcd_besides(&self, replica: &Replica, leader: NodeId) -> Option<NodeId> {
         other_voters(replica)
             .find(|id| *id != leader && self.presence.get(id) == Some(&Presence::Etcd))
     }
 
-    /// Proposes the entry that makes a token. It is lost if there is no leader.
+    /// Proposes the entry that creates an auth token. The proposal is dropped if there is no
+    /// leader.
     pub fn log_in(
         &mut self,
         replica: &Replica,
@@ -177,7 +188,8 @@ impl Bridge {
         }
     }
 
-    /// The next applied entry that concerns tokens, and its index.
+    /// Removes and returns the next token event whose entry is applied, with the index of that
+    /// entry.
     pub fn next_token_event(&mut self, replica: &Replica) -> Option<(Index, TokenEvent)> {
         let log = replica.node().log();
         loop {
@@ -192,6 +204,8 @@ impl Bridge {
         }
     }
 
+    /// Keeps a copy of an append for [`Bridge::relay`], and evicts the oldest beyond the size
+    /// limit.
     fn remember(&mut self, append: &raftpb::Message) {
         if self.appends.front().is_some_and(|(first, _)| first.term != append.term) {
             (self.appends, self.appends_bytes) = (VecDeque::new(), 0);
@@ -208,9 +222,11 @@ impl Bridge {
         }
     }
 
-    /// An etcd campaigns with a shorter log than ours, and this member, which never campaigns, must
-    /// refuse it. So it passes on the appends that the lost leader did not get to send there. To
-    /// the candidate they are delayed messages, which Raft tolerates.
+    /// Resends the lost leader's appends to an etcd candidate whose log lacks them.
+    ///
+    /// This member must refuse its vote to a candidate with a shorter log, and does not campaign in
+    /// etcd's terms itself, so the cluster could stay without a leader. To the candidate the
+    /// appends are delayed messages, which Raft tolerates.
     fn relay(&self, candidate: NodeId, last: EntryId, transport: Transport<'_>) {
         let lacked = self.appends.iter().map(|(append, _)| append).filter(|append| {
             append.from != candidate.as_u64()
@@ -224,8 +240,10 @@ impl Bridge {
         }
     }
 
-    /// etcd's leader wants this member to take over, as it does when it is stopped. Returns whether
-    /// to campaign.
+    /// Handles a leadership transfer from etcd's leader to this member, as happens when that leader
+    /// is stopped. Returns whether this member should campaign.
+    ///
+    /// Otherwise the transfer is redirected to another etcd member, or cancelled.
     fn on_timeout_now(&self, replica: &Replica, leader: NodeId, transport: Transport<'_>) -> bool {
         let successor = self.etcd_besides(replica, leader);
         let tenures = 1 + other_voters(replica)
@@ -237,14 +255,14 @@ impl Bridge {
         {
             return true;
         }
-        // The leader takes no writes until the transfer has ended. A transfer to the leader itself
-        // cancels it.
+        // The leader accepts no writes until the transfer has ended. A transfer to the leader
+        // itself cancels the pending transfer.
         transport(transfer(replica, leader, successor.unwrap_or(leader)));
         false
     }
 }
 
-/// Asks etcd's leader to hand over to a member.
+/// Returns the message that requests etcd's leader to transfer the leadership to `successor`.
 fn transfer(replica: &Replica, leader: NodeId, successor: NodeId) -> raftpb::Message {
     let to = leader.as_u64();
     let from = successor.as_u64();

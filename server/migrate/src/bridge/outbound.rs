@@ -1,4 +1,4 @@
-//! The replica's messages, for etcd.
+//! Translates the replica's messages, and sends them to etcd members.
 
 use bytes::Bytes;
 use tenure_kv::{KvReplica, Replica};
@@ -13,9 +13,11 @@ use super::{Bridge, Transport};
 use crate::format::raftpb::{self, kind};
 use crate::translate;
 
-/// A proposal for the leader of a term. etcd's own have no term, and may be appended by a later
-/// leader. With one, it is ignored once that term is over: so the replica knows when a write was
-/// not executed, and can propose it again.
+/// Returns the message that proposes `requests` to the leader of `term`.
+///
+/// etcd's own proposals have no term, so a later leader may append them. A proposal with a term is
+/// ignored once that term is over. The replica therefore knows when a write was not executed, and
+/// can propose it again.
 pub(super) fn proposal(
     from: NodeId,
     leader: NodeId,
@@ -30,7 +32,8 @@ pub(super) fn proposal(
 }
 
 impl Bridge {
-    /// Takes a message that the replica sends to an etcd. Returns one that is for a Tenure member.
+    /// Handles an outgoing message of the replica. A message for an etcd member is translated or
+    /// dropped. A message for a Tenure member is returned, and the caller sends it.
     pub fn on_send(
         &mut self,
         now: Time,
@@ -39,7 +42,7 @@ impl Bridge {
         message: PeerMessage,
         transport: Transport<'_>,
     ) -> Option<PeerMessage> {
-        // Below the fence only an etcd leads or campaigns.
+        // Below the fence only etcd members lead or campaign, so the term identifies the protocol.
         match message {
             PeerMessage::Raft(envelope) if is_for_etcd(&envelope) => {
                 self.translate(envelope).map(transport);
@@ -50,10 +53,11 @@ impl Bridge {
             PeerMessage::ChangeMembers(request) if request.term < Term::FENCE => {
                 change_members(now, replica, to, request, transport);
             }
-            // Its etcd may have led this member, which does not forget a leader while it is no
-            // voter in its own log.
+            // The recipient may still be recorded as the leader from the time when it ran etcd:
+            // this member does not forget a leader while its own log does not make it a voter.
             PeerMessage::Raft(_) => return Some(message),
-            // etcd cannot tell whether it has a proposal, and would execute a repeated one twice.
+            // Other messages for etcd's leader are dropped. In particular, etcd cannot detect a
+            // repeated proposal, and would execute it twice.
             _ if replica.node().follows_predecessor() && replica.node().leader_id() == Some(to) => {
             }
             message => return Some(message),
@@ -61,6 +65,7 @@ impl Bridge {
         None
     }
 
+    /// Converts a Raft message to etcd's format. Returns `None` if there is nothing to send.
     fn translate(
         &mut self,
         Envelope { from, to, term, message }: Envelope,
@@ -103,7 +108,8 @@ impl Bridge {
                 raftpb::Message { reject: true, ..of(kind::PRE_VOTE_RESPONSE) }
             }
             Message::ReadIndex { read } => {
-                // The leader takes equal contexts for one read, whichever member they come from.
+                // The context includes the member id, because etcd's leader treats equal contexts
+                // as one read even if they come from different members.
                 let data = [from.as_u64(), read.0].map(u64::to_be_bytes).concat().into();
                 raftpb::Message {
                     entries: vec![raftpb::Entry { data, ..Default::default() }],
@@ -115,6 +121,7 @@ impl Bridge {
     }
 }
 
+/// Whether a Raft message belongs to etcd's protocol, that is, all its terms are below the fence.
 fn is_for_etcd(envelope: &Envelope) -> bool {
     let term = match envelope.message {
         Message::PreVote { proposed_term, .. } | Message::PreVoteReply { proposed_term, .. } => {
@@ -125,6 +132,7 @@ fn is_for_etcd(envelope: &Envelope) -> bool {
     term.max(envelope.term) < Term::FENCE
 }
 
+/// Proposes forwarded writes to etcd's leader, and refuses those that have no equivalent in etcd.
 fn forward_writes(
     now: Time,
     replica: &mut Replica,
@@ -152,8 +160,11 @@ fn forward_writes(
     }
 }
 
-/// Only this member's own name and client URLs are passed on. etcd checks other changes before it
-/// proposes them, by what only the member that was asked knows.
+/// Handles a membership change while the leader is an etcd member.
+///
+/// Only the publication of this member's name and client URLs is proposed. Other changes are
+/// refused: etcd validates them before it proposes them, using information that only the member
+/// that received the request has.
 fn change_members(
     now: Time,
     replica: &mut Replica,

@@ -1,17 +1,18 @@
 //! Makes etcd's leader send a snapshot, for a member that has
 //! [rejected](tenure_replica::Settlement::Rejected) its state.
 //!
-//! etcd's peer protocol has no such request, and its client API may need credentials that a member
-//! does not have. A leader sends a snapshot only to a follower that needs an entry which the leader
-//! has discarded. So the member claims to need the first entry:
+//! etcd's peer protocol has no request for a snapshot, and its client API may require credentials
+//! that a member does not have. A leader sends a snapshot only to a follower that needs an entry
+//! which the leader has discarded. So the member claims to need the first entry:
 //!
-//! 1. The leader does not believe that of a follower that has acknowledged entries in its term. So
-//!    it is told to campaign again, which takes a round trip, as in a leadership transfer (thesis
-//!    §3.10).
-//! 2. In the new term the member rejects every append. That is safe: it keeps its log, and votes by
-//!    it.
-//! 3. The leader of a young cluster still has the first entry, and sends it. Then the member
-//!    proposes entries without an effect until the leader has compacted its log, and begins again.
+//! 1. The leader ignores this claim from a follower that has acknowledged entries in the current
+//!    term. So the member makes the leader campaign again, which takes one round trip, as in a
+//!    leadership transfer (thesis §3.10).
+//! 2. In the new term the member rejects every append. This is safe, because the member keeps its
+//!    log and still uses it to decide its votes.
+//! 3. The leader of a young cluster still has the first entry, and sends that instead of a
+//!    snapshot. The member then proposes no-op entries until the leader has compacted its log, and
+//!    starts again at step 1.
 
 use tenure_kv::Replica;
 use tenure_raft::{Index, Term, Time};
@@ -22,43 +23,46 @@ use super::{Transport, outbound};
 use crate::format::raftpb::{self, kind};
 use crate::translate;
 
-/// The lengths to which the log is filled, one after the other. etcd compacts it first after 100
-/// entries since 3.6, and before that after `--snapshot-count`, which is 100,000 by default.
+/// The successive lengths to which the leader's log is filled with no-op entries.
+///
+/// Since 3.6, etcd first compacts its log after 100 entries. Older versions do so after
+/// `--snapshot-count` entries, which is 100,000 by default.
 const FILLED_LENGTHS: [u64; 4] = [1_100, 11_000, 110_000, 1_100_000];
-/// How many of those entries are proposed at a time.
+/// Maximum number of no-op entries in one proposal.
 const FILL_ENTRIES: u64 = 4_000;
-/// The time that the leader is given to compact its log, and to campaign.
+/// The time that the leader is given to compact its log or to campaign, in microseconds.
 const PAUSE_US: u64 = 1_000_000;
-/// Go's sort keeps the order of equal elements only in a slice up to this length.
+/// Maximum number of permissions in a role for which etcd's order is predictable: Go's sort is
+/// stable only for slices up to this length.
 const MAX_STABLE_PERMISSIONS: usize = 12;
 
-/// The progress of the request.
+/// The progress of making etcd's leader send a snapshot.
 #[derive(Clone, Debug)]
 pub(super) struct Resync {
     /// The last term in which the member may have acknowledged entries.
     acknowledged_in: Term,
-    /// The next campaign is not asked for before this index is committed,
+    /// The index that must be committed before the leader is made to campaign again.
     fill_to: Index,
-    /// nor before this time.
+    /// The earliest time at which the leader is made to campaign again.
     not_before: Time,
-    /// The next entries are proposed when this index is committed, or at this time if the last ones
-    /// were lost.
+    /// The condition for proposing more no-op entries: this index is committed, or this time has
+    /// passed, in case the last proposal was lost.
     filling: (Index, Time),
 }
 
-/// Whether the member needs a snapshot although it may have the entries.
+/// Whether the member has rejected its state, and so needs a snapshot even if its log is complete.
 pub(super) fn is_needed(replica: &Replica) -> bool {
     matches!(replica.settlement(), Settlement::Rejected(_))
 }
 
-/// Whether etcd may have put the permissions of a role into another order than this member. The
-/// effect of later grants depends on it.
+/// Whether etcd may have sorted the permissions of a role differently from this member, between the
+/// states `before` and `after`. The effect of later grants depends on the order.
 pub(super) fn may_be_reordered(before: &Users, after: &Users) -> bool {
     let is_ambiguous = |permissions: &[Permission]| {
         permissions.len() > MAX_STABLE_PERMISSIONS
             && permissions.windows(2).any(|pair| pair[0].key == pair[1].key)
     };
-    // Only a grant that adds a permission sorts them.
+    // etcd sorts the permissions only when a grant adds one.
     let has_grown = |name: &str, now: &[Permission]| {
         let earlier = before.role(name).unwrap_or_default();
         now.len() > earlier.len()
@@ -79,7 +83,8 @@ impl Resync {
         }
     }
 
-    /// Fills the leader's log, or has the leader campaign.
+    /// Takes the next step if it is due: fills the leader's log with no-op entries, or makes the
+    /// leader campaign.
     pub(super) fn on_time(&mut self, now: Time, replica: &Replica, transport: Transport<'_>) {
         let node = replica.node();
         let log = replica.node().log();
@@ -106,7 +111,7 @@ impl Resync {
             && term.0 + 2 < Term::FENCE.0
         {
             self.not_before = now.after(PAUSE_US);
-            // The higher term makes it a follower, which may then take the message.
+            // The higher term makes the leader step down. Only a follower acts on this message.
             let to = leader.as_u64();
             let from = own.as_u64();
             let term = term.0 + 1;
@@ -120,14 +125,14 @@ impl Resync {
         }
     }
 
-    /// The leader's snapshot lacks committed entries. After a restart it may need this member to
-    /// commit them again.
+    /// Handles a snapshot that lacks committed entries: the member acknowledges appends again in
+    /// `term`. A leader that has restarted may need this member to commit those entries again.
     pub(super) fn on_stale_snapshot(&mut self, now: Time, term: Term) {
         (self.acknowledged_in, self.not_before) =
             (self.acknowledged_in.max(term), now.after(PAUSE_US));
     }
 
-    /// Rejects an append, if that can lead to a snapshot. Returns whether it has.
+    /// Rejects an append if the rejection can lead to a snapshot. Returns whether it was rejected.
     pub(super) fn rejects(
         &mut self,
         replica: &Replica,
@@ -139,7 +144,7 @@ impl Resync {
         }
         if append.index == 0 {
             let length = replica.node().log().last_index().0.max(append.commit);
-            // Beyond these lengths only the clients fill it.
+            // Beyond the last of these lengths, only the writes of clients fill the log.
             let fill_to = FILLED_LENGTHS
                 .into_iter()
                 .find(|&it| it > length)

@@ -1,4 +1,5 @@
-//! Whether a directory can be taken over, and what that needs. It changes nothing.
+//! Checks whether an etcd data directory can be taken over, and how much memory and disk space that
+//! needs. Nothing is written.
 
 use std::fmt;
 use std::path::Path;
@@ -15,11 +16,11 @@ use crate::format::members::{Members, hex};
 use crate::format::wal::End;
 use crate::translate::Rules;
 
-/// What a member reserves besides its state: two segments of the log, and the headroom of a
-/// checkpoint.
+/// The disk space that a member reserves in addition to its state: two log segments, and the
+/// headroom for a checkpoint.
 const RESERVE_BYTES: u64 = 192 << 20;
 
-/// What a directory of etcd has.
+/// A summary of an etcd data directory, and of the resources that its take-over needs.
 #[derive(Clone, Debug)]
 pub struct Report {
     cluster_id: u64,
@@ -37,8 +38,15 @@ pub struct Report {
     warnings: Vec<&'static str>,
 }
 
-/// Reads a directory as a take-over would. Its etcd may be running: then the result may be out of
-/// date, and an error spurious.
+/// Reads a data directory as a take-over would, without changing it.
+///
+/// etcd may be running on the directory. In that case the report may be out of date, and an error
+/// may be spurious.
+///
+/// # Errors
+///
+/// Fails if the directory has no etcd data, if the files are unreadable, damaged or unsupported, or
+/// if the state does not fit into the memory budget or onto the disk.
 pub fn check(
     layout: &Layout,
     max_learners: usize,
@@ -60,7 +68,8 @@ pub fn check(
     .map(|(_, report)| report)
 }
 
-/// The state in the database, if it fits into the memory and onto the disk.
+/// Loads the state from etcd's database, and checks that it fits into the memory budget and onto
+/// the disk.
 pub(super) fn load(
     layout: &Layout,
     source: &Source,
@@ -120,7 +129,8 @@ pub(super) fn load(
     Ok((machine, report))
 }
 
-/// Large values stay in the file until they are copied.
+/// Loads the state from a database whose last applied entry is `last`, and checks that it fits into
+/// the memory budget. Large values stay in the database file until they are copied.
 pub(super) fn load_database(
     database: &Database,
     last: EntryId,
@@ -141,7 +151,7 @@ pub(super) fn load_database(
     Ok(machine)
 }
 
-/// The index may take two thirds of the budget.
+/// Returns the memory budget that a store needs. Its index may take two thirds of the budget.
 fn memory_bytes(store: &Store) -> u64 {
     store.index_bytes() / 2 * 3
 }

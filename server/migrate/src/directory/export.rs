@@ -1,10 +1,10 @@
-//! Writes the data directory of an etcd member, with the same ids, from that of a stopped Tenure
-//! member.
+//! Exports a stopped Tenure member as the data directory of an etcd member with the same member id
+//! and cluster id.
 //!
-//! Members are exported one by one, and their logs may end differently. etcd would take equal
-//! positions for equal states. So each directory begins at the same index, in a term that is a
-//! checksum of its state: etcd members with different states never agree on their logs, and commit
-//! nothing together.
+//! Members are exported one by one, and their logs may end at different entries. etcd assumes that
+//! members at the same index and term have the same state. So every exported log begins at the same
+//! index, in a term that is a checksum of the state: etcd members with different states never agree
+//! on their logs, and commit nothing together.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -28,12 +28,13 @@ use crate::format::snap;
 use crate::format::wal::{self, Metadata, Record, SnapshotMark};
 use crate::translate::alarm_member;
 
-/// The index at which the new log begins.
+/// The index at which the exported log begins.
 const INDEX: u64 = 2;
-/// The terms that stand for states are below this, and so far below the fence of a later migration.
+/// The number of distinct terms to which the checksum of a state is mapped. It keeps those terms
+/// far below the fence of a later migration.
 const TERMS: u64 = 100_000_000;
 
-/// A directory that was written.
+/// A summary of a completed export. Its `Display` output is the report for the operator.
 #[derive(Clone, Debug)]
 pub struct Exported {
     output: PathBuf,
@@ -43,12 +44,19 @@ pub struct Exported {
     revision: i64,
     applied_index: u64,
     term: u64,
-    /// How many znodes were left out.
+    /// The number of znodes, which are not exported because etcd cannot serve them.
     znodes: usize,
 }
 
-/// Exports the member in `data_dir` to `output`, which must be empty or missing. With `member`, the
-/// directory is for the member of that name.
+/// Exports the stopped member in `data_dir` to an etcd data directory at `output`.
+///
+/// If `member` is given, the new directory gets the identity of the member with that name.
+///
+/// # Errors
+///
+/// Returns [`MigrateError::Refused`] if `data_dir` is not Tenure's, `output` is not empty, the
+/// member has not switched to Tenure's protocol, a membership change is in progress, or `member` is
+/// unknown. Also fails if a file cannot be read or written.
 pub fn export(
     data_dir: &Path,
     wal_dir: Option<&Path>,
@@ -68,7 +76,7 @@ pub fn export(
     let Stopped { identity, state, configuration, follows_predecessor, .. } =
         read_stopped(&options, Kv::default())?;
     if follows_predecessor {
-        // Its term would depose the leader of the etcd members that are left.
+        // The exported term would depose the leader of the remaining etcd members.
         let why = "this member has not switched to Tenure's protocol. If etcd still leads, remove the member and add an etcd in its \
                    place; otherwise let it catch up first";
         return refused(why.to_owned());
@@ -91,7 +99,8 @@ pub fn export(
     };
     let store = state.machine().store();
     let term = 2 + u64::from(checksum(store, &members)?) % TERMS;
-    // etcd would take an incomplete `member` for that of a new cluster.
+    // The files are written under a temporary name, because etcd would mistake an incomplete
+    // `member` directory for that of a new cluster.
     let staging = output.join("member.tmp");
     let metadata = Metadata { member_id: member_id.as_u64(), cluster_id: identity.cluster_id };
     fs::create_dir_all(output).map_err(failed("create", output))?;
@@ -113,7 +122,7 @@ pub fn export(
     })
 }
 
-/// Of all that etcd gets. The time that leases have left is not part of it.
+/// Returns a checksum of the exported state and members. It excludes the remaining time of leases.
 fn checksum(store: &Store, members: &Members) -> Result<u32, MigrateError> {
     let state = store.snapshot();
     let keys = state
@@ -139,6 +148,7 @@ fn checksum(store: &Store, members: &Members) -> Result<u32, MigrateError> {
     Ok(crc32c::crc32c(all.to_string().as_bytes()))
 }
 
+/// Writes etcd's `member` directory: the database, a snapshot file and the first WAL segment.
 fn write_member(
     directory: &Path,
     metadata: Metadata,
@@ -175,8 +185,9 @@ fn write_member(
     write_durably(&wal_dir.join(wal::segment_name(0, 0)), &wal::encode_segment(&records))
 }
 
-/// Adds what a member's database has and a backup has not. It names no version, so that any etcd
-/// from 3.5 on takes it for its own.
+/// Adds the key-value pairs to `bucket` that a member's database has and a backup lacks.
+///
+/// No version is recorded, so that any etcd from 3.5 on accepts the database as its own.
 fn own_pairs(
     bucket: &str,
     pairs: &mut Vec<(Bytes, Bytes)>,

@@ -1,5 +1,5 @@
-//! Where the files of both programs are. They share the directories `member/snap` and `member/wal`,
-//! with different file names.
+//! The locations of etcd's and Tenure's files in a data directory. Both programs use the
+//! directories `member/snap` and `member/wal`, with different file names.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
@@ -13,21 +13,27 @@ use tenure_runtime::Options;
 use crate::error::{MigrateError, failed};
 use crate::format::wal;
 
-/// etcd takes a directory without a `*.wal` file for an empty one: it replaces the log, and serves
-/// an empty store under the same cluster id. With such a file that it cannot read, it exits.
+/// The name of a guard file that keeps etcd from starting on Tenure's log directory.
+///
+/// etcd treats a directory without a `*.wal` file as empty: it replaces the log, and serves an
+/// empty store under the same cluster id. If it finds such a file and cannot read it, it exits.
 const WAL_GUARD: &str = "tenure.wal";
 const WAL_GUARD_TEXT: &str = "This directory holds the data of Tenure, which etcd cannot read. This file keeps etcd from \
     starting here and replacing it.\nTo move to etcd, use `tenure migrate export`.\n";
-/// etcd also exits, before it writes anything, if it finds this directory beside `member`.
+/// The name of a guard directory next to `member`. If etcd finds both, it exits before it writes
+/// anything.
 const PROXY_GUARD: &str = "proxy";
-/// Where etcd's files are kept, within the directory that they were in: it may be a mount point.
+/// The name of the subdirectory to which a take-over moves etcd's files. It is inside their
+/// original directory, which may be a mount point.
 const BACKUP_DIR: &str = "etcd-backup";
-/// Beside the backup of the database, from before the first file is moved until the member has its
-/// identity. Without it, the backup is never read: the member may have voted and acknowledged
+/// The name of the marker file of an unfinished take-over, next to the backup of the database.
+///
+/// The marker exists from before the first file is moved until the member has its identity file.
+/// Without the marker the backup is never read, because the member may have voted and acknowledged
 /// entries since.
 const UNFINISHED: &str = "unfinished";
 
-/// The directories of a member.
+/// The data directory and the log directory of a member.
 #[derive(Clone, Debug)]
 pub struct Layout {
     data_dir: PathBuf,
@@ -35,14 +41,14 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// The paths for a data directory and `--wal-dir`.
+    /// Creates the layout for a data directory and an optional `--wal-dir`.
     pub fn new(data_dir: &Path, wal_dir: Option<&Path>) -> Layout {
         let log_dir =
             wal_dir.map_or_else(|| data_dir.join(MEMBER_DIR).join(LOG_DIR), Path::to_owned);
         Layout { data_dir: data_dir.to_owned(), log_dir }
     }
 
-    /// The paths for a member with these options.
+    /// Creates the layout of a member with these options.
     pub fn of(options: &Options) -> Layout {
         Layout::new(&options.data_dir, options.log_dir.as_deref())
     }
@@ -55,8 +61,8 @@ impl Layout {
         self.data_dir.join(MEMBER_DIR).join(CHECKPOINT_DIR)
     }
 
-    /// Where the log is without `--wal-dir`. It is guarded in any case: etcd may be started without
-    /// the flag.
+    /// Returns the log directory that is used without `--wal-dir`. It always gets a guard file,
+    /// because etcd may be started without the flag.
     fn default_log_dir(&self) -> PathBuf {
         self.data_dir.join(MEMBER_DIR).join(LOG_DIR)
     }
@@ -65,14 +71,18 @@ impl Layout {
         self.snap_dir().join(BACKUP_DIR).join(UNFINISHED)
     }
 
-    /// The database that a leader has sent, and its id with the snapshot message. The second exists
-    /// once the member has accepted them.
+    /// Returns the paths of the two files that store a snapshot from etcd's leader: the database,
+    /// and the sender's id followed by the Raft snapshot. The second file exists only once the
+    /// member has accepted the snapshot.
     pub(crate) fn received_snapshot(&self) -> (PathBuf, PathBuf) {
         (self.snap_dir().join("received-database"), self.snap_dir().join("received-snapshot"))
     }
 
-    /// Fails if the data directory is missing, or if one of the directories cannot be listed: it
-    /// would look empty.
+    /// Checks that the directories can be listed, since an unreadable directory would look empty.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the data directory is missing, or if an existing directory cannot be listed.
     pub fn check_access(&self) -> Result<(), MigrateError> {
         fs::read_dir(&self.data_dir).map_err(failed("read", &self.data_dir))?;
         for directory in [self.snap_dir(), self.log_dir.clone()] {
@@ -85,12 +95,12 @@ impl Layout {
         Ok(())
     }
 
-    /// Whether Tenure has given the directory an identity.
+    /// Whether the data directory belongs to Tenure, that is, has Tenure's identity file.
     pub fn is_tenures(&self) -> bool {
         self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE).exists()
     }
 
-    /// Whether it has etcd's data, and is to be taken over.
+    /// Whether the data directory contains etcd's data and has not been taken over yet.
     pub fn is_etcds(&self) -> bool {
         let has = |directory: &Path, is_data: fn(&str) -> bool| {
             self.etcd_files(directory).iter().any(|(name, _)| is_data(name))
@@ -102,7 +112,8 @@ impl Layout {
                 || has(&self.snap_dir(), |name| name == "db"))
     }
 
-    /// A WAL segment of etcd in a directory of Tenure.
+    /// Returns the path of an etcd WAL segment in the log directory, if there is one. A directory
+    /// that belongs to Tenure should have none.
     pub fn stray_segment(&self) -> Option<PathBuf> {
         files(&self.log_dir)
             .into_iter()
@@ -110,15 +121,16 @@ impl Layout {
             .map(|(_, path)| path)
     }
 
-    /// The names and paths of etcd's files of a directory, in the order of the names, also if an
-    /// interrupted take-over has moved them.
+    /// Returns the names and paths of etcd's files in `directory`, sorted by name. This includes
+    /// files that an interrupted take-over has moved aside.
     pub(crate) fn etcd_files(&self, directory: &Path) -> Vec<(String, PathBuf)> {
         let mut found = if self.unfinished().exists() {
             files(&directory.join(BACKUP_DIR))
         } else {
             Vec::new()
         };
-        // An etcd that was started in between may have made an empty database before it exited.
+        // A moved file takes precedence: an etcd that was started after the interruption may have
+        // created an empty database before it exited.
         let in_place: Vec<_> = files(directory)
             .into_iter()
             .filter(|(name, _)| found.iter().all(|(moved, _)| moved != name))
@@ -129,14 +141,18 @@ impl Layout {
         found
     }
 
-    /// Whether the data directory has nothing in it, except what is left when an operator removes
-    /// only `member`.
+    /// Whether the data directory is empty, apart from the guard directory that remains when an
+    /// operator removes only `member`.
     pub fn is_empty(&self) -> bool {
         let mut entries = self.data_dir.read_dir().into_iter().flatten();
         entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == PROXY_GUARD))
     }
 
-    /// Makes etcd refuse the directory. Durable when it returns.
+    /// Creates the guards that make etcd refuse to start on the data directory, and syncs them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a guard cannot be written.
     pub fn keep_etcd_out(&self) -> Result<(), MigrateError> {
         create_directory(&self.data_dir.join(PROXY_GUARD))?;
         for directory in [&self.log_dir, &self.default_log_dir()] {
@@ -148,8 +164,8 @@ impl Layout {
         Ok(())
     }
 
-    /// Guards the directory, and moves etcd's files aside. Until [`Layout::finish`] they are still
-    /// found.
+    /// Creates the guards, and moves etcd's files to the backup directories. [`Layout::etcd_files`]
+    /// still finds the files until [`Layout::finish`] is called.
     pub(crate) fn move_aside(&self) -> Result<(), MigrateError> {
         self.keep_etcd_out()?;
         let directories = [self.snap_dir(), self.log_dir.clone()];
@@ -171,12 +187,12 @@ impl Layout {
         Ok(())
     }
 
-    /// The member has its identity.
+    /// Marks the take-over as finished. Call this once the member has its identity file.
     pub(crate) fn finish(&self) -> Result<(), MigrateError> {
         remove_durably(&self.unfinished())
     }
 
-    /// The directories with the files that a take-over has kept.
+    /// Returns the backup directories in which a take-over has kept etcd's files.
     pub fn backups(&self) -> Vec<PathBuf> {
         [self.snap_dir(), self.log_dir.clone()]
             .map(|it| it.join(BACKUP_DIR))
@@ -185,7 +201,14 @@ impl Layout {
             .collect()
     }
 
-    /// Removes them, and returns how many bytes they had. The member may be running.
+    /// Removes the backups of etcd's files, and returns their size in bytes. The member may be
+    /// running.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`MigrateError::Refused`], and removes nothing, if Tenure has not taken over the
+    /// directory, or if the backup of the WAL is missing or belongs to another member. Also fails
+    /// if a file cannot be read or removed.
     pub fn remove_backups(&self) -> Result<u64, MigrateError> {
         if !self.is_tenures() {
             return Err(MigrateError::Refused(format!(
@@ -212,7 +235,7 @@ impl Layout {
         Ok(bytes)
     }
 
-    /// Fails if the backup of the WAL is another member's.
+    /// Fails if the backup of the WAL belongs to another member.
     fn check_owner_of_backup(&self) -> Result<(), MigrateError> {
         let path = self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE);
         let own = MemberRecord::parse(&fs::read(&path).map_err(failed("read", &path))?)
@@ -245,9 +268,9 @@ fn extension(name: &str) -> &str {
     name.rsplit_once('.').map_or("", |(_, extension)| extension)
 }
 
+/// Whether a file with this name belongs to etcd.
 fn is_etcds(name: &str) -> bool {
-    // A defragmentation writes `db.tmp.` and a number, and a snapshot is received as `tmp` and a
-    // number.
+    // etcd defragments into `db.tmp.<number>`, and receives a snapshot into `tmp<number>`.
     let is_temporary = ["db.tmp.", "tmp"]
         .into_iter()
         .filter_map(|it| name.strip_prefix(it))
@@ -257,7 +280,8 @@ fn is_etcds(name: &str) -> bool {
         || name != WAL_GUARD && ["wal", "snap", "db", "tmp", "broken"].contains(&extension(name))
 }
 
-/// An error in listing a directory is reported when it is opened next.
+/// Returns the names and paths of the entries of a directory. An unreadable directory yields no
+/// entries: the error is reported when the directory is next opened.
 fn files(directory: &Path) -> Vec<(String, PathBuf)> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries
@@ -288,7 +312,7 @@ pub(crate) fn write_durably(path: &Path, bytes: &[u8]) -> Result<(), MigrateErro
     sync_parent(path)
 }
 
-/// It need not exist.
+/// Removes a file if it exists, and syncs its directory.
 pub(crate) fn remove_durably(path: &Path) -> Result<(), MigrateError> {
     match fs::remove_file(path) {
         Ok(()) => sync_parent(path),

@@ -1,4 +1,4 @@
-//! etcd's data directories: reading one, taking it over in place, and writing one.
+//! Reading etcd's data directories, taking them over in place, and exporting to them.
 
 pub(crate) mod check;
 pub(crate) mod export;

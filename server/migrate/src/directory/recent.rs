@@ -1,6 +1,8 @@
-//! The last entries that a database has, which a take-over keeps in the log. With them, a member
-//! that is a little behind catches up on its own database. A snapshot would make it a copy, which
-//! is no witness when the members compare their states (ADR 43).
+//! The last applied entries of etcd's WAL, which a take-over keeps in the log.
+//!
+//! With these entries, a member that is slightly behind can catch up on its own database. A
+//! snapshot would make its state a copy, which does not count as an independent witness when the
+//! members compare their states (ADR 43).
 
 use std::collections::VecDeque;
 
@@ -9,10 +11,10 @@ use tenure_raft::{EntryId, Index, Term};
 use crate::format::raftpb;
 use crate::translate::{Meaning, Rules, meaning};
 
-/// How many bytes are kept, also of entries that the database does not have.
+/// Maximum size of the kept entries. Entries that are not applied to the database count too.
 const MAX_BYTES: usize = 32 << 20;
 
-/// The end of the log, as far as the WAL has been read. It has no gap.
+/// The last entries that have been read from the WAL. They are contiguous.
 #[derive(Default)]
 pub(super) struct Recent {
     entries: VecDeque<raftpb::Entry>,
@@ -28,8 +30,8 @@ pub(super) fn id_of(entry: &raftpb::Entry) -> EntryId {
 }
 
 impl Recent {
-    /// The next entry of the WAL. It replaces those from its index on, and all of them if it
-    /// follows a gap.
+    /// Adds the next entry of the WAL. The entry replaces the kept entries from its index on, or
+    /// all of them if it follows a gap.
     pub(super) fn push(&mut self, entry: raftpb::Entry) {
         while let Some(replaced) =
             self.entries.pop_back_if(|last| Some(last.index) != entry.index.checked_sub(1))
@@ -43,9 +45,11 @@ impl Recent {
         }
     }
 
-    /// The entries up to `last` that follow the last change of the members, and the id of the entry
-    /// before them. `marks` are the index and the term of each snapshot: one from a leader leaves
-    /// the entries that it has replaced in the WAL.
+    /// Returns the kept entries after the last membership change and up to `last`, together with
+    /// the id of the entry before them.
+    ///
+    /// `marks` has the index and term of each snapshot. It identifies obsolete entries, which stay
+    /// in the WAL when a snapshot from a leader replaces them.
     pub(super) fn through(
         mut self,
         last: EntryId,

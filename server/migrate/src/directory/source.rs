@@ -1,9 +1,11 @@
-//! Reads the files of a stopped etcd member, all but the keys in its database. It changes nothing.
+//! Reads the files of a stopped etcd member, except for the keys in its database. Nothing is
+//! written.
 //!
-//! The database has the entries up to its `consistent_index`. The WAL has later ones, and does not
-//! tell which of them are committed: its commit index is only a lower bound. The members come from
-//! the newest snapshot file and the entries after it, as in etcd up to 3.6: those in a database may
-//! be of the cluster that it was restored from.
+//! The database contains the effects of the entries up to its `consistent_index`. The WAL has the
+//! later entries, but does not show which of them are committed: its commit index is only a lower
+//! bound. The membership is computed from the newest snapshot file and the entries after it, as in
+//! etcd up to 3.6, because the members listed in a database may belong to the cluster from which it
+//! was restored.
 
 use std::fs::{self, File};
 use std::io::BufReader;
@@ -24,36 +26,37 @@ use crate::format::wal::{self, End, Metadata, Record};
 use crate::format::{NEWEST_MINOR, OLDEST_FOLLOWED_MINOR, minor_version, raftpb, snap};
 use crate::translate::{Meaning, Rules, UnknownEntry, meaning, translate};
 
-/// The oldest etcd whose files are known.
+/// The minor version of the oldest etcd 3 release whose files can be read.
 const OLDEST_MINOR: u32 = 4;
 
-/// What a stopped etcd member has.
+/// The persistent state of a stopped etcd member, as read from its data directory.
 #[derive(Debug)]
 pub(crate) struct Source {
     pub(crate) cluster_id: u64,
     pub(crate) member_id: NodeId,
     pub(crate) database: Database,
-    /// The last entry that is known to have no effect beyond the database, and the members at that
-    /// point.
+    /// The last entry up to which the database is known to contain all effects, and the membership
+    /// at that entry.
     pub(crate) snapshot: Snapshot,
     pub(crate) removed: Vec<NodeId>,
-    /// The entry before those of `log`: that of the snapshot, or an earlier one.
+    /// The entry that precedes the entries of `log`: the snapshot's last entry, or an earlier one.
     pub(crate) log_start: EntryId,
     pub(crate) log: InheritedLog,
     pub(crate) has_v2_keys: bool,
-    /// How the WAL ends.
+    /// The way the WAL ends: cleanly, in a torn write, or at a gap.
     pub(crate) end: End,
 }
 
-/// What a database says of itself.
+/// An open etcd database file and its metadata.
 #[derive(Debug)]
 pub(crate) struct Database {
     pub(crate) path: PathBuf,
     pub(crate) file: File,
+    /// The database's `consistent_index`: the index of the last entry applied to it.
     pub(crate) index: u64,
-    /// The term of that entry; from etcd 3.5 on.
+    /// The term of the entry at `index`. etcd records it from 3.5 on.
     pub(crate) term: Option<u64>,
-    /// The version of the cluster; none until a leader has set it.
+    /// The minor version of the etcd cluster, or `None` until a leader has set the version.
     pub(crate) minor: Option<u32>,
     pub(crate) members: Members,
 }
@@ -81,7 +84,7 @@ impl Database {
             .filter_map(get)
             .map(String::from_utf8_lossy)
         {
-            // The version of a cluster until its leader has reached every founder.
+            // A cluster has this version until its leader has reached every founding member.
             if version == "3.0.0" {
                 minor = term.is_none().then_some(OLDEST_MINOR);
                 continue;
@@ -107,12 +110,13 @@ impl Database {
         Ok(Database { path: path.to_owned(), file, index, term, minor, members })
     }
 
-    /// Whether it is of etcd 3.4, whose entries Tenure can only execute in part.
+    /// Whether the database is from etcd 3.4, some of whose entries Tenure cannot execute.
     pub(crate) fn is_old(&self) -> bool {
         self.minor.is_some_and(|minor| minor < OLDEST_FOLLOWED_MINOR)
     }
 
-    /// The meaning of an entry of this member, as far as Tenure can execute it.
+    /// Returns `meaning`, or `Meaning::Unknown` if the database is from etcd 3.4 and that version
+    /// authorizes the request differently from Tenure.
     fn executable(&self, meaning: Meaning) -> Meaning {
         if let Meaning::Command(_, Command::AsUser(CallerCommand { caller, command })) = &meaning
             && let Caller::Etcd { name, .. } = caller
@@ -124,7 +128,8 @@ impl Database {
         meaning
     }
 
-    /// Checks that a database that a leader has sent is complete, and belongs to its message.
+    /// Checks that a database received from a leader is intact, and that the membership of its
+    /// `snapshot` can be determined.
     pub(crate) fn validate(&self, snapshot: &raftpb::Snapshot) -> Result<(), MigrateError> {
         tenure_bolt::read_all(&self.file, |_, _| {}).map_err(|why| damaged(&self.path, why))?;
         let members = self.members_at(snapshot, V2Store::decode(&snapshot.data));
@@ -136,7 +141,8 @@ impl Database {
         }
     }
 
-    /// The members at a snapshot that was made with this database.
+    /// Returns the membership at a snapshot that belongs to this database: the members in the v2
+    /// `store` or in the database, whichever match the ids in the snapshot's metadata.
     pub(crate) fn members_at(
         &self,
         snapshot: &raftpb::Snapshot,
@@ -151,14 +157,15 @@ impl Database {
     }
 }
 
-/// What a first pass over the WAL finds.
+/// The results of the first pass over the WAL.
 #[derive(Default)]
 struct Outline {
     metadata: Vec<Metadata>,
     state: raftpb::HardState,
-    /// The index and the term of each snapshot.
+    /// The index and term of each snapshot that the WAL records.
     marks: Vec<(u64, u64)>,
-    /// The indexes of the entries after the last gap; none without entries.
+    /// The first and last index of the entries after the last gap, or `None` if there are no
+    /// entries.
     run: Option<(u64, u64)>,
     recent: Recent,
 }
@@ -180,13 +187,14 @@ impl Outline {
         }
     }
 
-    /// Whether no entry after this index is missing, up to the end of the WAL.
+    /// Whether the WAL has every entry from `index + 1` to its end.
     fn follows(&self, index: u64) -> bool {
         self.run.is_none_or(|(first, _)| first <= index.saturating_add(1))
     }
 }
 
-/// An entry after the snapshot file. Commands that the database has are left out.
+/// A WAL entry after the snapshot file, without its data, and its meaning. A command that is
+/// already applied to the database has the meaning `Nothing`.
 struct Logged {
     entry: raftpb::Entry,
     meaning: Result<Meaning, UnknownEntry>,
@@ -249,7 +257,8 @@ impl Source {
         Ok(source)
     }
 
-    /// Moves the snapshot over the entries that the database has, and translates the others.
+    /// Advances `snapshot` past the entries that the database already contains, and translates the
+    /// remaining entries into `log`.
     fn take_entries(
         &mut self,
         entries: Vec<Logged>,
@@ -261,7 +270,8 @@ impl Source {
             |error: UnknownEntry| MigrateError::Unsupported { why: error.to_string() };
         self.has_v2_keys |= entries.iter().any(|logged| logged.meaning == Ok(Meaning::V2Write));
         let mut entries = entries.into_iter().peekable();
-        // Older versions do not count entries without an effect on the database in its index.
+        // Older etcd versions do not advance `consistent_index` for entries that have no effect on
+        // the database.
         let is_contained = |Logged { entry, meaning }: &Logged| {
             entry.index <= self.database.index
                 || entry.index <= commit_index
@@ -289,7 +299,8 @@ impl Source {
         (self.snapshot.configuration, self.removed) = (configuration.clone(), members.removed);
         for Logged { entry, meaning } in entries {
             let meaning = self.database.executable(meaning.map_err(unsupported)?);
-            // It may be in no member's database, and then no snapshot could get past it.
+            // Possibly no member has applied this entry to its database. Then no snapshot could
+            // ever get past it.
             if let Meaning::Unknown(what) = meaning {
                 let why = format!(
                     "entry {} of etcd's log has {what}, and its database lacks that entry: start etcd, put a key as root, and stop it \
@@ -305,7 +316,7 @@ impl Source {
         Ok(())
     }
 
-    /// Puts entries that the database has before the others.
+    /// Prepends the most recent applied entries to `log`, and sets `log_start`.
     fn keep_recent(&mut self, outline: Outline, rules: Rules) {
         let last_included = self.snapshot.last_included;
         let (start, recent) = outline.recent.through(last_included, &outline.marks, rules);
@@ -349,7 +360,8 @@ impl Source {
             || [last_included].into_iter().chain(self.log.entries.iter().map(|entry| entry.id));
         let last_term = ids().last().map_or(Term(0), |id| id.term);
         if self.log.hard_state.current_term < last_term {
-            // The state is written after the entries. This member has sent nothing in that term.
+            // etcd writes the hard state after the entries. The write was interrupted, so this
+            // member has sent nothing in that term.
             self.log.hard_state = HardState { current_term: last_term, voted_for: None };
         }
         let is_possible = last_included.term > Term(0) && self.last().index < Index::LIMIT;
@@ -364,7 +376,7 @@ impl Source {
     }
 }
 
-/// The segments of the WAL, in order.
+/// Returns the paths of the WAL segments in order, starting after the last missing segment.
 pub(crate) fn segments(layout: &Layout) -> Result<Vec<PathBuf>, MigrateError> {
     let files = layout.etcd_files(layout.log_dir()).into_iter();
     let segments: Vec<_> =
@@ -376,13 +388,14 @@ pub(crate) fn segments(layout: &Layout) -> Result<Vec<PathBuf>, MigrateError> {
             why: format!("{}: {why}", layout.log_dir().display()),
         });
     }
-    // etcd needs none before a missing one, if a later snapshot covers them.
+    // etcd does not need the segments before a missing one, if a later snapshot covers them.
     let first =
         segments.windows(2).rposition(|pair| pair[0].0 + 1 != pair[1].0).map_or(0, |gap| gap + 1);
     Ok(segments.into_iter().skip(first).map(|(_, path)| path).collect())
 }
 
-/// Returns how the last segment ends.
+/// Passes every record of the WAL to `take`, and returns how the last segment ends. Fails if an
+/// earlier segment does not end cleanly.
 fn read_log(segments: &[PathBuf], take: &mut dyn FnMut(Record)) -> Result<End, MigrateError> {
     let mut reader = wal::Reader::default();
     for (position, path) in segments.iter().enumerate() {
@@ -401,9 +414,12 @@ fn read_log(segments: &[PathBuf], take: &mut dyn FnMut(Record)) -> Result<End, M
     Ok(End::Clean)
 }
 
-/// The entry from which the members are replayed, the database, and the members at that entry. It
-/// is the newest snapshot that has a file and that the WAL confirms; else the beginning of the log;
-/// else the last entry in the database, as in etcd 3.7.
+/// Returns the entry from which membership changes are replayed, the database, and the membership
+/// at that entry.
+///
+/// The entry is that of the newest snapshot that has a file and that the WAL confirms. Without such
+/// a snapshot it is the beginning of the log or, if the WAL does not reach back that far, the last
+/// entry in the database, as in etcd 3.7.
 fn base(layout: &Layout, outline: &Outline) -> Result<(EntryId, Database, V2Store), MigrateError> {
     let snap_dir = layout.snap_dir();
     let files = layout.etcd_files(&layout.snap_dir());
@@ -449,7 +465,8 @@ fn base(layout: &Layout, outline: &Outline) -> Result<(EntryId, Database, V2Stor
     Ok((last, database, V2Store { members, has_keys }))
 }
 
-/// The entries that follow `start` at the end of the WAL. The caller checks that none is missing.
+/// Returns the entries after `start` that the WAL finally contains. The caller checks that none is
+/// missing.
 fn entries_after(
     segments: &[PathBuf],
     start: EntryId,
@@ -471,7 +488,7 @@ fn entries_after(
             entries.push(Logged { entry: raftpb::Entry { data: Bytes::new(), ..entry }, meaning });
         }
     })?;
-    // What a snapshot from the leader has replaced stays in the WAL.
+    // Entries that a snapshot from the leader has replaced stay in the WAL.
     if entries.first().is_some_and(|first| first.entry.term < start.term.0) {
         entries.clear();
     }

@@ -1,12 +1,12 @@
 //! Turns the data directory of a stopped etcd member into that of a Tenure member, in place.
 //!
-//! 1. Tenure's checkpoint and log are written beside etcd's files. etcd would still start, with all
-//!    its data.
-//! 2. The guards are written, and etcd's files are moved aside. From now on etcd refuses the
-//!    directory.
-//! 3. The directory gets its identity. Only now can the member vote or acknowledge anything.
+//! 1. Tenure's checkpoint and log are written next to etcd's files. At this point etcd would still
+//!    start, with all its data.
+//! 2. The guards are written, and etcd's files are moved aside. From now on etcd refuses to start
+//!    on the directory.
+//! 3. The identity file is written. Only now can the member vote or acknowledge entries.
 //!
-//! After a crash before the end, everything is done again.
+//! After a crash before the end, the next start repeats all steps.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -29,17 +29,22 @@ use crate::format::members::V2Store;
 use crate::format::snap;
 use crate::translate::Rules;
 
-/// How often a long step reports that it is still running.
+/// Interval between the progress messages of a long step.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// etcd's lock on its database. While Tenure holds it, an etcd that is started waits.
+/// The file lock on etcd's database. While Tenure holds the lock, a starting etcd waits for it.
 #[derive(Debug)]
 pub struct EtcdLock {
     _database: Option<File>,
 }
 
 impl EtcdLock {
-    /// Fails if an etcd runs on the directory.
+    /// Locks etcd's database, if the directory has one.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`MigrateError::Locked`] if etcd is running on the directory, and
+    /// [`MigrateError::File`] if the database cannot be opened or locked.
     pub fn take(layout: &Layout) -> Result<EtcdLock, MigrateError> {
         let found =
             layout.etcd_files(&layout.snap_dir()).into_iter().find(|(name, _)| name == "db");
@@ -53,7 +58,7 @@ impl EtcdLock {
     }
 }
 
-/// The first half of a take-over, which changes nothing.
+/// Reads etcd's WAL and metadata. This is the first half of a take-over, and writes nothing.
 pub(crate) fn read(options: &Options) -> Result<Source, MigrateError> {
     tracing::info!(data_dir = %options.data_dir.display(), "taking over the data directory of etcd");
     with_progress("reading etcd's WAL", None, || {
@@ -61,7 +66,8 @@ pub(crate) fn read(options: &Options) -> Result<Source, MigrateError> {
     })
 }
 
-/// The second half.
+/// Loads etcd's database, writes Tenure's files, and moves etcd's files aside. This is the second
+/// half of a take-over.
 pub(crate) fn convert(
     options: &Options,
     source: Source,
@@ -90,12 +96,17 @@ pub(crate) fn convert(
     Ok(())
 }
 
-/// Installs a snapshot that the previous run accepted from the etcd leader.
+/// Installs the snapshot that the previous run accepted from etcd's leader, if there is one.
+///
+/// # Errors
+///
+/// Fails if the received database is damaged or unsupported, or if a file cannot be read, written
+/// or removed.
 pub fn finish_snapshot(options: &Options) -> Result<(), MigrateError> {
     let layout = Layout::of(options);
     layout.finish()?;
     let (database_path, message_path) = layout.received_snapshot();
-    // A message that cannot be read was being written, and nothing has changed yet.
+    // An unreadable message file was still being written at a crash, so the state is unchanged.
     let bytes = fs::read(&message_path).unwrap_or_default();
     if let Some((sender, message)) = bytes.split_first_chunk()
         && let Some(origin) = NodeId::new(u64::from_be_bytes(*sender))
@@ -137,7 +148,7 @@ fn write_state(options: &Options, state: InheritedState<Kv>) -> Result<(), Migra
     })?)
 }
 
-/// Logs a step while it takes long, with the growth of the directory that it writes to.
+/// Runs `work`, and periodically logs its elapsed time and the growth of `directory`.
 fn with_progress<T>(step: &str, directory: Option<&Path>, work: impl FnOnce() -> T) -> T {
     let size_bytes = |directory: &Path| -> u64 {
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();

@@ -1,5 +1,5 @@
-//! etcd's records of the members, which are JSON: in configuration changes, in the database, in the
-//! v2 store, and at `/members`.
+//! etcd's JSON records of members, which appear in configuration changes, in the database, in the
+//! v2 store, and in responses from `/members`.
 
 use std::collections::BTreeMap;
 
@@ -9,26 +9,26 @@ use tenure_replica::MemberInfo;
 
 use super::raftpb::ConfState;
 
-/// One member.
+/// A member of an etcd cluster.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Member {
-    /// Its name and URLs.
+    /// The member's name, peer URLs and client URLs.
     pub info: MemberInfo,
-    /// Whether it has no vote.
+    /// Whether the member is a learner, which has no vote.
     pub is_learner: bool,
 }
 
-/// All members at some point of the log.
+/// The membership of a cluster at some point in the log.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Members {
-    /// The current ones.
+    /// The current members, by id.
     pub by_id: BTreeMap<NodeId, Member>,
-    /// The former ones.
+    /// The ids of the members that were removed.
     pub removed: Vec<NodeId>,
 }
 
 impl Member {
-    /// Reads a record. Missing fields are empty.
+    /// Parses etcd's JSON record of a member. Missing fields are left empty.
     pub fn from_json(record: &Value) -> Member {
         let texts = |key: &str| {
             let values = record[key].as_array().into_iter().flatten();
@@ -44,14 +44,14 @@ impl Member {
         Member { info, is_learner: record["isLearner"] == true }
     }
 
-    /// Its record.
+    /// Returns etcd's JSON record of this member.
     pub fn to_json(&self, id: NodeId) -> Value {
         let MemberInfo { name, peer_urls, client_urls, .. } = &self.info;
         json!({"id": id.as_u64(), "peerURLs": peer_urls, "isLearner": self.is_learner, "name": name, "clientURLs": client_urls})
     }
 }
 
-/// An id in hexadecimal digits.
+/// Parses a member id from hexadecimal digits.
 pub(crate) fn parse_id(text: &str) -> Option<NodeId> {
     NodeId::new(u64::from_str_radix(text, 16).ok()?)
 }
@@ -61,7 +61,7 @@ pub(crate) fn hex(id: NodeId) -> String {
 }
 
 impl Members {
-    /// The members of a Raft configuration.
+    /// Returns the members of a Raft configuration. The list of removed members is empty.
     pub fn of(configuration: &Configuration) -> Members {
         let member = |id| {
             (
@@ -75,7 +75,7 @@ impl Members {
         Members { by_id: configuration.members().map(member).collect(), removed: Vec::new() }
     }
 
-    /// These members as a Raft configuration.
+    /// Returns the Raft configuration that consists of these members.
     pub fn configuration(&self) -> Configuration {
         let ids = |is_learner| {
             self.by_id.iter().filter(move |(_, it)| it.is_learner == is_learner).map(|(&id, _)| id)
@@ -88,7 +88,7 @@ impl Members {
         }
     }
 
-    /// Their ids, in order.
+    /// Returns the ids of the voters and of the learners, each in ascending order.
     pub fn conf_state(&self) -> ConfState {
         let ids = |is_learner| {
             self.by_id
@@ -100,7 +100,7 @@ impl Members {
         ConfState { voters: ids(false), learners: ids(true) }
     }
 
-    /// Reads a list of records, as at `/members`.
+    /// Parses a list of JSON member records, such as a response from `/members`.
     pub fn from_list(records: &[Value]) -> Members {
         let member = |record: &Value| {
             Some((NodeId::new(record["id"].as_u64()?)?, Member::from_json(record)))
@@ -108,12 +108,12 @@ impl Members {
         Members { by_id: records.iter().filter_map(member).collect(), removed: Vec::new() }
     }
 
-    /// The list of their records.
+    /// Returns the JSON records of the current members, as an array.
     pub fn to_list(&self) -> Value {
         self.by_id.iter().map(|(&id, member)| member.to_json(id)).collect()
     }
 
-    /// The v2 store of a snapshot that has nothing but these members.
+    /// Encodes a v2 store that contains only these members, for the data of a snapshot.
     pub fn to_v2_store(&self) -> Vec<u8> {
         let node = |path: String, value: String, children: Option<Map<String, Value>>| json!({"Path": path, "CreatedIndex": 1, "ModifiedIndex": 1, "ExpireTime": "0001-01-01T00:00:00Z", "Value": value, "Children": children});
         let directory = |path: String, children: Vec<Value>| {
@@ -145,17 +145,17 @@ impl Members {
     }
 }
 
-/// What matters of the v2 store in a snapshot.
+/// The parts of a snapshot's v2 store that a migration needs.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct V2Store {
-    /// The members.
+    /// The membership that the store records.
     pub members: Members,
-    /// Whether clients have stored keys by the v2 API.
+    /// Whether clients have stored keys through the v2 API.
     pub has_keys: bool,
 }
 
 impl V2Store {
-    /// Reads it; what cannot be read is empty.
+    /// Decodes the JSON of a v2 store. Parts that cannot be parsed are left empty.
     pub fn decode(bytes: &[u8]) -> V2Store {
         let store: Value = serde_json::from_slice(bytes).unwrap_or_default();
         let own = &store["Root"]["Children"]["0"]["Children"];

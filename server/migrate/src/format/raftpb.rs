@@ -23,7 +23,7 @@ pub mod kind {
 
 /// The values of [`ConfChange::kind`].
 pub mod change {
-    /// Also promotes a learner.
+    /// Adds a voter, or promotes a learner.
     pub const ADD: i32 = 0;
     pub const REMOVE: i32 = 1;
     pub const UPDATE: i32 = 2;
@@ -37,7 +37,7 @@ pub const CONF_CHANGE_ENTRY: i32 = 1;
 /// The [`Message::context`] of a vote request in a leadership transfer.
 pub const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
 
-/// Any message between two members.
+/// A Raft message between two etcd members. `kind` determines which fields are used.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Message {
     #[prost(int32, tag = "1")]
@@ -66,7 +66,7 @@ pub struct Message {
     pub context: Bytes,
 }
 
-/// An entry of the log.
+/// An entry of etcd's Raft log.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Entry {
     #[prost(int32, tag = "1")]
@@ -79,7 +79,7 @@ pub struct Entry {
     pub data: Bytes,
 }
 
-/// The term, the vote, and a lower bound of the commit index.
+/// etcd's persistent Raft state: the term, the vote, and a lower bound of the commit index.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct HardState {
     #[prost(uint64, tag = "1")]
@@ -90,8 +90,8 @@ pub struct HardState {
     pub commit: u64,
 }
 
-/// A snapshot. Its data is the v2 store, which has the members; the keys are in a database beside
-/// it.
+/// A Raft snapshot. Its data is the v2 store, which contains the members. The keys are in a
+/// separate database file.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Snapshot {
     #[prost(bytes = "bytes", tag = "1")]
@@ -100,7 +100,7 @@ pub struct Snapshot {
     pub metadata: Option<SnapshotMetadata>,
 }
 
-/// The last entry of a snapshot.
+/// The index and term of a snapshot's last entry, and the membership at that entry.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SnapshotMetadata {
     #[prost(message, optional, tag = "1")]
@@ -111,7 +111,7 @@ pub struct SnapshotMetadata {
     pub term: u64,
 }
 
-/// The ids of the members.
+/// The ids of the voters and learners of a cluster.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ConfState {
     #[prost(uint64, repeated, packed = "false", tag = "1")]
@@ -120,7 +120,7 @@ pub struct ConfState {
     pub learners: Vec<u64>,
 }
 
-/// A change of one member. Its context is the member as JSON.
+/// A membership change that affects one member. `context` is that member's JSON record.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ConfChange {
     #[prost(uint64, tag = "1")]

@@ -1,14 +1,14 @@
-//! The requests in etcd's log.
+//! The protobuf messages of the requests that etcd stores in its log entries.
 #![expect(missing_docs, reason = "the fields have the names of etcd's")]
 
 use bytes::Bytes;
 use tenure_api::pb::etcdserverpb as pb;
 
-/// `InternalRaftRequest`: one field besides the header and `proposal` is set. Those without an
-/// effect are not decoded.
+/// etcd's `InternalRaftRequest`. One field is set in addition to `header` and `proposal`. Requests
+/// whose content Tenure does not need are left as bytes.
 ///
-/// `proposal` is not a field of etcd, which keeps it in the entry and ignores it: by it a Tenure
-/// member recognises its own requests.
+/// `proposal` is an extension by which a Tenure member recognises its own requests. etcd keeps the
+/// field in the entry and ignores it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Request {
     #[prost(message, optional, tag = "100")]
@@ -78,7 +78,8 @@ pub struct Request {
     pub proposal: Option<Proposal>,
 }
 
-/// In whose name a request is made. The member that waits for it knows it by its id.
+/// The header of a request: the user who made it, and the id by which the proposing etcd member
+/// recognises it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Header {
     #[prost(uint64, tag = "1")]
@@ -89,7 +90,7 @@ pub struct Header {
     pub auth_revision: u64,
 }
 
-/// A [`ProposalId`](tenure_replica::ProposalId).
+/// The protobuf form of a [`ProposalId`](tenure_replica::ProposalId).
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Proposal {
     #[prost(uint64, tag = "1")]
@@ -100,7 +101,8 @@ pub struct Proposal {
     pub attempt: u64,
 }
 
-/// A successful login. Its token is `simple_token`, a dot, and the index of the entry.
+/// A successful login. The resulting token is `simple_token`, a dot, and the index of the preceding
+/// entry.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Authenticate {
     #[prost(string, tag = "1")]
@@ -109,7 +111,7 @@ pub struct Authenticate {
     pub simple_token: String,
 }
 
-/// What a member publishes when it starts.
+/// The request with which a starting member publishes its attributes.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MemberAttributesSet {
     #[prost(uint64, tag = "1")]
@@ -127,14 +129,16 @@ pub struct Attributes {
     pub client_urls: Vec<String>,
 }
 
-/// Tells a request of the v2 API, which has a method, from a [`Request`], which has no such field.
+/// A partial message that distinguishes a request of the v2 API, which has a method, from a
+/// [`Request`], which has no such field.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Method {
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub method: Option<Bytes>,
 }
 
-/// A request of the v2 API. Up to 3.5, members publish themselves and the version with these.
+/// A request of the v2 API. Up to etcd 3.5, members use these requests to publish their attributes
+/// and the cluster version.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct V2Request {
     #[prost(string, tag = "2")]

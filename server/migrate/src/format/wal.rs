@@ -1,9 +1,13 @@
-//! etcd's write-ahead log: segments of frames, with one checksum that runs through all of them.
+//! etcd's write-ahead log: segment files that consist of frames, with one running checksum across
+//! all segments.
 //!
 //! ```text
-//! frame  = length:u64 record padding     little endian; if the top bit is set, bits 56 to 58 count the padding up to 8 bytes
+//! frame  = length:u64 record padding
 //! record = protobuf of type, CRC-32C of the data of all records so far, and data
 //! ```
+//!
+//! The length is little endian. If its top bit is set, bits 56 to 58 hold the number of padding
+//! bytes, which align the frame to 8 bytes.
 
 use std::io::{self, Read};
 
@@ -19,9 +23,9 @@ const CHECKSUM: i64 = 4;
 const SNAPSHOT: i64 = 5;
 
 const LENGTH_MASK: u64 = (1 << 56) - 1;
-/// More than the largest request that a member accepts.
+/// Maximum size of a record. It exceeds the largest request that a member accepts.
 const MAX_RECORD_BYTES: u64 = 64 << 20;
-/// The unit that a disk writes completely or not at all.
+/// The size of a sector, the unit that a disk writes completely or not at all.
 const SECTOR_BYTES: u64 = 512;
 
 #[derive(Clone, PartialEq, Message)]
@@ -34,85 +38,89 @@ struct RawRecord {
     data: Bytes,
 }
 
-/// Whose log it is. The cluster's id is stored nowhere else.
+/// The member and cluster that a WAL belongs to. etcd stores the cluster id nowhere else.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Metadata {
     /// The id of the member.
     #[prost(uint64, tag = "1")]
     pub member_id: u64,
-    /// The id of its cluster.
+    /// The id of the member's cluster.
     #[prost(uint64, tag = "2")]
     pub cluster_id: u64,
 }
 
-/// Records that a snapshot file was written.
+/// A WAL record which notes that a snapshot file was written.
 #[derive(Clone, PartialEq, Message)]
 pub struct SnapshotMark {
-    /// The index of its last entry.
+    /// The index of the snapshot's last entry.
     #[prost(uint64, tag = "1")]
     pub index: u64,
-    /// The term of that entry.
+    /// The term of the snapshot's last entry.
     #[prost(uint64, tag = "2")]
     pub term: u64,
-    /// Its members; from etcd 3.5 on.
+    /// The membership at the snapshot. etcd records it from 3.5 on.
     #[prost(message, optional, tag = "3")]
     pub conf_state: Option<ConfState>,
 }
 
-/// What a log contains.
+/// A record of etcd's WAL.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Record {
-    /// At the beginning of each segment.
+    /// The owner of the WAL, which etcd writes at the beginning of each segment.
     Metadata(Metadata),
-    /// It replaces the entries from its index on.
+    /// A log entry, which replaces any earlier entries from its index on.
     Entry(Entry),
-    /// The last one counts.
+    /// Raft's hard state, which supersedes any earlier one.
     State(HardState),
-    /// See [`SnapshotMark`].
+    /// A note that a snapshot file was written.
     Snapshot(SnapshotMark),
 }
 
-/// Why a segment cannot be read.
+/// An error in reading a WAL segment.
 #[derive(Debug, thiserror::Error)]
 pub enum WalError {
-    /// The disk has failed.
+    /// Reading the file has failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// A record is not as it was written.
+    /// The record at this byte offset is corrupt.
     #[error("the record at offset {0} is damaged")]
     Damaged(u64),
-    /// A record is intact, but of a newer etcd.
+    /// A record is intact but has an unknown type, as if a newer etcd had written it.
     #[error("the record at offset {offset} has the unknown type {kind}")]
     UnknownType {
-        /// Where it begins.
+        /// The byte offset of the record in its segment.
         offset: u64,
-        /// Its type.
+        /// The type number of the record.
         kind: i64,
     },
 }
 
-/// How a segment ends.
+/// The way a WAL segment ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum End {
-    /// After its last record.
+    /// The segment ends after a complete record.
     Clean,
-    /// In an incomplete record at this offset. In the last segment, a crash may have interrupted
-    /// the write.
+    /// The segment ends in an incomplete record at this byte offset. In the last segment, a crash
+    /// may have interrupted the write.
     Torn(u64),
-    /// With a gap at this offset, which more data follows: a long write that was interrupted, or a
-    /// lost sector.
+    /// The segment has a gap of zeros at this byte offset, followed by more data. The cause is an
+    /// interrupted long write, or a lost sector.
     Gap(u64),
 }
 
-/// Reads the segments of one log, in order.
+/// A reader for the segments of one WAL, which must be read in order.
 #[derive(Default, Debug)]
 pub struct Reader {
-    /// None before the first segment, which says with what sum it begins.
+    /// The running checksum, or `None` until the first segment has supplied the initial value.
     crc: Option<u32>,
 }
 
 impl Reader {
-    /// Gives each record of the next segment to `take`.
+    /// Reads the next segment, passes each record to `take`, and returns how the segment ends.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `input` cannot be read, or if a record is corrupt or has an unknown type.
     pub fn read_segment(
         &mut self,
         input: &mut dyn Read,
@@ -155,7 +163,8 @@ impl Reader {
         }
     }
 
-    /// The record, if it continues the checksum.
+    /// Decodes a record and advances the running checksum. Returns `None` if the record is
+    /// malformed or its checksum does not match.
     fn verify(&mut self, bytes: Bytes) -> Option<RawRecord> {
         let record = RawRecord::decode(bytes).ok()?;
         let before = self.crc.or((record.kind == CHECKSUM).then_some(record.crc))?;
@@ -167,7 +176,8 @@ impl Reader {
     }
 }
 
-/// Whose log a segment belongs to; none if its beginning is damaged.
+/// Returns the member and cluster that a segment belongs to, or `None` if the beginning of the
+/// segment is damaged.
 pub(crate) fn owner_of(segment: impl Read) -> Option<Metadata> {
     let mut owner = None;
     let _ = Reader::default().read_segment(&mut segment.take(SECTOR_BYTES), &mut |record| {
@@ -178,14 +188,15 @@ pub(crate) fn owner_of(segment: impl Read) -> Option<Metadata> {
     owner
 }
 
-/// Memory grows with what is there, whatever `len` claims.
+/// Reads `len` bytes, or fewer at the end of the input. The buffer grows with the data, so a
+/// corrupt `len` cannot cause a large allocation.
 fn read_up_to(input: &mut dyn Read, len: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(len.min(64 << 10) as usize);
     input.take(len).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
-/// Whether anything but zeros is left.
+/// Whether the rest of the input contains a nonzero byte.
 fn has_data(input: &mut dyn Read) -> io::Result<bool> {
     let mut buffer = vec![0; 64 << 10];
     let zeros = vec![0; 64 << 10];
@@ -197,7 +208,8 @@ fn has_data(input: &mut dyn Read) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Whether the part of `bytes` in some sector is all zeros, as the file was allocated.
+/// Whether `bytes`, which start at `offset` in the file, are all zeros within some sector. Such a
+/// sector was preallocated and never written.
 fn has_empty_sector(offset: u64, bytes: &[u8]) -> bool {
     let first_len = (SECTOR_BYTES - offset % SECTOR_BYTES) as usize;
     let (first, rest) = bytes.split_at(first_len.min(bytes.len()));
@@ -207,7 +219,7 @@ fn has_empty_sector(offset: u64, bytes: &[u8]) -> bool {
         .any(|part| part.iter().all(|&byte| byte == 0))
 }
 
-/// The first segment of a log.
+/// Encodes records as the first segment of a WAL.
 pub fn encode_segment(records: &[Record]) -> Vec<u8> {
     let records = records.iter().map(|record| match record {
         Record::Metadata(metadata) => (METADATA, metadata.encode_to_vec()),
@@ -230,12 +242,12 @@ pub fn encode_segment(records: &[Record]) -> Vec<u8> {
     out
 }
 
-/// The file name of a segment, whose first entry has this index.
+/// Returns the file name of the segment with this sequence number and first index.
 pub(crate) fn segment_name(sequence: u64, index: u64) -> String {
     format!("{sequence:016x}-{index:016x}.wal")
 }
 
-/// The sequence number of a segment; none if the name is not that of one.
+/// Parses the sequence number from a segment's file name. Returns `None` for any other name.
 pub(crate) fn sequence_of(name: &str) -> Option<u64> {
     let (sequence, index) = name.strip_suffix(".wal")?.split_once('-')?;
     u64::from_str_radix(index, 16).and(u64::from_str_radix(sequence, 16)).ok()
@@ -290,7 +302,8 @@ mod tests {
             let mut segment = encode_segment(&entries());
             segment[at] ^= flip;
             let (records, _) = read(&segment);
-            // The type of a record is outside its checksum.
+            // The checksum does not cover the type of a record, so an entry may turn into another
+            // kind of record.
             let is_written = |record: &Record| !matches!(record, Record::Entry(_)) || entries().contains(record);
             prop_assert!(records.iter().all(is_written));
         }

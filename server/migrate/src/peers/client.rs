@@ -1,4 +1,4 @@
-//! Requests to the peer ports of other members.
+//! An HTTP client for the peer ports of other members.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -17,27 +17,29 @@ use tokio_util::either::Either;
 
 use super::lock;
 
-/// The cluster of the sender, in hexadecimal digits.
+/// The header with the sender's cluster id, in hexadecimal digits.
 pub(super) const CLUSTER_ID: &str = "x-etcd-cluster-id";
-/// The version of etcd that the sender runs.
+/// The header with the version of etcd that the sender runs.
 pub(super) const SERVER_VERSION: &str = "x-server-version";
-/// Marks the requests and responses of Tenure. In a response it is [`FOLLOWING`] until the switch.
+/// The header that marks requests and responses as Tenure's. In a response its value is
+/// [`FOLLOWING`] until the member has switched to Tenure's protocol.
 pub(super) const TENURE: &str = "x-tenure";
 pub(super) const FOLLOWING: &str = "following";
 
 const MAX_IDLE_CONNECTIONS: usize = 16;
-/// The longest response, other than a stream.
+/// Maximum size of a response body, except for streams.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
-/// Keeps connections for further requests.
+/// An HTTP/1.1 client that keeps idle connections for reuse.
 pub(super) struct Client {
     tls: Arc<Tls>,
-    /// For a connection, and the headers of a response.
+    /// The timeout for establishing a connection. Callers also derive their response timeouts from
+    /// it.
     pub(super) timeout: Duration,
     idle: Mutex<Vec<(Url, SendRequest<Body>)>>,
 }
 
-/// A request with the headers that etcd requires.
+/// Builds a request with the headers that etcd requires.
 pub(super) fn request(method: Method, path: &str, body: impl Into<Body>) -> Request<Body> {
     let request = Request::builder().method(method).uri(path).header(TENURE, "member");
     let request = request.header(SERVER_VERSION, "3.5.0").header("x-min-cluster-version", "3.0.0");
@@ -69,8 +71,8 @@ impl Client {
             None => timeout(self.timeout, self.connect(url)).await??,
         };
         let response = sender.send_request(request).await.map_err(io::Error::other)?;
-        // It is ready again when the body has been read. A connection that is dropped here stays
-        // open until then.
+        // The connection can be reused once the body has been read. A connection that is evicted
+        // here stays open until then.
         let mut idle = lock(&self.idle);
         idle.push((url.clone(), sender));
         let surplus = idle.len().saturating_sub(MAX_IDLE_CONNECTIONS);
@@ -78,7 +80,7 @@ impl Client {
         Ok(response)
     }
 
-    /// The whole response to a request, within a time limit.
+    /// Sends a request and reads the whole response. Fails if that takes longer than `limit`.
     pub(super) async fn call(
         &self,
         url: &Url,
@@ -96,12 +98,13 @@ impl Client {
         let stream = tls::connect(url, socket, &self.tls).await?;
         let (sender, connection) =
             handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-        // It ends with the sender and the last body.
+        // The task ends when the sender and the last response body are dropped.
         tokio::spawn(connection);
         Ok(sender)
     }
 }
 
+/// Reads the whole body of a response, up to `MAX_RESPONSE_BYTES`.
 pub(super) async fn whole(response: Response<Incoming>) -> io::Result<Response<Bytes>> {
     let (head, body) = response.into_parts();
     Ok(Response::from_parts(
@@ -110,7 +113,7 @@ pub(super) async fn whole(response: Response<Incoming>) -> io::Result<Response<B
     ))
 }
 
-/// The text of a header.
+/// Returns the value of a header, or `None` if the header is missing or is not ASCII text.
 pub(super) fn text<'a>(headers: &'a header::HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
 }

@@ -1,4 +1,4 @@
-//! Connects the bridge to the event loop and to the streams.
+//! Connects the bridge to the event loop and to the message streams of etcd members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,21 +20,22 @@ use crate::bridge::{self, Bridge};
 use crate::format::raftpb;
 use crate::translate::Rules;
 
-/// For how many election timeouts etcd members may fail to elect a leader. An election takes up to
-/// two.
+/// The number of election timeouts for which the etcd members may fail to elect a leader before the
+/// switch is allowed. One election takes up to two timeouts.
 const PATIENCE: u32 = 10;
 
+/// Runs the bridge in the member's event loop, and owns the tasks that connect to the peers.
 pub(super) struct Driver {
     shared: Arc<Shared>,
     bridge: Bridge,
     log: SettlementLog,
     queue: mpsc::Receiver<Event>,
     events: Vec<Event>,
-    /// The members that a joining server was told of.
+    /// The members that the cluster reported when this server joined it.
     contacts: BTreeMap<NodeId, MemberInfo>,
-    /// The task that dials each member, and its URLs.
+    /// For each peer, its URLs and the task that dials them.
     dialed: BTreeMap<NodeId, (Vec<Url>, AbortHandle)>,
-    /// The version of the members, and the leader, as last seen.
+    /// The membership version and the leader after the previous batch.
     seen: Option<(u64, Option<NodeId>)>,
     tick: Duration,
     tasks: JoinSet<()>,
@@ -67,7 +68,8 @@ impl Driver {
         }
     }
 
-    /// Leaves etcd, and waits for the state to be settled.
+    /// Stops following etcd. Once the state is settled, lets the member serve clients or restarts
+    /// it.
     fn after_switch(&mut self, replica: &Replica) {
         if self.shared.is_following() {
             tracing::info!(
@@ -87,10 +89,11 @@ impl Driver {
         }
     }
 
-    /// Dials the other members, and no others.
+    /// Starts and aborts tasks so that exactly the other members are dialed, at their current URLs.
     fn sync_members(&mut self, replica: &Replica) {
         let configuration = replica.node().configuration();
-        // The log of a member that joins has earlier members first.
+        // The log of a joining member starts with older memberships, so the contacts are dialed too
+        // until the log contains this member.
         let mut members = if configuration.is_member(self.shared.member_id) {
             BTreeMap::new()
         } else {
@@ -131,7 +134,7 @@ impl Predecessor<Kv> for Driver {
     }
 
     fn deliver(&mut self, now: Time, replica: &mut Replica) -> Result<(), PredecessorError> {
-        // The event loop may have been woken by something else.
+        // The event loop may have been woken by something else, without polling the queue.
         let arrived = std::iter::from_fn(|| self.queue.try_recv().ok()).take(MAX_EVENTS);
         let transport = &mut |message| self.shared.send(&message);
         for event in self.events.drain(..).chain(arrived) {

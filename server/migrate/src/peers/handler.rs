@@ -1,4 +1,4 @@
-//! Responds to HTTP at the peer port.
+//! The HTTP server for etcd's peer protocol, on the peer port.
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -34,11 +34,12 @@ use crate::directory::source::Database;
 use crate::format::members::{Member, parse_id};
 use crate::format::{NEWEST_MINOR, OLDEST_FOLLOWED_MINOR, minor_version, raftpb, snap};
 
-/// How long a request may take to arrive, and how long an idle connection is kept.
+/// The timeout for reading a request, which also limits how long an idle connection is kept.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// How much of a snapshot is written at a time.
+/// The number of bytes of a received snapshot that are buffered before a write to disk.
 const WRITE_BYTES: usize = 1 << 20;
-/// The time for the response to a snapshot to be sent, before the member restarts.
+/// The delay between accepting a snapshot and restarting the member, so that the response can be
+/// sent.
 const RESPONSE_TIME: Duration = Duration::from_millis(100);
 
 const SWITCHED: &str = "this member runs Tenure and does not follow etcd any more: stop this etcd, and start Tenure on its data directory";
@@ -61,8 +62,10 @@ pub(super) fn new(shared: Arc<Shared>) -> HttpHandler {
     })
 }
 
-/// Never with 403 or 410: an etcd then exits as a removed member, and some supervisors delete its
-/// data.
+/// Responds to a request on the peer port.
+///
+/// The status is never 403 or 410: etcd would conclude that it was removed and exit, and some
+/// supervisors would then delete its data.
 async fn respond(
     shared: Arc<Shared>,
     request: Request<Incoming>,
@@ -79,8 +82,8 @@ async fn respond(
         (_, path) if path.starts_with("/raft") => {
             raft(&shared, request).await.unwrap_or_else(|(code, why)| error(code, &why))
         }
-        // From a member that has not noticed yet that its leader was replaced. It would take 404
-        // for "no such lease", and tell its client.
+        // The sender has not noticed yet that its leader was replaced. It would interpret 404 as
+        // "no such lease", and report that to its client.
         (_, path) if path.starts_with("/leases") || path.starts_with("/members/promote") => {
             error(StatusCode::SERVICE_UNAVAILABLE, "this member is not etcd's leader")
         }
@@ -95,14 +98,15 @@ async fn respond(
         TENURE,
         if shared.is_following() { FOLLOWING } else { "member" }.parse().expect("a word"),
     );
-    // etcd takes the streams of an older version only if it knows that version.
+    // etcd accepts streams from an older version only if it knows that version, so the response
+    // repeats the requester's own version.
     headers.extend(version.map(|version| {
         (SERVER_VERSION.parse::<hyper::header::HeaderName>().expect("a name"), version)
     }));
     Ok(response)
 }
 
-/// By this etcd measures the difference between the clocks.
+/// Returns the current time in RFC 3339 format, from which etcd measures the clock drift.
 fn now() -> String {
     prost_types::Timestamp::from(std::time::SystemTime::now()).to_string()
 }
@@ -157,7 +161,7 @@ async fn raft(
     if head.headers.contains_key(TENURE) {
         return refused("this member runs Tenure");
     }
-    // etcd recognises this text, and the one for the version.
+    // etcd recognises this error text, and also the text for an incompatible version.
     if text(&head.headers, CLUSTER_ID) != Some(&format!("{:x}", shared.cluster_id)) {
         return refused("cluster ID mismatch");
     }
@@ -196,7 +200,7 @@ async fn raft(
 }
 
 async fn receive_message(shared: &Shared, body: Body) -> io::Result<()> {
-    // The slot first: it bounds the memory of the messages that are being read.
+    // The permit is acquired before the body is read, to bound the memory of incoming messages.
     let slot = shared.posts.acquire().await.map_err(io::Error::other)?;
     let bytes = timeout(READ_TIMEOUT, to_bytes(body, MAX_MESSAGE_BYTES))
         .await?
@@ -206,7 +210,8 @@ async fn receive_message(shared: &Shared, body: Body) -> io::Result<()> {
     Ok(())
 }
 
-/// The body is a message, followed by the leader's database.
+/// Receives a snapshot from etcd's leader, and restarts the member if the bridge accepts it. The
+/// body is a Raft message followed by the leader's database.
 async fn receive_snapshot(shared: &Arc<Shared>, body: Body) -> io::Result<()> {
     let receiving = shared
         .receiving
@@ -228,15 +233,15 @@ async fn receive_snapshot(shared: &Arc<Shared>, body: Body) -> io::Result<()> {
         store(spawn_blocking(move || File::create(path)).await??, reader).await?;
         let path = database_path.clone();
         let snapshot = snapshot.clone();
-        // What cannot be installed must not replace the state.
+        // A snapshot that cannot be installed must not replace the state.
         spawn_blocking(move || Database::open(&path)?.validate(&snapshot))
             .await?
             .map_err(io::Error::other)
     };
     let stored = stored.await;
     let shared = shared.clone();
-    // In a task of its own: once the bridge has accepted it, the member must restart, also if the
-    // connection breaks.
+    // This runs in its own task: once the bridge has accepted the snapshot, the member must restart
+    // even if the connection breaks.
     let deciding = tokio::spawn(async move {
         let (reply, is_accepted) = oneshot::channel();
         if stored.is_ok()
@@ -259,6 +264,7 @@ async fn receive_snapshot(shared: &Arc<Shared>, body: Body) -> io::Result<()> {
     deciding.await?
 }
 
+/// Writes the rest of a request body to `file`, and syncs the file.
 async fn store(mut file: File, mut reader: Reader) -> io::Result<()> {
     loop {
         let is_more = reader.fill().await?;

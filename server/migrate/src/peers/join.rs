@@ -1,5 +1,5 @@
-//! The first start of a member among etcd's: what it asks the others before it takes a place in
-//! their cluster.
+//! The first start of a member in an etcd cluster, by take-over or by joining, and the checks that
+//! it makes against the other members beforehand.
 
 use std::time::Duration;
 
@@ -24,10 +24,10 @@ use crate::error::MigrateError;
 use crate::format::members::{Members, hex};
 use crate::format::{NEWEST_MINOR, OLDEST_FOLLOWED_MINOR, minor_version};
 
-/// How long a member may take to respond.
+/// The timeout for one request to another member.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the members are asked. One that does not know this server yet soon will, if the server
-/// was added.
+/// The time for which a joining server polls the members until one lists it. A member may learn of
+/// a newly added server with a delay.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn client(options: &Options) -> Result<Client, MigrateError> {
@@ -46,7 +46,7 @@ async fn get(client: &Client, url: &Url, path: &str) -> Option<(hyper::HeaderMap
     Some((response.into_parts().0.headers, value))
 }
 
-/// Fails if an etcd at one of these URLs has a version that cannot be followed.
+/// Fails if an etcd member at one of these URLs has a version that Tenure cannot follow.
 async fn check_versions(client: &Client, urls: &[Url]) -> Result<(), MigrateError> {
     for (url, response) in
         urls.iter().zip(join_all(urls.iter().map(|url| get(client, url, "/version"))).await)
@@ -66,8 +66,14 @@ async fn check_versions(client: &Client, urls: &[Url]) -> Result<(), MigrateErro
     Ok(())
 }
 
-/// Takes over a directory that [is etcd's](Layout::is_etcds). It blocks the runtime while it reads
-/// and writes.
+/// Takes over a data directory that [belongs to etcd](Layout::is_etcds). This blocks the async
+/// runtime while it reads and writes files.
+///
+/// # Errors
+///
+/// Fails if etcd's files are damaged or unsupported, if they belong to another member or cluster,
+/// if a running peer has an unsupported version, if the state does not fit into the memory budget
+/// or onto the disk, or if a file operation fails.
 pub async fn take_over(
     options: &Options,
     memory_budget_bytes: Option<u64>,
@@ -79,8 +85,8 @@ pub async fn take_over(
     take_over::convert(options, source, memory_budget_bytes)
 }
 
-/// Fails if the files are those of another member, by its name. A new name is no mistake: etcd
-/// permits it.
+/// Fails if `--name` is the name of another member than the one that owns the files. A name that no
+/// member has is accepted, because etcd permits renaming a member.
 fn check_name(options: &Options, source: &Source) -> Result<(), MigrateError> {
     let members = Members::of(&source.snapshot.configuration).by_id;
     match members.get(&source.member_id).map(|own| &own.info.name) {
@@ -98,7 +104,8 @@ fn check_name(options: &Options, source: &Source) -> Result<(), MigrateError> {
     }
 }
 
-/// Fails if the member could not follow the others that run.
+/// Fails if a running peer has an unsupported version, or if all peers that respond belong to
+/// another cluster.
 async fn check_peers(options: &Options, source: &Source) -> Result<(), MigrateError> {
     let members = Members::of(&source.snapshot.configuration)
         .by_id
@@ -129,8 +136,16 @@ async fn check_peers(options: &Options, source: &Source) -> Result<(), MigrateEr
     }
 }
 
-/// For a member with an empty data directory: if the others in `--initial-cluster` are a running
-/// etcd cluster, it takes the place that was added there for it. Otherwise this does nothing.
+/// Joins a running etcd cluster with an empty data directory.
+///
+/// If the other members in `--initial-cluster` form a running etcd cluster, this server takes the
+/// identity of the member that was added with its peer URLs. Otherwise this function does nothing.
+///
+/// # Errors
+///
+/// Fails if the cluster has no member with this server's peer URLs, if that member has already been
+/// started, if a peer has an unsupported version, if the options are invalid, or if the data
+/// directory cannot be written.
 pub async fn join(options: &Options) -> Result<(), MigrateError> {
     let (own, others) = options.initial_peer_urls().map_err(StartError::from)?;
     let client = client(options)?;

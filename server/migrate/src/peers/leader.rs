@@ -11,17 +11,17 @@ use tokio::time::{Duration, sleep, timeout};
 
 use super::{Event, Shared, client, tokens};
 
-/// The pause after a call that has failed.
+/// The delay before a failed call is retried.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// `LeaseInternalRequest`.
+/// etcd's `LeaseInternalRequest`, which asks the leader for the remaining time of a lease.
 #[derive(Clone, PartialEq, Message)]
 struct TimeToLiveRequest {
     #[prost(message, optional, tag = "1")]
     request: Option<pb::LeaseTimeToLiveRequest>,
 }
 
-/// `LeaseInternalResponse`.
+/// etcd's `LeaseInternalResponse`, the response to a [`TimeToLiveRequest`].
 #[derive(Clone, PartialEq, Message)]
 struct TimeToLiveResponse {
     #[prost(message, optional, tag = "1")]
@@ -29,8 +29,10 @@ struct TimeToLiveResponse {
 }
 
 impl Shared {
-    /// Repeats an attempt with the current leader until it succeeds; none if the member switches
-    /// first.
+    /// Retries `attempt` with a URL of etcd's current leader until it returns `Some`.
+    ///
+    /// Returns `Ok(None)` if the member switches to Tenure's protocol first, and an error after the
+    /// request timeout.
     async fn with_leader<T, F: Future<Output = Option<T>>>(
         &self,
         attempt: impl Fn(Url) -> F,
@@ -57,8 +59,8 @@ impl Shared {
         timeout(self.request_timeout, attempts).await.map_err(|_| Failure::TimedOut)
     }
 
-    /// Posts a request about a lease. `ttl` reads the response; `missing` stands for a lease that
-    /// does not exist.
+    /// Posts a request about a lease to etcd's leader, and returns the lease's TTL. `ttl` extracts
+    /// the TTL from the response, and `missing` is returned for a lease that does not exist.
     async fn ask_about_lease(
         &self,
         path: &str,
@@ -71,7 +73,7 @@ impl Shared {
             let request = client::request(Method::POST, path, request.clone());
             let response = self.client.call(&url, request, 2 * self.client.timeout).await.ok()?;
             match response.status() {
-                // The leader's address may be a Tenure member's by now.
+                // A Tenure member may run at the leader's address by now.
                 _ if response.headers().contains_key(client::TENURE) => None,
                 StatusCode::OK => ttl(response.into_body()),
                 StatusCode::NOT_FOUND if response.body().starts_with(b"lease not found") => {
@@ -83,8 +85,9 @@ impl Shared {
         .await
     }
 
-    /// Waits until an etcd has applied all that it knows to be committed, as it does before it
-    /// looks up a lease. None if it has not.
+    /// Waits until an etcd member has applied all entries that it knows to be committed, by looking
+    /// up a nonexistent lease: etcd waits for that before a lookup. Returns `None` if the call
+    /// fails.
     pub(super) async fn await_apply(&self, url: &Url) -> Option<()> {
         let body = TimeToLiveRequest { request: Some(pb::LeaseTimeToLiveRequest::default()) }
             .encode_to_vec();

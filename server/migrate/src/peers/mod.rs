@@ -1,8 +1,9 @@
 //! etcd's peer protocol: HTTP/1.1 at the peer port.
 //!
-//! Each member requests a stream from every other one, and receives that member's messages in the
-//! response. A member that has no stream to write to posts its messages, and a leader always posts
-//! its snapshots. Tenure members find each other by the same request.
+//! Each member requests a stream from every other member, and receives that member's messages in
+//! the response body. A member that has no stream to write to posts its messages, and a leader
+//! always posts its snapshots. Tenure members recognise each other by the response to a stream
+//! request.
 
 mod client;
 mod driver;
@@ -37,29 +38,31 @@ use crate::bridge::Presence;
 use crate::directory::layout::Layout;
 use crate::format::raftpb;
 
-/// How many inputs may wait for the event loop. Each may be an append of a megabyte.
+/// Maximum number of events that are queued for the event loop. Each may be a 1 MiB append.
 const MAX_EVENTS: usize = 64;
-/// How many posted messages are read at a time. An etcd posts on four connections.
+/// Maximum number of posted messages that are read concurrently. etcd posts on four connections.
 const MAX_POSTS: usize = 4;
 
-/// What a migration needs to know besides the member's options.
+/// The settings that a migration needs in addition to the member's options.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// How long an unused token lasts.
+    /// The time after which an unused auth token expires.
     pub auth_token_ttl: Duration,
 }
 
 /// An input for the bridge.
 enum Event {
     Message(raftpb::Message),
-    /// Its database is on the disk. The reply says whether the member restarts with it.
+    /// A snapshot message whose database is already stored on disk. The reply says whether the
+    /// member accepts the snapshot and restarts with it.
     Snapshot(raftpb::Message, oneshot::Sender<bool>),
     Presence(NodeId, Presence),
-    /// An etcd says that this member was removed.
+    /// An etcd member has reported that this member was removed from the cluster.
     Removed,
-    /// This member's keys differ from the leader's.
+    /// This member's keys differ from those of etcd's leader.
     Differs,
-    /// See [`Bridge::set_suspect`](crate::bridge::Bridge::set_suspect).
+    /// The etcd member whose keys appear to be wrong, if any. See
+    /// [`Bridge::set_suspect`](crate::bridge::Bridge::set_suspect).
     Suspect(Option<NodeId>),
     Login {
         user: String,
@@ -68,46 +71,49 @@ enum Event {
     Tick,
 }
 
-/// What the event loop publishes.
+/// The state of the etcd cluster that the event loop publishes to the migration's tasks.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct View {
     is_following: bool,
     leader_id: Option<NodeId>,
     /// The peer URLs of etcd's leader.
     leader: Vec<Url>,
-    /// A peer URL of each remaining member.
+    /// One peer URL of each member other than the leader and this member.
     others: Vec<Url>,
     /// The member whose database this member's state descends from.
     origin: Option<NodeId>,
 }
 
-/// What the tasks of a member have in common.
+/// The state that the migration's tasks share.
 struct Shared {
     cluster_id: u64,
     member_id: NodeId,
     layout: Layout,
     client: Client,
-    /// How long a call to the leader is retried.
+    /// The time for which a call to etcd's leader is retried.
     request_timeout: Duration,
     events: mpsc::Sender<Event>,
     view: watch::Sender<View>,
-    /// The streams that etcd members have requested.
+    /// The queues of the outgoing message streams that etcd members have requested, by member.
     streams: Mutex<BTreeMap<NodeId, mpsc::Sender<Bytes>>>,
-    /// What an etcd has last responded at `/version`.
+    /// The body of the latest response from an etcd member's `/version`.
     version: Mutex<Option<Bytes>>,
     tokens: Tokens,
-    /// Held while a snapshot is received.
+    /// A single permit that is held while a snapshot is received.
     receiving: Arc<Semaphore>,
-    /// For the messages that are posted.
+    /// The permits that limit how many posted messages are read concurrently.
     posts: Semaphore,
-    /// A snapshot is ready to be installed, or has replaced the state.
+    /// The signal that the member must restart, because a snapshot is ready to be installed or has
+    /// replaced the state.
     restart: Notify,
-    /// Whether the member may accept clients: its keys are those of an etcd, or of the state that
-    /// was chosen at the switch.
+    /// Whether the member may accept clients: its keys match those of an etcd member, or its state
+    /// is settled after the switch.
     is_verified: watch::Sender<bool>,
-    /// The leader whose keys this member has found equal to its own, unless they are a copy.
+    /// The etcd leader whose keys this member has found equal to its own. It is `None` if this
+    /// member's state is a copy of that leader's, since the match then proves nothing.
     vouched: Mutex<Option<NodeId>>,
-    /// For the members at `/members`; set when the member runs. It must not keep the member alive.
+    /// The current membership, which is served at `/members`. It is set once the member runs, and
+    /// is only a receiver so that it does not keep the member alive.
     members: OnceLock<watch::Receiver<Vec<tenure_runtime::ClusterMember>>>,
     stranded: Mutex<LogThrottle>,
     started: Instant,
@@ -123,17 +129,19 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A member's part in etcd's peer protocol. Every member responds to `/version` and `/members`; one
-/// that has taken over from etcd follows it until the switch.
+/// A member's side of etcd's peer protocol.
+///
+/// Every member responds to `/version` and `/members`. A member that has taken over from etcd also
+/// follows etcd's leader until the switch to Tenure's protocol.
 #[derive(Clone)]
 pub struct Migration {
     shared: Arc<Shared>,
-    /// That of the state with which the member starts.
+    /// The store's revision when the member starts.
     revision: i64,
 }
 
 impl Migration {
-    /// Attaches it to a member that is about to start.
+    /// Creates a migration and attaches it to a member that is about to start.
     pub fn attach(
         recovered: &mut Recovered<Kv>,
         options: &Options,
@@ -176,12 +184,14 @@ impl Migration {
         Migration { shared, revision }
     }
 
-    /// What the service forwards to etcd; none if the member does not follow one.
+    /// Returns the handle through which the service forwards calls to etcd's leader, or `None` if
+    /// the member does not follow etcd.
     pub fn predecessor(&self) -> Option<Arc<dyn Predecessor>> {
         self.shared.is_following().then(|| self.shared.clone() as Arc<dyn Predecessor>)
     }
 
-    /// The task that compares the keys with etcd's until the switch.
+    /// Returns the task that compares this member's keys with etcd's until the switch. The caller
+    /// must run it.
     pub fn verifier(&self, service: &Service) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let _ = self.shared.members.set(service.member().membership());
         let verifier = Verifier::new(self.shared.clone(), service.clone(), self.revision);
@@ -195,14 +205,14 @@ impl Migration {
         })
     }
 
-    /// Resolves when the member may accept clients: its keys are those of an etcd, or its state is
-    /// settled.
+    /// Resolves when the member may accept clients: its keys match those of an etcd member, or its
+    /// state is settled.
     pub async fn verified(&self) {
         let _ = self.shared.is_verified.subscribe().wait_for(|&is_verified| is_verified).await;
     }
 
-    /// Resolves when the member has received a snapshot, and is to be started again after
-    /// [`finish_snapshot`](crate::finish_snapshot).
+    /// Resolves when the member has received a snapshot. The caller must then stop the member, call
+    /// [`finish_snapshot`](crate::finish_snapshot), and start the member again.
     pub async fn needs_restart(&self) {
         self.shared.restart.notified().await;
     }

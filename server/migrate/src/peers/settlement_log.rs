@@ -1,4 +1,4 @@
-//! Tells the operator how the state that a member has from etcd is settled.
+//! Log messages for the operator about the settlement of a state that was inherited from etcd.
 
 use std::time::{Duration, Instant};
 
@@ -7,13 +7,14 @@ use tenure_replica::{Rejection, Settlement, StateReport};
 
 use crate::format::members::hex;
 
-/// How long a member waits without a word, and between two warnings.
+/// The delay before the first warning that a member is waiting, and between further warnings.
 const WARN_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What was logged last.
+/// Logs changes of the settlement, and warns periodically while the member waits for it.
 pub(super) struct SettlementLog {
     settlement: Settlement,
-    /// Since the switch, or the last warning.
+    /// The start of the current wait, or the time of the last warning about it. `None` while the
+    /// member is not waiting.
     waits_since: Option<Instant>,
 }
 

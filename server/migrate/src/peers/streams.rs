@@ -1,5 +1,5 @@
-//! The streams of Raft messages, in both directions: each message after its length, in 8 bytes, big
-//! endian.
+//! etcd's streams of Raft messages, in both directions. Each message is preceded by its length, as
+//! a big-endian 64-bit integer.
 
 use std::convert::Infallible;
 use std::io;
@@ -23,25 +23,31 @@ use crate::format::members::hex;
 use crate::format::raftpb::{self, kind};
 use crate::format::{NEWEST_MINOR, OLDEST_FOLLOWED_MINOR, minor_version};
 
-/// More than an append with the largest request that a member accepts.
+/// Maximum size of a message. It exceeds an append with the largest request that a member accepts.
 pub(super) const MAX_MESSAGE_BYTES: usize = 48 << 20;
-/// etcd closes a stream that is silent for this long, and fills an idle one three times as often.
+/// The idle time after which a stream is closed, as in etcd. etcd sends three keepalives on an idle
+/// stream in this time.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many messages may wait for a stream.
+/// Maximum number of messages that are queued for one outgoing stream.
 const MAX_QUEUED: usize = 4_096;
-/// The pause between two requests for a stream, as in etcd.
+/// The delay between two requests for a stream, as in etcd.
 const RETRY: Duration = Duration::from_millis(100);
-/// How many different reasons are logged while a member cannot be reached.
+/// Maximum number of distinct errors that are logged while a peer is unreachable.
 const MAX_LOGGED_ERRORS: usize = 8;
 
-/// A message with its length.
+/// Encodes a message with its length prefix.
 pub(super) fn frame(message: &raftpb::Message) -> Bytes {
     let mut out = (message.encoded_len() as u64).to_be_bytes().to_vec();
     message.encode(&mut out).expect("a vector grows");
     out.into()
 }
 
-/// Takes the first message from the bytes of a stream; none if it is not complete.
+/// Removes and decodes the first message in the buffered bytes of a stream. Returns `Ok(None)` if
+/// the message is incomplete.
+///
+/// # Errors
+///
+/// Fails if the message is larger than 48 MiB or is malformed.
 pub fn next_message(buffer: &mut BytesMut) -> io::Result<Option<raftpb::Message>> {
     let Some(len) = buffer.first_chunk().map(|len| u64::from_be_bytes(*len)) else {
         return Ok(None);
@@ -50,14 +56,15 @@ pub fn next_message(buffer: &mut BytesMut) -> io::Result<Option<raftpb::Message>
         return Err(io::Error::other(format!("message too large: {len} bytes")));
     }
     let Some(bytes) = buffer.get(8..8 + len as usize) else { return Ok(None) };
-    // A copy: its entries stay in memory for a while, and must not keep the buffer there.
+    // The bytes are copied, because the entries stay in memory for a while and must not keep the
+    // whole buffer alive.
     let message =
         raftpb::Message::decode(Bytes::copy_from_slice(bytes)).map_err(io::Error::other)?;
     buffer.advance(8 + len as usize);
     Ok(Some(message))
 }
 
-/// A body that begins with messages.
+/// A buffered reader for an HTTP body that begins with length-prefixed messages.
 pub(super) struct Reader {
     body: BodyDataStream,
     pub(super) buffer: BytesMut,
@@ -68,7 +75,7 @@ impl Reader {
         Reader { body: body.into_data_stream(), buffer: BytesMut::new() }
     }
 
-    /// Adds to the buffer. Returns false at the end.
+    /// Appends the next chunk of the body to the buffer. Returns `false` at the end of the body.
     pub(super) async fn fill(&mut self) -> io::Result<bool> {
         let Some(bytes) = timeout(SILENCE_TIMEOUT, self.body.next()).await? else {
             return Ok(false);
@@ -89,13 +96,15 @@ impl Reader {
     }
 }
 
-/// The body of a stream that an etcd has requested. It ends at the switch. etcd also requests one
-/// for appends alone, and takes a member for inactive without it: that one has no `peer`, and stays
-/// idle.
+/// Returns the response body for a stream that an etcd member has requested. The body ends at the
+/// switch.
 ///
-/// etcd's own stream of appends to the replaced member breaks some time after this one has started.
-/// etcd then takes this member for inactive, and refuses to add members, until a stream is opened
-/// again. So the idle one ends, at intervals that grow.
+/// etcd also requests a second stream only for appends, and considers a member inactive without it.
+/// That stream has no `peer`, and carries only keepalives.
+///
+/// etcd's own append stream to the replaced member breaks some time after this member has started.
+/// etcd then considers this member inactive, and refuses to add members, until a stream is opened
+/// again. So the idle stream is closed at growing intervals, which makes etcd reopen it.
 pub(super) fn body(shared: Arc<Shared>, peer: Option<NodeId>) -> Body {
     let max_age = if peer.is_some() { Duration::MAX } else { shared.started.elapsed() * 3 / 2 };
     let (sender, queue) = mpsc::channel(MAX_QUEUED);
@@ -119,14 +128,14 @@ pub(super) fn body(shared: Arc<Shared>, peer: Option<NodeId>) -> Body {
     ))
 }
 
-/// Receives the messages of a member while it is an etcd, and reports what runs at its URLs. It
-/// ends when it is aborted.
+/// Repeatedly connects to a peer, reports which kind of server runs at its URLs, and receives its
+/// messages while it runs etcd. Unless `urls` is empty, the task runs until it is aborted.
 pub(super) async fn dial(shared: Arc<Shared>, peer: NodeId, urls: Vec<Url>) {
     let mut logged = Vec::new();
     for url in urls.iter().cycle() {
         let presence = match open(&shared, peer, url).await {
             Ok(Some(reader)) => {
-                // Scripts wait for this line of etcd.
+                // This is etcd's log message, which operators' scripts wait for.
                 tracing::info!(
                     peer = hex(peer),
                     "established TCP streaming connection with remote peer"
@@ -150,11 +159,11 @@ pub(super) async fn dial(shared: Arc<Shared>, peer: NodeId, urls: Vec<Url>) {
         let _ = shared.events.send(Event::Presence(peer, presence)).await;
         sleep(RETRY).await;
     }
-    // It has no URL that can be used.
+    // The loop ends only if the peer has no usable URL.
     let _ = shared.events.send(Event::Presence(peer, Presence::Down)).await;
 }
 
-/// Requests the stream of a member; none if it is a Tenure member.
+/// Requests the message stream of a peer. Returns `Ok(None)` if the peer runs Tenure.
 async fn open(shared: &Shared, peer: NodeId, url: &Url) -> io::Result<Option<Reader>> {
     let own = hex(shared.member_id);
     let mut request =
@@ -195,11 +204,12 @@ async fn open(shared: &Shared, peer: NodeId, url: &Url) -> io::Result<Option<Rea
     Err(io::Error::other(format!("{}: {:.200}", response.status(), why.trim())))
 }
 
+/// Passes the messages of a stream to the event loop until the stream fails, and returns the error.
 async fn receive(shared: &Shared, peer: NodeId, mut reader: Reader) -> io::Error {
     let _ = shared.events.send(Event::Presence(peer, Presence::Etcd)).await;
     loop {
         match reader.message().await {
-            // It only keeps the stream alive.
+            // A message without a sender is a keepalive.
             Ok(message) if message.from == 0 => {}
             Ok(message) => drop(shared.events.send(Event::Message(message)).await),
             Err(error) => return error,
@@ -207,7 +217,8 @@ async fn receive(shared: &Shared, peer: NodeId, mut reader: Reader) -> io::Error
     }
 }
 
-/// The cluster's version is the lowest of its members', so this member repeats that of an etcd.
+/// Fetches and stores an etcd member's response to `/version`. This member reports the same
+/// version, because the cluster version is the lowest that any member reports.
 async fn learn_version(shared: &Shared, url: &Url) {
     let request = client::request(Method::GET, "/version", Body::empty());
     if let Ok(response) = shared.client.call(url, request, shared.client.timeout).await

@@ -1,6 +1,6 @@
-//! etcd's simple tokens. An entry makes each on all members; a member keeps them in memory, and
-//! ends one that it has not seen used for some time. After a restart or the switch, clients log in
-//! again.
+//! etcd's simple auth tokens. A log entry creates each token on all members. A member keeps the
+//! tokens in memory, and expires a token that has not been used on that member for some time. After
+//! a restart or the switch, clients must log in again.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -13,9 +13,9 @@ use tokio::time::Instant;
 use super::lock;
 use crate::translate::TokenEvent;
 
-/// With more, those that were used least recently are dropped.
+/// Maximum number of tokens. At the limit, the least recently used half is evicted.
 const MAX_TOKENS: usize = 100_000;
-/// The number of letters before the index.
+/// The number of random letters in a token, before the dot and the index.
 const PREFIX_LEN: usize = 16;
 
 struct Token {
@@ -27,11 +27,11 @@ struct Token {
 pub(super) struct Tokens {
     ttl: Duration,
     by_prefix: Mutex<BTreeMap<String, Token>>,
-    /// Changes with each new token.
+    /// A signal that is sent whenever a token is created.
     logins: watch::Sender<()>,
 }
 
-/// The random part of a new token.
+/// Generates the random part of a new token. Returns `None` if the system's random source fails.
 pub(super) fn random_prefix() -> Option<String> {
     let mut words = [0; 2 * PREFIX_LEN];
     getrandom::fill(&mut words).ok()?;
@@ -51,7 +51,7 @@ impl Tokens {
         Tokens { ttl, by_prefix: Mutex::default(), logins: watch::Sender::new(()) }
     }
 
-    /// The entry at `index` is applied.
+    /// Creates or revokes tokens for the applied entry at `index`.
     pub(super) fn apply(&self, index: Index, event: TokenEvent) {
         let mut tokens = lock(&self.by_prefix);
         match event {
@@ -65,7 +65,7 @@ impl Tokens {
                     let median = *times.select_nth_unstable(MAX_TOKENS / 2).1;
                     tokens.retain(|_, token| token.used_at > median);
                 }
-                // etcd names the entry that it has applied last.
+                // etcd puts the index of the previously applied entry into the token.
                 let index = Index(index.0 - 1);
                 tokens.insert(prefix, Token { index, user, used_at: Instant::now() });
                 self.logins.send_replace(());
@@ -84,8 +84,10 @@ impl Tokens {
         }
     }
 
-    /// The user of a token, which counts as used. The index is no secret, and only tells etcd how
-    /// long to wait.
+    /// Returns the user of a valid token, and renews the token's TTL.
+    ///
+    /// The index in the token is not checked: it is no secret, and etcd uses it only to wait until
+    /// the token's entry is applied.
     pub(super) fn user_of(&self, text: &str) -> Option<String> {
         let (prefix, _) = text.split_once('.')?;
         let mut tokens = lock(&self.by_prefix);

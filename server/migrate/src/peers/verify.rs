@@ -1,12 +1,12 @@
-//! Compares this member's keys with those of etcd's leader, by HashKV: before it serves, and for as
-//! long as it follows.
+//! Compares this member's keys with those of etcd's leader by HashKV, before the member serves
+//! clients and for as long as it follows etcd.
 //!
-//! If they differ, this member has most likely executed an entry otherwise than etcd, and takes the
-//! leader's snapshot. But that would spread a fault of the leader's own database. So it first looks
-//! for evidence against the leader: see [`Verifier::judge`].
+//! If the keys differ, this member has most likely executed an entry differently from etcd, and
+//! installs the leader's snapshot. But that would spread any corruption of the leader's own
+//! database, so the member first looks for evidence against the leader: see [`Verifier::judge`].
 //!
-//! etcd is never told a hash of this member: a difference would raise its CORRUPT alarm, and stop
-//! all writes.
+//! This member never reports its own hash to etcd: a difference would raise etcd's CORRUPT alarm,
+//! and stop all writes.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -22,37 +22,40 @@ use tokio::time::{Instant, sleep};
 use super::{Event, Shared, View, client, lock};
 use crate::format::members::hex;
 
-/// The shortest pause between two comparisons.
+/// Minimum interval between two comparisons, once the member serves clients.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Both read all keys, so the pause is at least this many times as long as that took.
+/// Minimum ratio of the pause between two comparisons to the time of the last hash. A comparison is
+/// expensive, because both members read all keys.
 const PAUSE_RATIO: u32 = 100;
-/// The longest pause while the member waits to serve.
+/// Maximum delay before an inconclusive comparison is retried, while the member waits to serve
+/// clients.
 const MAX_RETRY: Duration = Duration::from_secs(5);
-/// The pause before an etcd that is behind is asked again.
+/// The delay before a request to a lagging etcd member is retried, and the minimum delay after an
+/// inconclusive comparison.
 const RETRY: Duration = Duration::from_millis(200);
-/// An etcd that is behind this many times, although it has applied what it knows to be committed,
-/// lacks a change for good.
+/// Maximum number of attempts to get a hash from a lagging etcd member. A member that still lags,
+/// although it has applied all entries that it knows to be committed, permanently lacks a change.
 const MAX_BEHIND: usize = 5;
-/// How long etcd may take.
+/// The timeout for a HashKV request to etcd.
 const HASH_TIMEOUT: Duration = Duration::from_mins(5);
-/// How often a match is logged.
+/// Minimum interval between two log messages about matching hashes.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
-/// How often it is logged that no comparison is possible.
+/// Minimum interval between two warnings that the keys cannot be verified.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How the keys of another member compare with this member's.
+/// The result of comparing another member's keys with this member's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Comparison {
-    /// Up to this revision.
+    /// The keys are equal up to this revision.
     Equal(i64),
     Different,
-    /// It is a Tenure member, which has found its keys equal to those of this leader, and has not
-    /// copied them from there.
+    /// The other member runs Tenure, has found its keys equal to those of this leader, and has not
+    /// copied them from that leader.
     Vouches(NodeId),
     Impossible(&'static str),
 }
 
-/// What a member responds at `/members/hashkv`.
+/// A member's response to `/members/hashkv`.
 enum Response {
     Hash { hash: u32, revision: i64, compact_revision: i64 },
     FutureRevision,
@@ -60,35 +63,36 @@ enum Response {
     Tenure(Option<NodeId>),
 }
 
-/// What this member concludes.
+/// The conclusion of one round of comparisons.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Verdict {
-    /// Its keys up to this revision are the leader's.
+    /// This member's keys match the leader's up to this revision.
     Matches(i64),
-    /// They are another etcd's, and the leader's are the odd ones.
+    /// This member's keys match another etcd member's up to this revision, and the leader's keys
+    /// are the ones that differ.
     LeaderDiffers(i64),
-    /// It has to take the leader's snapshot.
+    /// This member's keys are wrong, and it must install the leader's snapshot.
     Differs,
     Unknown(&'static str),
 }
 
-/// The comparisons of one run of a member.
+/// The task that compares this member's keys with etcd's, from the member's start until the switch.
 pub(super) struct Verifier {
     shared: Arc<Shared>,
     service: Service,
-    /// Up to this revision the keys were imported, or found equal to an etcd's.
+    /// The revision up to which the keys were imported, or were found equal to an etcd member's.
     trusted_revision: i64,
-    /// The leader whose keys were last found equal.
+    /// The leader whose keys most recently matched this member's.
     matched: Option<NodeId>,
-    /// A leader that there is evidence against. The evidence may be compacted away, or its witness
-    /// replaced.
+    /// A leader whose keys appear to be wrong. It is remembered because the evidence may be
+    /// compacted away, or the member that supplied it may be replaced.
     suspect: Option<NodeId>,
-    /// How long this member took for its last hash.
+    /// The time that this member took to compute its last hash.
     hash_time: Mutex<Duration>,
 }
 
 impl Verifier {
-    /// `revision` is that of the state with which the member has started.
+    /// Creates a verifier for a member whose store was at `revision` when it started.
     pub(super) fn new(shared: Arc<Shared>, service: Service, revision: i64) -> Verifier {
         Verifier {
             shared,
@@ -100,7 +104,8 @@ impl Verifier {
         }
     }
 
-    /// Compares again and again. It is dropped at the switch.
+    /// Compares the keys periodically, until this member's turn out to be wrong. The caller drops
+    /// the future at the switch.
     pub(super) async fn run(mut self) {
         let mut logged_at = None::<Instant>;
         let mut warned_at = Instant::now();
@@ -153,9 +158,11 @@ impl Verifier {
         }
     }
 
-    /// The leader's keys win if another member has them too, or if this member had the same as that
-    /// leader before it executed further entries. They lose if more etcd members have this
-    /// member's.
+    /// Compares this member's keys with the leader's and, if they differ, decides which are right.
+    ///
+    /// The leader's keys are wrong if more of the other members share this member's keys than the
+    /// leader's. Otherwise the leader's keys are right if another member has them too, or if this
+    /// member had the same keys as that leader before it executed further entries.
     async fn judge(&mut self, view: &View) -> Verdict {
         let Some((leader, url)) = view.leader_id.zip(view.leader.first()) else {
             return Verdict::Unknown("no etcd member is the leader");
@@ -205,7 +212,8 @@ impl Verifier {
         )
     }
 
-    /// Compares the keys up to an earlier revision, or all of them.
+    /// Compares this member's keys with those of the member at `url`, up to the revision `up_to` or
+    /// else the current revision.
     async fn compare(&self, url: &Url, up_to: Option<i64>) -> Comparison {
         self.try_compare(url, up_to)
             .await
@@ -213,8 +221,8 @@ impl Verifier {
     }
 
     async fn try_compare(&self, url: &Url, up_to: Option<i64>) -> Option<Comparison> {
-        // A linearizable read has all that etcd had applied. It takes the longest while the member
-        // catches up.
+        // A linearizable read includes everything that etcd had applied. This is the slowest step
+        // while the member catches up.
         let read = async || self.service.read().await.ok().map(|point| point.state);
         let state = read().await?;
         let revision = up_to.unwrap_or(state.revision());
@@ -222,8 +230,8 @@ impl Verifier {
         if revision <= compact_revision && up_to.is_some() {
             return Some(Comparison::Impossible(COMPACTED));
         }
-        // For the revision of a compaction, etcd responds with a hash that it has kept from before
-        // it. 0 stands for its latest one.
+        // For the revision of a compaction, etcd responds with a hash that it cached before the
+        // compaction. In that case the request uses 0, which means etcd's latest revision.
         let asked = if revision > compact_revision { revision } else { 0 };
         for _ in 0..MAX_BEHIND {
             let response = self.ask(url, asked).await?;
@@ -245,8 +253,8 @@ impl Verifier {
                 ));
             }
             match response {
-                // After a compaction at 0, etcd keeps a hash for that too. Only the revisions can
-                // be compared until the next write.
+                // After a compaction at revision 0, etcd has a cached hash for 0 too. Until the
+                // next write, only the revisions can be compared.
                 Response::Hash { .. } if asked == 0 && compacted == -1 && latest == revision => {
                     return Some(Comparison::Equal(self.trusted_revision));
                 }
@@ -275,7 +283,7 @@ impl Verifier {
         Some(Comparison::Different)
     }
 
-    /// Whether two etcd members have the same keys; none if they cannot be compared.
+    /// Whether two etcd members have the same keys, or `None` if they cannot be compared.
     async fn are_equal(&self, leader: &Url, other: &Url) -> Option<bool> {
         let hash = async |url, revision| match self.ask(url, revision).await? {
             Response::Hash { hash, revision, compact_revision } => {
@@ -297,6 +305,8 @@ impl Verifier {
         None
     }
 
+    /// Requests a member's hash at `revision`, where 0 means the latest. Returns `None` if the
+    /// request fails.
     async fn ask(&self, url: &Url, revision: i64) -> Option<Response> {
         let request = client::request(
             Method::GET,
@@ -313,7 +323,7 @@ impl Verifier {
         if response.headers().contains_key(client::TENURE) {
             return Some(Response::Tenure(body[VOUCHED].as_u64().and_then(NodeId::new)));
         }
-        // Go leaves out zeros.
+        // Go omits JSON fields whose value is zero.
         let number = |name: &str| body[name].as_i64().unwrap_or(0);
         let revision = body["header"]["revision"].as_i64()?;
         let hash = u32::try_from(number("hash")).ok()?;
@@ -322,5 +332,6 @@ impl Verifier {
 }
 
 const COMPACTED: &str = "the revision is compacted";
-/// The field of a Tenure member's response.
+/// The JSON field in a Tenure member's response to `/members/hashkv`: the id of the leader whose
+/// keys match that member's.
 pub(super) const VOUCHED: &str = "matches_leader";

@@ -1,4 +1,4 @@
-//! What an entry of etcd's log means, and the entry that stands for it in ours.
+//! Decodes the entries of etcd's log, and translates them into entries of Tenure's log.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,17 +21,18 @@ use crate::format::members::{Member, Members, parse_id};
 use crate::format::raftpb::{self, CONF_CHANGE_ENTRY, NORMAL_ENTRY};
 use crate::format::request::{Method, Request, V2Request};
 
-/// The id of the requests that etcd's members have taken. Attempts are counted from one, so no
-/// member waits for it.
+/// The proposal id for requests that an etcd member has proposed. Attempts are numbered from 1, so
+/// no Tenure member waits for this id.
 const OF_ETCD: ProposalId =
     ProposalId { member: NodeId(std::num::NonZeroU64::MAX), boot: 0, attempt: 0 };
 
-/// The flags that decide what an entry does. In etcd they may differ between members.
+/// The settings that determine the effect of an entry. In etcd they come from flags, which may
+/// differ between members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rules {
-    /// `--max-learners`: a change that exceeds it has no effect.
+    /// The value of `--max-learners`. A membership change that exceeds the limit has no effect.
     pub max_learners: usize,
-    /// A shorter lease is granted for this many seconds.
+    /// Minimum TTL of a lease, in seconds. A grant with a shorter TTL is raised to this value.
     pub min_lease_ttl_s: i64,
 }
 
@@ -42,9 +43,9 @@ impl Default for Rules {
 }
 
 impl Rules {
-    /// The rules of an etcd member with the same flags.
+    /// Returns the rules that an etcd member with the same flags would use.
     pub fn of(options: &Options) -> Rules {
-        // One and a half election timeouts, in whole heartbeat intervals, rounded up to seconds.
+        // As in etcd: 1.5 election timeouts, in whole heartbeat intervals, rounded up to seconds.
         let heartbeat_ms = options.heartbeat_interval.as_millis().max(1);
         let min_ttl_ms =
             3 * (options.election_timeout.as_millis() / heartbeat_ms) / 2 * heartbeat_ms;
@@ -55,45 +56,46 @@ impl Rules {
     }
 }
 
-/// What an entry does.
+/// The effect of an entry of etcd's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Meaning {
-    /// Nothing that Tenure stores.
+    /// The entry changes nothing that Tenure stores.
     Nothing,
-    /// A request that only etcd can execute, for this reason. A member gets past it by a snapshot.
+    /// A request that only etcd can execute, with a description. A member needs a snapshot to get
+    /// past the entry.
     Unknown(&'static str),
-    /// It changes a key of the v2 API, which Tenure does not have.
+    /// A write to a key of the v2 API, which Tenure does not support.
     V2Write,
-    /// A command for the store, in the name of [`Caller::Etcd`].
+    /// A command for the store, which is executed on behalf of a [`Caller::Etcd`].
     Command(ProposalId, Command),
-    /// It changes a member.
+    /// A change to the member with this id.
     Member(NodeId, MemberEvent),
-    /// It makes a token.
+    /// A login, which creates a simple auth token.
     Login {
-        /// The user.
+        /// The name of the user who logs in.
         user: String,
-        /// The token, without its index.
+        /// The random part of the token, without the index.
         prefix: String,
     },
 }
 
-/// What an entry means for etcd's simple tokens.
+/// The effect of an entry on etcd's simple auth tokens.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TokenEvent {
-    /// See [`Meaning::Login`].
+    /// A token is created. See [`Meaning::Login`].
     Login {
-        /// The user.
+        /// The name of the user who logs in.
         user: String,
-        /// The token, without its index.
+        /// The random part of the token, without the index.
         prefix: String,
     },
-    /// Those of a user end, or those of all users. That is assumed also if the entry is refused: a
-    /// client then logs in again.
+    /// The tokens of this user are revoked, or with `None` those of all users. They are revoked
+    /// even if the entry's command is refused: clients then log in again.
     Logout(Option<String>),
 }
 
 impl Meaning {
-    /// Its effect on tokens.
+    /// Returns the entry's effect on auth tokens, if it has one.
     pub fn token_event(&self) -> Option<TokenEvent> {
         match self {
             Meaning::Login { user, prefix } => {
@@ -111,13 +113,14 @@ impl Meaning {
     }
 }
 
-/// An entry that no etcd up to 3.7 writes. It may change the members, so it cannot even be stored.
+/// The error for an entry that no etcd up to 3.7 writes. Such an entry may change the membership,
+/// so it cannot even be stored in the log.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "entry {index} of etcd's log has a type that this version does not support: use a newer Tenure, or an etcd from 3.5 to 3.7"
 )]
 pub struct UnknownEntry {
-    /// Its index.
+    /// The index of the entry.
     pub index: u64,
 }
 
@@ -125,7 +128,11 @@ const UNKNOWN_REQUEST: &str = "a request that this version cannot decode";
 const DEEP_TXN: &str = "a transaction that is nested too deeply";
 const PLAIN_PASSWORD: &str = "a password that each member of etcd 3.4 hashes itself";
 
-/// What an entry does.
+/// Decodes an entry of etcd's log, and returns its effect.
+///
+/// # Errors
+///
+/// Fails if the entry has an unknown type, or is a membership change that cannot be decoded.
 pub fn meaning(entry: &raftpb::Entry, rules: Rules) -> Result<Meaning, UnknownEntry> {
     let unknown = UnknownEntry { index: entry.index };
     match entry.kind {
@@ -145,7 +152,7 @@ fn of_member(id: u64, event: MemberEvent) -> Meaning {
 fn request_meaning(data: &Bytes, rules: Rules) -> Result<Meaning, &'static str> {
     let undecodable = |_| UNKNOWN_REQUEST;
     if Method::decode(data.clone()).map_err(undecodable)?.method.is_some() {
-        // It has no effect on the database.
+        // A request of the v2 API has no effect on the database.
         return Ok(V2Request::decode(data.clone())
             .map_or(Meaning::V2Write, |request| v2_meaning(&request)));
     }
@@ -158,7 +165,7 @@ fn request_meaning(data: &Bytes, rules: Rules) -> Result<Meaning, &'static str> 
         ));
     }
     if let Some(login) = request.authenticate {
-        // With JWT there is none.
+        // With JWT authentication the entry has no simple token.
         let has_token = !login.simple_token.is_empty();
         return Ok(if has_token {
             Meaning::Login { user: login.name, prefix: login.simple_token }
@@ -193,7 +200,8 @@ fn v2_meaning(V2Request { method, path, value }: &V2Request) -> Meaning {
     }
 }
 
-/// The command of a request; none if it has no effect.
+/// Converts a request to a store command. Returns `Ok(None)` if the request has no effect, and a
+/// description as the error if only etcd can execute it.
 fn command(request: Request, rules: Rules) -> Result<Option<Command>, &'static str> {
     Ok(Some(match request {
         Request { put: Some(put), .. } => Command::put(put.into_store()),
@@ -231,7 +239,7 @@ fn user_command(request: Request) -> Result<Option<UserCommand>, &'static str> {
         is_hashed.then(|| STANDARD.decode(hashed).ok().map(Bytes::from)).ok_or(PLAIN_PASSWORD)
     };
     Ok(match request {
-        // The first leader after the switch draws the secret.
+        // The first leader after the switch generates the secret.
         Request { auth_enable: Some(_), .. } => Some(UserCommand::Enable { secret: Bytes::new() }),
         Request { auth_disable: Some(_), .. } => Some(UserCommand::Disable),
         Request { user_add: Some(add), .. }
@@ -268,14 +276,21 @@ fn user_command(request: Request) -> Result<Option<UserCommand>, &'static str> {
                 range_end: revoke.range_end,
             })
         }
-        // What is left has no effect. Leases begin again at the switch, so their checkpoints have
-        // none either.
+        // The other known requests have no effect. That includes lease checkpoints, because all
+        // leases restart at the switch.
         request if request == Request::default() => return Err(UNKNOWN_REQUEST),
         _ => None,
     })
 }
 
-/// Our entry for one of etcd's. `configuration` is the one before it, and becomes the one after it.
+/// Translates an entry of etcd's log into an entry of Tenure's log.
+///
+/// `configuration` must be the membership before the entry, and is updated to the membership after
+/// it.
+///
+/// # Errors
+///
+/// Fails if the entry's term or index is out of range.
 pub fn translate(
     entry: &raftpb::Entry,
     meaning: Meaning,
@@ -303,7 +318,7 @@ pub fn translate(
             }
         }
     };
-    // The cluster's clock begins at the switch, and so do all leases.
+    // Cluster time starts at the switch, so all leases restart then.
     Ok(Entry {
         id: EntryId::new(Index(entry.index), Term(entry.term)),
         time: ClusterTime(0),

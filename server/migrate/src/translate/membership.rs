@@ -1,5 +1,5 @@
-//! The entries that change the members. etcd appends a change first and validates it when it is
-//! applied, so an invalid one is a no-op.
+//! The entries of etcd's log that change the membership. etcd appends a change first and validates
+//! it when it is applied, so an invalid change is a no-op.
 
 use prost::Message;
 use serde_json::Value;
@@ -9,23 +9,24 @@ use tenure_replica::MemberInfo;
 use crate::format::members::{Member, Members};
 use crate::format::raftpb::{ConfChange, change};
 
-/// A change of one member.
+/// A change to one member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MemberEvent {
-    /// It is added.
+    /// The member is added.
     Add(Member),
-    /// It gets a vote.
+    /// The learner is promoted to a voter.
     Promote,
-    /// It is removed.
+    /// The member is removed.
     Remove,
-    /// It has other peer URLs.
+    /// The member's peer URLs are replaced by these.
     Update(Vec<String>),
-    /// It has published its name and its client URLs.
+    /// The member publishes its name and its client URLs.
     Publish(String, Vec<String>),
 }
 
 impl MemberEvent {
-    /// The member and the event in the data of a configuration change.
+    /// Decodes the data of a configuration change into the member's id and the event. Returns
+    /// `None` if the data is malformed or of an unknown kind.
     pub(super) fn decode(data: &[u8]) -> Option<(u64, MemberEvent)> {
         let ConfChange { kind, node_id, context, .. } = ConfChange::decode(data).ok()?;
         let record = || serde_json::from_slice::<Value>(&context).ok();
@@ -36,7 +37,7 @@ impl MemberEvent {
                 MemberEvent::Promote
             }
             change::ADD | change::ADD_LEARNER => {
-                // Without the name: etcd's snapshots have it only once it is published.
+                // The name is left out, because etcd's snapshots have it only once it is published.
                 let info = MemberInfo {
                     peer_urls: Member::from_json(&record()?).info.peer_urls,
                     ..MemberInfo::default()
@@ -48,7 +49,7 @@ impl MemberEvent {
         Some((node_id, event))
     }
 
-    /// Changes the members as etcd does, if the change is valid.
+    /// Applies the change to the member `id`, as etcd does. An invalid change has no effect.
     pub fn apply(self, members: &mut Members, id: NodeId, max_learners: usize) {
         let others =
             || members.by_id.iter().filter(|&(&other, _)| other != id).map(|(_, member)| member);

@@ -1,8 +1,8 @@
-//! etcd's entries as ours, and our proposals as etcd's.
+//! Translates etcd's entries into Tenure's, and Tenure's proposals into etcd's requests.
 //!
-//! Members translate an entry on their own, and after the switch they replicate the results to each
-//! other. A translation depends on the entry, on the members before it, and on the same flags as in
-//! etcd.
+//! Each member translates entries independently, and after the switch the members replicate the
+//! results to each other. So a translation depends only on the entry, on the membership before it,
+//! and on the flags that also affect the entry in etcd.
 
 mod entries;
 mod membership;

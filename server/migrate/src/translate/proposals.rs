@@ -1,5 +1,5 @@
-//! Our proposals as requests for etcd's log. They come back as entries, and only then have an
-//! effect.
+//! Encodes Tenure's proposals as requests for etcd's log. A request takes effect only when it comes
+//! back from etcd's leader as an entry.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -25,13 +25,16 @@ use crate::format::request::{
     Attributes, Authenticate, Header, MemberAttributesSet, Proposal, Request,
 };
 
-/// A header whose id no other member waits for: etcd's ids begin with the low bits of the member's.
+/// Returns a request header with an id that no etcd member waits for: etcd's request ids begin with
+/// the low 16 bits of the proposing member's id.
 fn header(member: NodeId) -> Header {
     Header { id: member.as_u64() << 48 | 1, ..Header::default() }
 }
 
-/// The request for a command. None if etcd has no such request, if only etcd could tell its result,
-/// or if the caller may not make it and etcd would not check that. `users` are this member's.
+/// Encodes a command as a request for etcd's log. `users` are this member's users and roles.
+///
+/// Returns `None` if etcd has no such request, if only etcd could determine its result, or if the
+/// caller lacks a permission that etcd would not check when it applies the request.
 pub fn proposal(id: ProposalId, command: Command, users: &Users) -> Option<Bytes> {
     if is_undecidable(&command, users) {
         return None;
@@ -61,9 +64,11 @@ pub fn proposal(id: ProposalId, command: Command, users: &Users) -> Option<Bytes
     Some(request.encode_to_vec().into())
 }
 
+/// Adds, for each read in a transaction, a comparison that needs the same permission and is always
+/// true.
+///
 /// Before 3.7, an etcd member drops the reads of a transaction whose response it does not need, and
-/// Tenure never does. So that all members reach the same verdict, each read is accompanied by a
-/// comparison that needs the same permission and always holds.
+/// Tenure never does. The comparisons make all members reach the same authorization decision.
 fn authorize_reads(TxnRequest { compare, success, failure }: &mut TxnRequest) {
     for operation in success.iter().chain(&*failure) {
         if let RequestOp::Range(RangeRequest { key, range_end, .. }) = operation {
@@ -79,7 +84,7 @@ fn authorize_reads(TxnRequest { compare, success, failure }: &mut TxnRequest) {
     }
 }
 
-/// The request that publishes a member's name and client URLs.
+/// Encodes the request that publishes a member's name and client URLs.
 pub fn publication(id: NodeId, info: MemberInfo) -> Bytes {
     let attributes = Some(Attributes { name: info.name, client_urls: info.client_urls });
     let member_attributes_set = Some(MemberAttributesSet { member_id: id.as_u64(), attributes });
@@ -88,7 +93,7 @@ pub fn publication(id: NodeId, info: MemberInfo) -> Bytes {
         .into()
 }
 
-/// The request that makes a token for a user.
+/// Encodes the request that creates a simple auth token for the user `name`.
 pub fn login(member: NodeId, name: String, simple_token: String) -> Bytes {
     let authenticate = Some(Authenticate { name, simple_token });
     Request { header: Some(header(member)), authenticate, ..Request::default() }
@@ -96,7 +101,7 @@ pub fn login(member: NodeId, name: String, simple_token: String) -> Bytes {
         .into()
 }
 
-/// A request without an effect.
+/// Encodes a request that has no effect.
 pub(crate) fn no_op(member: NodeId) -> Bytes {
     Request { header: Some(header(member)), auth_status: Some(Bytes::new()), ..Request::default() }
         .encode_to_vec()
@@ -185,7 +190,7 @@ fn user_request(command: UserCommand) -> Option<Request> {
     Some(out)
 }
 
-/// etcd's form of an alarm; none if it has no such kind.
+/// Converts an alarm to etcd's message. Returns `None` if etcd has no such kind of alarm.
 pub(crate) fn alarm_member(Alarm { kind, member }: Alarm) -> Option<pb::AlarmMember> {
     let alarm = match kind {
         AlarmKind::NoSpace => pb::AlarmType::Nospace,
@@ -212,8 +217,10 @@ fn delete_range(
     pb::DeleteRangeRequest { key, range_end, prev_kv }
 }
 
-/// None if it reads at a given revision: versions of etcd do not agree on the effect of the
-/// transaction if that read fails.
+/// Converts a read in a transaction to etcd's message.
+///
+/// Returns `None` for an unknown sort option, and for a read at an explicit revision: etcd versions
+/// disagree on the effect of the transaction if such a read fails.
 fn range(request: RangeRequest) -> Option<pb::RangeRequest> {
     let sort_order = match request.sort_order {
         SortOrder::None => range_request::SortOrder::None,
