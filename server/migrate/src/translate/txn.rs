@@ -1,4 +1,4 @@
-//! The transactions in etcd's log: how they are decoded, and which of them only etcd can authorize.
+//! Decodes the transactions in etcd's log, and recognises those that only etcd can authorize.
 
 use bytes::Bytes;
 use prost::Message;
@@ -8,7 +8,7 @@ use tenure_store::{
     CallerCommand, Command, KeyCommand, MAX_TXN_DEPTH, RequestOp, TxnRequest, Users,
 };
 
-/// `TxnRequest`.
+/// One nesting level of etcd's `TxnRequest`. Nested transactions stay encoded.
 #[derive(Clone, PartialEq, Message)]
 struct Level {
     #[prost(message, repeated, tag = "1")]
@@ -19,7 +19,7 @@ struct Level {
     failure: Vec<Operation>,
 }
 
-/// `RequestOp`: one field is set.
+/// etcd's `RequestOp`, with a nested transaction left as bytes. One field is set.
 #[derive(Clone, PartialEq, Message)]
 struct Operation {
     #[prost(message, optional, tag = "1")]
@@ -32,8 +32,11 @@ struct Operation {
     txn: Option<Bytes>,
 }
 
-/// Decodes one level at a time: prost gives up at 50, and etcd executes as many as its
-/// `--max-txn-ops`. None if it is malformed, or nested deeper than the store allows.
+/// Decodes a transaction. Returns `None` if it is malformed, or nested deeper than the store
+/// allows.
+///
+/// The levels are decoded one at a time, because prost rejects more than 50 levels, while etcd
+/// executes as many as `--max-txn-ops` allows.
 pub(super) fn decode(bytes: Bytes) -> Option<TxnRequest> {
     decode_level(bytes, MAX_TXN_DEPTH)
 }
@@ -43,7 +46,7 @@ fn decode_level(bytes: Bytes, max_depth: usize) -> Option<TxnRequest> {
     let max_depth = max_depth.checked_sub(1)?;
     let compare = compare.into_iter().map(IntoStore::into_store).collect();
     let mut request = TxnRequest { compare, success: Vec::new(), failure: Vec::new() };
-    // Loops, since iterator adapters would take several stack frames for each level.
+    // Plain loops, because iterator adapters would use several stack frames for each level.
     for (operations, branch) in [(success, &mut request.success), (failure, &mut request.failure)] {
         for mut operation in operations {
             branch.push(match operation.txn.take() {
@@ -68,8 +71,10 @@ impl Operation {
     }
 }
 
-/// Whether it is a restricted user's transaction with a range that ends before it begins. Whether
-/// etcd permits that depends on the shape of the tree in which it keeps the user's permissions.
+/// Whether only etcd can authorize a command: a transaction of a restricted user with a range that
+/// ends before it begins.
+///
+/// etcd's decision then depends on the shape of the tree in which it keeps the user's permissions.
 pub(crate) fn is_undecidable(command: &Command, users: &Users) -> bool {
     let Command::AsUser(CallerCommand { caller, command }) = command else { return false };
     matches!(&**command, Command::Keys(KeyCommand::Txn(txn)) if has_inverted_range(txn))

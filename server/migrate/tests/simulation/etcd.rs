@@ -1,6 +1,6 @@
-//! A model of an etcd member, at the level of its peer messages. It has what distinguishes etcd's
-//! Raft from ours: a membership change takes effect when it is applied, the commit index on disk
-//! lags, and proposals are forwarded.
+//! A model of an etcd member, at the level of its peer messages. It reproduces the ways in which
+//! etcd's Raft differs from Tenure's: a membership change takes effect when it is applied, the
+//! commit index on disk lags, and proposals are forwarded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,26 +11,27 @@ use tenure_migrate::format::raftpb::{
 };
 use tenure_testkit::Random;
 
-/// In ticks.
+/// The minimum election timeout, in ticks.
 const ELECTION_TIMEOUT: u64 = 30;
 const HEARTBEAT_INTERVAL: u64 = 5;
-/// A member that has applied this many entries has compacted the first one.
+/// The number of applied entries from which a member has compacted its first entry.
 const SNAPSHOT_COUNT: u64 = 1_000;
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Role {
     Follower,
-    /// The kind of its requests, and who has granted them.
+    /// A candidate, with the kind of its requests (pre-vote or vote) and the members that have
+    /// granted them.
     Candidate(i32, BTreeSet<u64>),
     Leader,
 }
 
-/// How the database of an etcd differs from what its log says.
+/// The ways in which an etcd member's database differs from the result of executing its log.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Oddity {
-    /// The first put has another value.
+    /// Whether the database has a wrong value for the first put.
     pub(crate) has_wrong_value: bool,
-    /// What its flags make of a lease of one second, besides the default.
+    /// The seconds by which this member's flags raise the minimum lease TTL above the default.
     pub(crate) extra_ttl_s: i64,
 }
 
@@ -39,9 +40,9 @@ pub(crate) struct Etcd {
     pub(crate) id: u64,
     pub(crate) term: u64,
     pub(crate) vote: u64,
-    /// From index 1 on.
+    /// The whole log, starting at index 1.
     pub(crate) log: Vec<Entry>,
-    /// It is written with entries, and not when it moves alone.
+    /// The commit index on disk. It is written only together with entries, so it may lag.
     pub(crate) stored_commit: u64,
     founders: BTreeSet<u64>,
     pub(crate) commit: u64,
@@ -53,7 +54,7 @@ pub(crate) struct Etcd {
     matched: BTreeMap<u64, u64>,
     next: BTreeMap<u64, u64>,
     heard: BTreeSet<u64>,
-    /// No change may be proposed before this index is applied.
+    /// The index that must be applied before another membership change may be proposed.
     pending_change: u64,
     transferee: Option<u64>,
     pub(crate) oddity: Oddity,
@@ -208,7 +209,7 @@ impl Etcd {
         self.propose(Entry::default());
     }
 
-    /// Returns whether it was appended.
+    /// Proposes an entry, and returns whether it was appended.
     pub(crate) fn propose(&mut self, entry: Entry) -> bool {
         self.propose_all(vec![entry])
     }

@@ -1,6 +1,6 @@
-//! Simulates migrations: real replicas and bridges among models of etcd, from a seed.
+//! Deterministic simulations of migrations, with real replicas and bridges and with models of etcd.
 //!
-//! `MIGRATION_SEEDS=FIRST..END` plays other seeds than the fixed ones.
+//! Set `MIGRATION_SEEDS=FIRST..END` to run other seeds than the default ones.
 
 mod etcd;
 mod settlement;
@@ -16,8 +16,8 @@ use tenure_raft::RoleKind;
 use self::etcd::Role;
 use self::world::World;
 
-/// Replaces the members in a random order, under crashes, partitions, transfers and membership
-/// changes.
+/// Replaces the etcd members with Tenure members in a random order, during crashes, partitions,
+/// leadership transfers and membership changes.
 fn play(seed: u64) -> World {
     let voters = [1, 2, 3, 3, 3, 4, 5, 5][seed as usize % 8];
     let mut world = World::new(seed, voters, voters + 2);
@@ -26,7 +26,7 @@ fn play(seed: u64) -> World {
     let replace_ppm = world.random.pick(&[2_000, 10_000]);
     let mid_fence_ppm = world.random.pick(&[0, 300_000]);
     world.loss_ppm = world.random.pick(&[0, 20_000, 200_000]);
-    // The flags of the members differ, and so do their leases.
+    // The members have different flags, so their leases get different TTLs.
     world.kept_entries = world.random.pick(&[0, 20]);
     for number in 1..=voters {
         let extra_ttl_s = world.random.pick(&[1_000, 1_000, 2_000, 3_000]);
@@ -114,7 +114,7 @@ fn the_protocols_never_both_commit_and_no_write_is_lost_or_repeated() {
     );
 }
 
-/// Three etcd members, of which the last leads, and two spares.
+/// Returns a world with three etcd voters, of which member 3 is the leader, and two spare machines.
 fn led_by_three() -> World {
     let mut world = World::new(1, 3, 5);
     world.etcd(3).expect("it runs").campaign(kind::VOTE, false);
@@ -203,8 +203,11 @@ fn a_majority_switches_if_the_etcd_that_is_left_cannot_win() {
     world.finish();
 }
 
-/// Two members have the first of two changes, and do not know that it is committed: they go on as
-/// two of three. The other three are a majority of the five that the second change makes.
+/// Two majorities can be disjoint while two membership changes are pending.
+///
+/// Two members have only the first change, and do not know that it is committed, so they act as two
+/// of three voters. The other three members are a majority of the five voters after the second
+/// change.
 #[test]
 fn a_pending_change_needs_the_former_voters_too() {
     let mut world = led_by_three();
@@ -240,7 +243,7 @@ fn a_new_member_without_entries_votes_for_the_successor_of_its_etcd_leader() {
     world.run_until("contact", |world| {
         world.tenure(2).is_some_and(|it| it.replica.node().leader_id().is_some())
     });
-    // It is no voter in its own log, so it never times out, and still takes member 1 for its etcd
-    // leader.
+    // Member 2 is not a voter in its own log, so it never times out, and still considers member 1
+    // to be its etcd leader.
     world.finish();
 }

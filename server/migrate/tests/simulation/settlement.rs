@@ -1,4 +1,5 @@
-//! Members whose states differ: which one the cluster goes on with, and how the others get it.
+//! Migrations of members whose states differ: which state the cluster chooses, and how the other
+//! members obtain it.
 
 use tenure_kv::KvReplica;
 use tenure_raft::Term;
@@ -9,7 +10,7 @@ use crate::tenure::WRONG;
 use crate::world::World;
 use crate::{leads, led_by_three, seeds};
 
-/// Has the leader put some keys, and waits until those are in every database that it reaches.
+/// Puts `puts` keys at the leader, and waits until every reachable member has applied them.
 fn fill(world: &mut World, puts: usize) {
     for _ in 0..puts {
         world.put(3);
@@ -84,8 +85,8 @@ fn two_members_with_different_keys_serve_nothing_until_the_third_is_there() {
     world.finish();
 }
 
-/// Member 3 has a wrong value and leads after the switch. Member 1 lacks 40 entries, and member 2
-/// is still down.
+/// Returns a world in which member 3 has a wrong value and is the leader after the switch. Member 1
+/// was taken over while it lacked 40 entries, and member 2 is still down.
 fn wrong_leader_and_lagging_follower(kept_entries: u64) -> World {
     let mut world = led_by_three();
     fill(&mut world, 10);
@@ -115,7 +116,7 @@ fn a_state_copied_by_snapshot_is_not_an_independent_witness() {
     world.replace(2);
     world.run(300);
     assert_eq!(settlement(&mut world, 2), Settlement::Disputed);
-    // Later comparisons do not stop it either.
+    // Later hash comparisons do not stop member 2 either.
     fill(&mut world, 1_100);
     assert!(
         !has_wrong_value(&mut world, 2) && (1..=3).all(|number| is_corrupt(&mut world, number))
@@ -171,7 +172,8 @@ fn followers_get_past_an_unknown_entry_by_etcds_snapshot() {
     }
 }
 
-/// Its snapshot lacks the entry until it has committed again, for which it needs the followers.
+/// The restarted leader's snapshot lacks the opaque entry until the leader has committed that entry
+/// again, for which it needs the followers' acknowledgements.
 #[test]
 fn a_leader_that_has_forgotten_the_commit_index_gets_acknowledgements_first() {
     let mut world = led_by_three();
@@ -205,7 +207,7 @@ fn followers_stuck_on_an_unknown_entry_wait_for_etcd_or_its_database() {
         fill(&mut world, 10);
         let key = world.put_opaque(3);
         world.acknowledged.insert(key);
-        // The followers do not learn that it is committed.
+        // The partition comes before the followers learn that the entry is committed.
         world.run(2);
         world.partition(&[3]);
         world.run(600);
@@ -241,7 +243,7 @@ fn followers_get_their_snapshots_whatever_restarts_meanwhile() {
         }
         world.loss_ppm = 0;
         world.run(100);
-        // Then an entry may be in no database.
+        // After a switch, an opaque entry may be in no member's database.
         if !world.fenced.is_empty() {
             continue;
         }

@@ -28,9 +28,9 @@ const LOG_OPTIONS: tenure_wal::Options = tenure_wal::Options {
     salt: 1,
 };
 
-/// The value that a damaged database has.
+/// The wrong value in a damaged database.
 pub(crate) const WRONG: &str = "wrong";
-/// A request after these bytes is one that only etcd can decode.
+/// A prefix that makes a request undecodable for Tenure, so that only etcd can execute it.
 pub(crate) const OPAQUE: &[u8] = &[0xff; 11];
 
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ pub(crate) enum Packet {
     Tenure(PeerMessage),
 }
 
-/// What survives a crash.
+/// The persistent state of a Tenure member, which survives a crash.
 #[derive(Clone)]
 pub(crate) struct Disks {
     record: MemberRecord,
@@ -53,9 +53,9 @@ pub(crate) struct Tenure {
     log: LogWorker<MemoryDisk>,
     checkpoints: CheckpointWorker<MemoryDisk>,
     jobs: VecDeque<LogJob>,
-    /// A write that is not synced yet.
+    /// The log write that has begun and is not synced yet.
     pub(crate) begun: Option<Begun>,
-    /// The keys of the puts that wait.
+    /// The key numbers of the puts that wait for a response, by request id.
     pub(crate) puts: BTreeMap<RequestId, u64>,
     pub(crate) acknowledged: Vec<u64>,
     pub(crate) outbox: Vec<(u64, Packet)>,
@@ -65,7 +65,8 @@ pub(crate) fn id(number: u64) -> NodeId {
     NodeId::new(number).expect("not zero")
 }
 
-/// The database of an etcd with the entries up to `applied`, and its whole log.
+/// Returns the state of an etcd member's database after the entries up to `applied`, and the
+/// translation of that member's whole log.
 fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedState<Kv>, Vec<Entry>) {
     let Oddity { mut has_wrong_value, extra_ttl_s } = etcd.oddity;
     let own_rules = Rules {
@@ -116,8 +117,8 @@ fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedStat
 }
 
 impl Disks {
-    /// Takes over the files of an etcd whose database has the entries up to `applied`. The log
-    /// keeps `kept` of those.
+    /// Takes over the files of an etcd member that has applied the entries up to `applied`. The new
+    /// log keeps the last `kept` of the applied entries.
     pub(crate) fn take_over(
         etcd: &Etcd,
         applied: u64,
@@ -138,7 +139,7 @@ impl Disks {
         disks
     }
 
-    /// Installs the database of an etcd, which has the entries up to `applied`.
+    /// Installs an etcd member's database at index `applied` as this member's state.
     pub(crate) fn install(&self, etcd: &Etcd, applied: u64, founders: &Configuration) {
         write_state(self.checkpoints.clone(), import(etcd, applied, founders).0)
             .expect("a checkpoint");

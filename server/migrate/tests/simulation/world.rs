@@ -1,4 +1,5 @@
-//! Members of both kinds on a simulated network, and the rules that are checked after every tick.
+//! etcd and Tenure members on a simulated network, and the invariants that are checked after every
+//! tick.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,7 @@ const TICK_US: u64 = 10_000;
 
 #[expect(clippy::large_enum_variant, reason = "there are at most five")]
 pub(crate) enum Machine {
-    /// Whether it runs.
+    /// An etcd member, and whether it is running.
     Etcd(Box<Etcd>, bool),
     Tenure(Disks, Option<Box<Tenure>>),
 }
@@ -32,26 +33,27 @@ pub(crate) struct World {
     tick: u64,
     pub(crate) machines: BTreeMap<u64, Machine>,
     founders: Configuration,
-    /// The links that lose everything, by sender and receiver.
+    /// The links that drop all messages, as pairs of sender and receiver.
     pub(crate) cut: BTreeSet<(u64, u64)>,
     pub(crate) loss_ppm: u32,
-    /// How many of the entries in its database a take-over keeps in the log.
+    /// The number of already applied entries that a take-over keeps in the log.
     pub(crate) kept_entries: u64,
-    /// The time of arrival, the sender and the receiver.
+    /// The packets in flight, each with its arrival tick, its sender and its receiver.
     in_flight: Vec<(u64, u64, u64, Packet)>,
     next_key: u64,
     pub(crate) acknowledged: BTreeSet<u64>,
-    /// The term of every entry that any member has taken for committed.
+    /// The term of every entry that any member has considered committed, by index.
     committed: BTreeMap<u64, u64>,
     leaders: BTreeMap<u64, u64>,
-    /// The last entry of etcd in the log of the first Tenure leader.
+    /// The index of the last etcd entry in the log of the first Tenure leader, once there has been
+    /// such a leader.
     pub(crate) switched_at: Option<Index>,
-    /// The members that have asked for a vote above the fence, or granted one.
+    /// The members that have requested or granted a vote in a term above the fence.
     pub(crate) fenced: BTreeSet<u64>,
 }
 
 impl World {
-    /// The first `voters` of `machines` etcd members are the cluster.
+    /// Creates a world with `machines` etcd servers, of which the first `voters` form the cluster.
     pub(crate) fn new(seed: u64, voters: u64, machines: u64) -> World {
         let etcd = |number| {
             (number, Machine::Etcd(Box::new(Etcd::new(number, (1..=voters).collect())), true))
@@ -91,7 +93,7 @@ impl World {
         }
     }
 
-    /// An etcd that need not run.
+    /// Returns an etcd member, whether or not it is running.
     pub(crate) fn etcd_files(&mut self, number: u64) -> &mut Etcd {
         let Some(Machine::Etcd(etcd, _)) = self.machines.get_mut(&number) else {
             panic!("it is an etcd")
@@ -138,7 +140,7 @@ impl World {
         }
     }
 
-    /// Kills an etcd, and starts Tenure on its files.
+    /// Kills an etcd member, and starts Tenure on its files.
     pub(crate) fn replace(&mut self, number: u64) {
         if let Some(Machine::Etcd(etcd, _)) = self.machines.get(&number) {
             // A take-over refuses a database that lacks an entry which only etcd can execute.
@@ -157,7 +159,8 @@ impl World {
         self.start(number);
     }
 
-    /// Cuts all links between these members and the others.
+    /// Cuts all links between the members in `side` and the other members, and heals all other
+    /// links.
     pub(crate) fn partition(&mut self, side: &[u64]) {
         let others = self.machines.keys().filter(|other| !side.contains(other));
         self.cut = others
@@ -165,7 +168,7 @@ impl World {
             .collect();
     }
 
-    /// Puts a new key at a member, and returns its number.
+    /// Puts a new key at the member `number`, and returns the number of the key.
     pub(crate) fn put(&mut self, number: u64) -> u64 {
         self.next_key += 1;
         let now = self.now();
@@ -186,7 +189,7 @@ impl World {
         key_number
     }
 
-    /// Has an etcd grant a lease of one second.
+    /// Proposes a lease with a TTL of one second at an etcd member.
     pub(crate) fn grant(&mut self, number: u64, id: i64) {
         let request = Request {
             lease_grant: Some(pb::LeaseGrantRequest { id, ttl: 1 }),
@@ -197,8 +200,8 @@ impl World {
         }
     }
 
-    /// Has an etcd put a new key by a request that Tenure cannot decode. Returns the number of the
-    /// key.
+    /// Puts a new key at an etcd member, with a request that Tenure cannot decode. Returns the
+    /// number of the key.
     pub(crate) fn put_opaque(&mut self, number: u64) -> u64 {
         self.next_key += 1;
         let put =
@@ -210,7 +213,7 @@ impl World {
         self.next_key
     }
 
-    /// Returns whether the etcd has appended the change.
+    /// Proposes a membership change at the etcd member `at`, and returns whether it was appended.
     pub(crate) fn change(&mut self, at: u64, kind: i32, node_id: u64) -> bool {
         let context =
             json!({"id": node_id, "peerURLs": [format!("http://{node_id}:1")]}).to_string().into();
@@ -285,7 +288,8 @@ impl World {
         self.check_exclusion();
     }
 
-    /// The member restarts with the sender's database, if it accepts that.
+    /// Delivers a snapshot from etcd. If the receiver accepts it, the receiver restarts with the
+    /// sender's database.
     fn deliver_snapshot(&mut self, message: &raftpb::Message) {
         let now = self.now();
         let Some(Machine::Etcd(sender, _)) = self.machines.get(&message.from) else { return };
@@ -317,8 +321,8 @@ impl World {
         }
     }
 
-    /// Messages may be lost, and be very late. They are not duplicated: etcd would execute a
-    /// proposal twice.
+    /// Checks a packet against the rules of the fence, and sends it. Packets may be lost or long
+    /// delayed. They are never duplicated, because etcd would execute a duplicated proposal twice.
     fn send(&mut self, from: u64, to: u64, packet: Packet) {
         match &packet {
             Packet::Etcd(message) => {
@@ -354,8 +358,8 @@ impl World {
 
     // ---- Rules ----------------------------------------------------------------------------------
 
-    /// Election safety, leader completeness and state machine safety (paper figure 3), across both
-    /// protocols.
+    /// Checks a member for election safety, leader completeness and state machine safety (paper
+    /// figure 3), across both protocols.
     fn check(&mut self, number: u64) {
         let (term, leads, commit, term_at): (_, _, _, Box<dyn Fn(u64) -> Option<u64>>) =
             match &self.machines[&number] {
@@ -391,8 +395,8 @@ impl World {
                 found,
                 "members agree on entry {index}"
             );
-            // A later Tenure leader may have more of etcd's entries than the first, and commit
-            // them.
+            // Only etcd's commits are limited: a later Tenure leader may have more of etcd's
+            // entries than the first leader, and commit them.
             let is_late =
                 term < Term::FENCE.0 && self.switched_at.is_some_and(|last| index > last.0);
             assert!(!is_late, "etcd commits nothing that the first Tenure leader lacked");
@@ -423,7 +427,8 @@ impl World {
         }
     }
 
-    /// Once Tenure has had a leader, no etcd leader has a quorum that would acknowledge an entry.
+    /// Checks that, once Tenure has had a leader, no etcd leader has a quorum that would
+    /// acknowledge an entry.
     fn check_exclusion(&self) {
         for machine in self.machines.values().filter(|_| self.switched_at.is_some()) {
             let Machine::Etcd(leader, true) = machine else { continue };
@@ -443,8 +448,9 @@ impl World {
         }
     }
 
-    /// Ends all faults and replaces all members. Then writes succeed, each acknowledged one was
-    /// executed once, and all members have one state, without a wrong value.
+    /// Ends all faults and replaces all members with Tenure. Then checks that a write succeeds,
+    /// that each acknowledged write was executed exactly once, and that all members have the same
+    /// state, without a wrong value.
     pub(crate) fn finish(&mut self) {
         (self.cut, self.loss_ppm) = Default::default();
         let numbers: Vec<u64> = self.machines.keys().copied().collect();
