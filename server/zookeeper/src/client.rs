@@ -1,5 +1,5 @@
-//! A client for the command line: one request at a time, on one connection, without watches. It
-//! works with ZooKeeper too.
+//! A minimal ZooKeeper client for the command line: one connection, one request at a time, and no
+//! watches. It works with Apache ZooKeeper too.
 
 use std::io;
 use std::time::Duration;
@@ -17,27 +17,32 @@ use crate::wire::jute::{Reader, put_bytes, put_frame, put_list};
 use crate::wire::opcode;
 
 const SESSION_TIMEOUT_MS: i32 = 10_000;
-/// How long a server may take to respond.
+/// The timeout for connecting to a server, and for each request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why a request has failed.
+/// An error of a request to a ZooKeeper server. Every request of a [`Client`] can fail with it.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The server has refused it.
+    /// The server has rejected the request with this ZooKeeper error code.
     #[error("{}", Code::from_number(*.0).map_or_else(|| format!("error {}", .0), |code| format!("{code:?}")))]
     Refused(i32),
-    /// The connection has failed. The request may have been executed.
+    /// The connection has failed or timed out, or the response is malformed. The request may have
+    /// been executed.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-/// A session.
+/// A client with one ZooKeeper session, on one connection.
 pub struct Client {
     stream: Stream,
 }
 
 impl Client {
-    /// Begins a session at the first of these servers that grants one.
+    /// Opens a session at the first of these servers that accepts the handshake.
+    ///
+    /// # Errors
+    ///
+    /// Fails if none of the servers accepts it. The error has the reason for each address.
     pub async fn connect(addresses: &[Address], tls: &Tls) -> Result<Client, ClientError> {
         let mut errors = Vec::new();
         for address in addresses {
@@ -111,7 +116,7 @@ impl Client {
         self.call(opcode, &put, take).await
     }
 
-    /// Authenticates with the digest scheme, as `user:password`.
+    /// Authenticates with the digest scheme. `credentials` has the form `user:password`.
     pub async fn authenticate(&mut self, credentials: &str) -> Result<(), ClientError> {
         let put = |out: &mut Vec<u8>| {
             out.put_i32(0);
@@ -121,24 +126,24 @@ impl Client {
         self.call(opcode::AUTH, &put, |_| Some(())).await
     }
 
-    /// The names of a znode's children, ascending.
+    /// Returns the names of a znode's children, in ascending order.
     pub async fn children(&mut self, path: &str) -> Result<Vec<String>, ClientError> {
         let mut names = self.read(opcode::GET_CHILDREN, path, |reader| reader.list(text)).await?;
         names.sort_unstable();
         Ok(names)
     }
 
-    /// Its data; null is empty.
+    /// Returns a znode's data and metadata. Null data is returned as empty.
     pub async fn get(&mut self, path: &str) -> Result<(Bytes, Stat), ClientError> {
         self.read(opcode::GET_DATA, path, |reader| Some((reader.bytes()?, reader.stat()?))).await
     }
 
-    /// Its metadata.
+    /// Returns a znode's metadata.
     pub async fn stat(&mut self, path: &str) -> Result<Stat, ClientError> {
         self.read(opcode::EXISTS, path, Reader::stat).await
     }
 
-    /// Its ACL.
+    /// Returns a znode's ACL.
     pub async fn acl(&mut self, path: &str) -> Result<Vec<Permission>, ClientError> {
         let take = |reader: &mut Reader| {
             reader.list(|reader| {
@@ -148,7 +153,8 @@ impl Client {
         self.call(opcode::GET_ACL, &|out| put_bytes(path.as_bytes(), out), take).await
     }
 
-    /// Replaces its ACL, if that has this version or that is -1.
+    /// Replaces a znode's ACL, and returns the new metadata. Fails unless `version` is the ACL's
+    /// current version or -1.
     pub async fn set_acl(
         &mut self,
         path: &str,
@@ -163,7 +169,8 @@ impl Client {
         self.call(opcode::SET_ACL, &put, Reader::stat).await
     }
 
-    /// Creates a persistent znode, and returns its path.
+    /// Creates a persistent znode, and returns its path. With `is_sequential`, the server appends a
+    /// sequence number to the path.
     pub async fn create(
         &mut self,
         path: &str,
@@ -180,7 +187,8 @@ impl Client {
         self.call(opcode::CREATE, &put, text).await
     }
 
-    /// Sets the data, if the znode has this version or that is -1.
+    /// Replaces a znode's data, and returns the new metadata. Fails unless `version` is the znode's
+    /// current version or -1.
     pub async fn set(
         &mut self,
         path: &str,
@@ -195,7 +203,8 @@ impl Client {
         self.call(opcode::SET_DATA, &put, Reader::stat).await
     }
 
-    /// Deletes a znode without children, if it has this version or that is -1.
+    /// Deletes a znode that has no children. Fails unless `version` is the znode's current version
+    /// or -1.
     pub async fn delete(&mut self, path: &str, version: i32) -> Result<(), ClientError> {
         let put = |out: &mut Vec<u8>| {
             put_bytes(path.as_bytes(), out);
@@ -210,7 +219,7 @@ impl Client {
         self.call(opcode::IMPORT, &|out| put_bytes(&bytes, out), |_| Some(())).await
     }
 
-    /// Ends the session. If that fails, it expires.
+    /// Closes the session. Errors are ignored, since the session then expires by its timeout.
     pub async fn close(mut self) {
         let _ = self.call(opcode::CLOSE_SESSION, &|_| (), |_| Some(())).await;
     }

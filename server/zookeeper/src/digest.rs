@@ -1,11 +1,11 @@
-//! The hashes in ids of the digest scheme: `USER:BASE64(HASH(USER:PASSWORD))`.
+//! The password hashes of the digest scheme, whose ids are `USER:BASE64(HASH(USER:PASSWORD))`.
 
 use std::str::FromStr;
 
 use aws_lc_rs::digest::{self, Algorithm};
 use base64::prelude::{BASE64_STANDARD, Engine};
 
-/// Their names in Java. The first is ZooKeeper's default.
+/// The supported hash algorithms, with their names in Java. The first is ZooKeeper's default.
 const ALGORITHMS: [(&str, &Algorithm); 7] = [
     ("SHA-1", &digest::SHA1_FOR_LEGACY_USE_ONLY),
     ("SHA-256", &digest::SHA256),
@@ -16,27 +16,28 @@ const ALGORITHMS: [(&str, &Algorithm); 7] = [
     ("SHA3-512", &digest::SHA3_512),
 ];
 
-/// The hash function of the digest scheme: `zookeeper.DigestAuthenticationProvider.digestAlg`.
+/// The hash algorithm of the digest scheme, which ZooKeeper configures with
+/// `zookeeper.DigestAuthenticationProvider.digestAlg`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DigestAlgorithm(usize);
 
 impl DigestAlgorithm {
-    /// Its name in Java.
+    /// Returns the algorithm's name in Java, such as `SHA-256`.
     pub fn name(self) -> &'static str {
         ALGORITHMS[self.0].0
     }
 
-    /// Whether the hash in an id has the length of this one's.
+    /// Whether the hash in a digest id has this algorithm's output length.
     pub fn fits(self, id: &str) -> bool {
         hash_len(id.as_bytes()).is_some_and(|len| Self::names_for(len).contains(&self.name()))
     }
 
-    /// The hash of `USER:PASSWORD`, as an id has it.
+    /// Returns the Base64-encoded hash of `USER:PASSWORD`, as it appears in a digest id.
     pub(crate) fn hash(self, credentials: &[u8]) -> String {
         BASE64_STANDARD.encode(digest::digest(ALGORITHMS[self.0].1, credentials))
     }
 
-    /// Those whose hashes have this many bytes.
+    /// Returns the names of the algorithms whose hashes have `len` bytes.
     pub(crate) fn names_for(len: usize) -> Vec<&'static str> {
         ALGORITHMS
             .iter()
@@ -49,7 +50,8 @@ impl DigestAlgorithm {
 impl FromStr for DigestAlgorithm {
     type Err = String;
 
-    /// Java also accepts names without the hyphen, such as `SHA1`, and in any case.
+    /// Parses an algorithm's name. Case and hyphens are ignored, because Java also accepts names
+    /// such as `sha1`.
     fn from_str(text: &str) -> Result<DigestAlgorithm, String> {
         let is_named = |(name, ..): &(&str, &Algorithm)| {
             name.replace('-', "").eq_ignore_ascii_case(&text.replace('-', ""))
@@ -60,7 +62,8 @@ impl FromStr for DigestAlgorithm {
     }
 }
 
-/// The length of the hash in an id; none if it has none.
+/// Returns the length in bytes of the decoded hash in a digest id, or `None` if the id has no hash
+/// in Base64.
 pub(crate) fn hash_len(id: &[u8]) -> Option<usize> {
     let (_, hash) = std::str::from_utf8(id).ok()?.split_once(':')?;
     BASE64_STANDARD.decode(hash).ok().map(|hash| hash.len())

@@ -1,11 +1,11 @@
 //! The ZooKeeper front end of [`tenure_service`]: the client protocol of ZooKeeper 3.10,
-//! authentication and the four-letter words. Also a small [`Client`], and the [`import`] of
-//! ZooKeeper's files.
+//! authentication and the four-letter words. The crate also has a small [`Client`], and the
+//! [`import`] of ZooKeeper's files.
 //!
-//! This crate translates. What a request does is decided by [`tenure_store::znodes`], and when by
-//! [`tenure_kv::zookeeper`], both of which the simulator runs.
+//! The front end only translates. [`tenure_store::znodes`] decides what a request does, and
+//! [`tenure_kv::zookeeper`] decides when it runs. The simulator runs both of those.
 //!
-//! What this crate does not know: etcd's API, keys, flags, the data directory.
+//! This crate does not know about etcd's API, keys, flags or the data directory.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
@@ -25,7 +25,8 @@ pub use permission::Permission;
 pub use server::{advertise, serve};
 pub use tenure_store::znodes::{Code, Scheme, Stat, is_valid_path};
 
-/// Decodes a request from any bytes, for the fuzzer. Returns the write, if it is one.
+/// Decodes a request from arbitrary bytes, for the fuzzer. Returns `None` if the frame has no
+/// complete header.
 #[doc(hidden)]
 pub fn decode_for_fuzzing(frame: &bytes::Bytes) -> Option<tenure_kv::zookeeper::Request> {
     let mut auth = auth::Auth::new(std::sync::Arc::new(Options::default()), None, None);

@@ -9,12 +9,12 @@ use tenure_store::znodes::Scheme;
 
 use crate::digest::{DigestAlgorithm, hash_len};
 
-/// Where ZooKeeper's clients connect: `tcp://host:port`, or `tls://host:port`.
+/// An address for ZooKeeper clients: `tcp://host:port` or `tls://host:port`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Address(Url);
 
 impl Address {
-    /// The address with the scheme `http` or `https`, as listeners take it.
+    /// Returns the address as an `http` or `https` URL, which is the form that listeners take.
     pub fn url(&self) -> &Url {
         &self.0
     }
@@ -23,7 +23,7 @@ impl Address {
 impl FromStr for Address {
     type Err = String;
 
-    /// Without a scheme, as in a connect string, it is `tcp`.
+    /// Parses an address. Without a scheme, as in a ZooKeeper connect string, `tcp` is assumed.
     fn from_str(text: &str) -> Result<Address, String> {
         let url = match text.trim().split_once("://").unwrap_or(("tcp", text.trim())) {
             ("tcp", address) => format!("http://{address}").parse().ok(),
@@ -41,36 +41,38 @@ impl fmt::Display for Address {
     }
 }
 
-/// The four-letter words that health checks and monitoring need. They reveal no paths and no
-/// session ids.
+/// The four-letter words that are allowed by default, which health checks and monitoring need. They
+/// reveal no paths and no session ids.
 pub const DEFAULT_WORDS: &str = "ruok,isro,srvr,stat,mntr,conf,envi";
 
-/// The settings. The defaults are ZooKeeper's, except that it allows no word but `srvr`.
+/// The settings of the ZooKeeper front end. The defaults are ZooKeeper's, except for the
+/// four-letter words, of which ZooKeeper allows only `srvr`.
 #[derive(Clone)]
 pub struct Options {
-    /// The shortest session timeout.
+    /// Minimum session timeout, in milliseconds.
     pub min_session_timeout_ms: u32,
-    /// The longest; not below the shortest.
+    /// Maximum session timeout, in milliseconds. It must not be below the minimum.
     pub max_session_timeout_ms: u32,
-    /// The longest request, without its length: `jute.maxbuffer`.
+    /// Maximum size of a request without its length prefix, like ZooKeeper's `jute.maxbuffer`.
     pub max_request_bytes: usize,
-    /// Whether each read is served as if it followed a sync.
+    /// Whether reads are linearizable, as if each followed a `sync`.
     pub are_reads_linearizable: bool,
-    /// The hash function of the digest scheme. All members need the same.
+    /// The hash algorithm of the digest scheme. It must be the same on all members.
     pub digest_algorithm: DigestAlgorithm,
-    /// The passwords of the users of SASL DIGEST-MD5, by name.
+    /// The passwords of the SASL DIGEST-MD5 users, by user name.
     pub sasl_users: BTreeMap<String, String>,
-    /// The id in the digest scheme that passes every ACL check.
+    /// The digest id of a super user, which passes every ACL check.
     pub super_digest: Option<String>,
-    /// The SASL users that pass every ACL check, besides `super`.
+    /// The SASL users that pass every ACL check, in addition to the user `super`.
     pub super_users: Vec<String>,
-    /// An id in the scheme `sasl` that stands for every SASL user in ACLs.
+    /// An id of the scheme `sasl` that, in an ACL, matches every authenticated SASL user.
     pub any_sasl_user: Option<String>,
-    /// If there are any, a connection must have an identity in one of these schemes.
+    /// The schemes of which a client must authenticate with at least one. If the list is empty,
+    /// authentication is optional.
     pub required_schemes: Vec<Scheme>,
-    /// The four-letter words that get a response, besides `srvr`; `*` stands for all.
+    /// The four-letter words that are allowed in addition to `srvr`. The entry `*` allows all.
     pub allowed_words: Vec<String>,
-    /// Whether clients can show certificates, so that ACLs may use the scheme `x509`.
+    /// Whether clients can present certificates, so that ACLs may use the scheme `x509`.
     pub has_certificates: bool,
 }
 
@@ -94,7 +96,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Whether a client can get an identity in this scheme.
+    /// Whether clients can authenticate with `scheme` under these settings.
     pub fn offers(&self, scheme: Scheme) -> bool {
         match scheme {
             Scheme::Digest | Scheme::Ip => true,
@@ -105,14 +107,19 @@ impl Options {
     }
 }
 
-/// Leaves out the passwords.
+/// Prints no fields, so that passwords are never logged.
 impl fmt::Debug for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Options").finish_non_exhaustive()
     }
 }
 
-/// Checks a value for [`Options::super_digest`]. A password in its place would match no client.
+/// Validates a value for [`Options::super_digest`].
+///
+/// # Errors
+///
+/// Fails unless `id` has the form `USER:BASE64(HASH(USER:PASSWORD))`. A plaintext password in place
+/// of the hash would match no client.
 pub fn super_digest(id: &str) -> Result<String, &'static str> {
     hash_len(id.as_bytes())
         .filter(|&len| !DigestAlgorithm::names_for(len).is_empty())
@@ -120,7 +127,12 @@ pub fn super_digest(id: &str) -> Result<String, &'static str> {
         .ok_or("expected USER:BASE64(HASH(USER:PASSWORD))")
 }
 
-/// The users in a JAAS file: the options `user_NAME="password"` of its section `Server`.
+/// Parses the text of a JAAS file, and returns the passwords by user name: the options
+/// `user_NAME="password"` in the section `Server`.
+///
+/// # Errors
+///
+/// Fails if a string or comment is not terminated, or if the section is missing or has no users.
 pub fn sasl_users(jaas: &str) -> Result<BTreeMap<String, String>, String> {
     let tokens = tokens(jaas)?;
     let section =

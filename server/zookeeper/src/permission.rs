@@ -1,4 +1,4 @@
-//! An ACL entry as people write it.
+//! The text form of an ACL entry.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,7 +13,7 @@ const LETTERS: [(char, i32); 5] = [
     ('a', perms::ADMIN),
 ];
 
-/// An ACL entry of any scheme. Its text is zkCli's: `SCHEME:ID:LETTERS`, as in
+/// An ACL entry of any scheme. Its text form is that of zkCli: `SCHEME:ID:LETTERS`, such as
 /// `world:anyone:cdrwa`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Permission {
@@ -25,7 +25,7 @@ pub struct Permission {
 impl FromStr for Permission {
     type Err = &'static str;
 
-    /// The id may contain colons.
+    /// Parses `SCHEME:ID:LETTERS`. The id may contain colons.
     fn from_str(text: &str) -> Result<Permission, &'static str> {
         let parse = || {
             let (scheme, rest) = text.split_once(':')?;

@@ -1,4 +1,4 @@
-//! What a connection has proved about its client, and the ACLs that it may set.
+//! Authentication of a connection's client, and validation of the ACLs that the client sets.
 
 mod sasl;
 
@@ -13,30 +13,32 @@ use tenure_store::znodes::{Acl, AclEntry, Code, Identity, Scheme, parse_network}
 use crate::options::Options;
 use crate::wire::jute::RawAclEntry;
 
-/// The memory for the identities of a connection: enough for 3,000 digests. They are part of each
-/// of its entries.
+/// Maximum memory for the identities of one connection, enough for 3,000 digests. The identities
+/// are part of every log entry that the connection proposes.
 const MAX_IDENTITIES_BYTES: usize = 256 << 10;
-/// The most that an encoded ACL entry takes besides its id.
+/// Maximum size of an encoded ACL entry in bytes, excluding its id.
 const ENTRY_BYTES: usize = 10;
 
-/// The SASL user that passes every check, as in ZooKeeper.
+/// The name of the SASL user that passes every ACL check, as in ZooKeeper.
 const SASL_SUPERUSER: &str = "super";
 
-/// The state of authentication. It belongs to the connection: after a reconnect the client
-/// authenticates again.
+/// The authentication state of one connection. It does not belong to the session: a client
+/// authenticates again after it reconnects.
 pub(crate) struct Auth {
     options: Arc<Options>,
-    /// Sorted.
+    /// The client's identities, sorted.
     identities: Arc<[Identity]>,
-    /// Of the SASL challenge that was sent.
+    /// The nonce of the SASL challenge that awaits the client's response.
     nonce: Option<String>,
-    /// An identity that only serves ACL checks: [`Options::any_sasl_user`], unless the client is
-    /// that very user.
+    /// The identity in `identities` that counts only for ACL checks, because the client has not
+    /// authenticated as that user: [`Options::any_sasl_user`], unless that is the client's own
+    /// name.
     implied: Option<Identity>,
 }
 
 impl Auth {
-    /// For a client at this address, with a verified certificate of this subject.
+    /// Creates the state for a new connection, from the client's IP address and the subject of its
+    /// verified certificate.
     pub(crate) fn new(
         options: Arc<Options>,
         address: Option<IpAddr>,
@@ -55,41 +57,45 @@ impl Auth {
         }
     }
 
-    /// The client's identities. The allocation stays the same until one is added.
+    /// Returns the client's identities. The `Arc` is replaced only when an identity is added.
     pub(crate) fn identities(&self) -> &Arc<[Identity]> {
         &self.identities
     }
 
-    /// The memory of the identities.
+    /// Returns the memory that the identities use, in bytes.
     pub(crate) fn size_bytes(&self) -> usize {
         self.identities.iter().map(|identity| size_of::<Identity>() + identity.id.len()).sum()
     }
 
-    /// By how much the scheme `auth` may enlarge the ACLs of one request. ZooKeeper's servers
-    /// exchange at most twice `jute.maxbuffer`.
+    /// Returns the maximum number of bytes by which the scheme `auth` may expand the ACLs of one
+    /// request. ZooKeeper has a limit too: its servers exchange packets of at most twice
+    /// `jute.maxbuffer`.
     pub(crate) fn max_expansion_bytes(&self) -> usize {
         self.options.max_request_bytes + (4 << 20)
     }
 
+    /// Returns the client's identities, except for the implied one.
     fn proved(&self) -> impl Iterator<Item = &Identity> + Clone {
         self.identities.iter().filter(|identity| self.implied.as_ref() != Some(identity))
     }
 
-    /// Whether the client may send anything but its credentials.
+    /// Whether the client has authenticated with a required scheme, or none is required. Until then
+    /// it may send only authentication requests.
     pub(crate) fn is_admitted(&self) -> bool {
         let required = &self.options.required_schemes;
         required.is_empty()
             || self.identities.iter().any(|identity| required.contains(&identity.scheme))
     }
 
-    /// Each identity's scheme and user name.
+    /// Returns the scheme and user name of each identity that the client has authenticated.
     pub(crate) fn users(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
         self.proved().map(|Identity { scheme, id }| {
             (scheme.name(), if *scheme == Scheme::Digest { user_of(id) } else { &id[..] })
         })
     }
 
-    /// An auth request. Any password is accepted: it only yields another id.
+    /// Handles an auth request. The digest scheme accepts any password: a wrong one just yields an
+    /// id that matches no ACL.
     pub(crate) fn add(&mut self, scheme: &[u8], credentials: &[u8]) -> Result<(), Code> {
         match Scheme::named(scheme) {
             Some(Scheme::Digest) => {
@@ -101,7 +107,7 @@ impl Auth {
                 }
                 self.insert(Scheme::Digest, id)
             }
-            // The connection has these from its beginning.
+            // The connection has had these identities since it was opened.
             Some(scheme @ (Scheme::Ip | Scheme::X509))
                 if self.identities.iter().any(|it| it.scheme == scheme) =>
             {
@@ -111,8 +117,10 @@ impl Auth {
         }
     }
 
-    /// Takes the client's next SASL token, and returns the server's. As in ZooKeeper, there is none
-    /// if SASL is not set up: the client decides whether to go on without it.
+    /// Processes the client's next SASL token, and returns the server's token.
+    ///
+    /// As in ZooKeeper, there is no token if SASL is not configured: the client then decides
+    /// whether to continue without it.
     pub(crate) fn step_sasl(&mut self, token: &[u8]) -> Result<Option<Vec<u8>>, Code> {
         if !self.options.offers(Scheme::Sasl) {
             return Ok(None);
@@ -125,7 +133,8 @@ impl Auth {
     fn step_digest_md5(&mut self, token: &[u8]) -> Option<Vec<u8>> {
         let Some(nonce) = self.nonce.take() else {
             let mut random = [0; 24];
-            // A client that begins with a token uses another mechanism.
+            // In DIGEST-MD5 the server speaks first, so a client that starts with a token uses
+            // another mechanism.
             getrandom::fill(&mut random).ok().filter(|()| token.is_empty())?;
             return Some(sasl::challenge(self.nonce.insert(BASE64_STANDARD.encode(random))));
         };
@@ -152,9 +161,11 @@ impl Auth {
         Ok(())
     }
 
-    /// The ACL to store for one in a request; none if that is invalid. Duplicates are dropped, and
-    /// then each entry of the scheme `auth` is replaced by one for each identity that the client
-    /// has authenticated. That uses up `room_bytes`.
+    /// Converts the ACL in a request to the ACL to store. Returns `None` if the ACL is invalid.
+    ///
+    /// Duplicates are dropped. Then each entry of the scheme `auth` is replaced by one entry for
+    /// each identity that the client has authenticated. The size of these entries is subtracted
+    /// from `room_bytes`, and the ACL is invalid if they do not fit.
     pub(crate) fn resolve(&self, entries: &[RawAclEntry], room_bytes: &mut usize) -> Option<Acl> {
         let mut resolved = Vec::new();
         let mut seen = BTreeSet::new();
@@ -186,7 +197,7 @@ impl Auth {
             Scheme::World => text == "anyone",
             Scheme::Digest => text.trim_end_matches(':').matches(':').count() == 1,
             Scheme::Ip => parse_network(id).is_some(),
-            // No client could ever match them otherwise.
+            // These schemes must be configured, or no client could ever match the entry.
             Scheme::Sasl => self.options.offers(scheme) && is_principal(text),
             Scheme::X509 => self.options.offers(scheme) && text.contains('='),
             Scheme::Super => false,
@@ -194,8 +205,8 @@ impl Auth {
     }
 }
 
-/// ZooKeeper takes any name without a realm, and otherwise `primary@REALM` or
-/// `primary/instance@REALM`.
+/// Whether ZooKeeper accepts `id` as a SASL principal: any name without a realm, `primary@REALM`,
+/// or `primary/instance@REALM`.
 fn is_principal(id: &str) -> bool {
     id.split_once('@')
         .is_none_or(|(name, realm)| name.matches('/').count() <= 1 && !realm.contains(['/', '@']))

@@ -1,20 +1,20 @@
-//! The server's side of SASL DIGEST-MD5 (RFC 2831), without a security layer: ZooKeeper uses none.
+//! The server side of SASL DIGEST-MD5 (RFC 2831). There is no security layer, as in ZooKeeper.
 
 use std::collections::BTreeMap;
 
 use md5::{Digest, Md5};
 
-/// The RFC's limit for the client's response.
+/// The size limit for the client's response, from RFC 2831.
 const MAX_TOKEN_BYTES: usize = 4096;
 
-/// The first token. The realm is the one that ZooKeeper's clients expect.
+/// Returns the server's initial challenge, with the realm that ZooKeeper's clients expect.
 pub(super) fn challenge(nonce: &str) -> Vec<u8> {
     format!(r#"realm="zk-sasl-md5",nonce="{nonce}",qop="auth",charset=utf-8,algorithm=md5-sess"#)
         .into_bytes()
 }
 
-/// Checks the client's response. Returns the user, and the token that proves that the server knows
-/// the password too.
+/// Verifies the client's response to the challenge with `nonce`. On success, returns the user's
+/// name and the token which proves that the server knows the password too.
 pub(super) fn verify(
     token: &[u8],
     nonce: &str,
@@ -42,17 +42,18 @@ pub(super) fn verify(
         let request = Md5::digest(format!("{method}:{uri}"));
         format!("{:x}", Md5::digest(format!("{key:x}:{nonce}:00000001:{cnonce}:auth:{request:x}")))
     };
-    // The nonce is used once, so the time of this comparison reveals nothing of use.
+    // The nonce is used only once, so the timing of this comparison reveals nothing useful.
     (get("response")? == sign("AUTHENTICATE"))
         .then(|| (user.to_owned(), format!("rspauth={}", sign("")).into_bytes()))
 }
 
-/// Text is hashed as ISO 8859-1 if it can be (§2.1.2.1).
+/// Encodes text for hashing: as ISO 8859-1 if possible, and otherwise as UTF-8 (RFC 2831 §2.1.2.1).
 fn latin1(text: &str) -> Vec<u8> {
     text.chars().map(|c| u8::try_from(c).ok()).collect::<Option<_>>().unwrap_or_else(|| text.into())
 }
 
-/// The pairs `name=value` or `name="value"`, separated by commas; none if a name is repeated.
+/// Parses comma-separated pairs `name=value` or `name="value"`. Returns `None` if a name is
+/// repeated or a quote is not closed.
 fn directives(mut text: &str) -> Option<BTreeMap<String, String>> {
     let mut directives = BTreeMap::new();
     while let Some((name, rest)) = text.trim_start_matches([',', ' ']).split_once('=') {
@@ -77,7 +78,7 @@ fn directives(mut text: &str) -> Option<BTreeMap<String, String>> {
 mod tests {
     use super::*;
 
-    /// The values are those of the example in §4.
+    /// Checks the verification against the example in RFC 2831 §4.
     #[test]
     fn the_right_password_is_accepted_for_its_own_nonce() {
         let token = br#"charset=utf-8,username="chris",realm="elwood.innosoft.com",nonce="OA6MG9tEQGm2hh",nc=00000001,

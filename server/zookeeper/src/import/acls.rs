@@ -1,4 +1,4 @@
-//! Imported ACLs that no client can satisfy, or only with certain flags.
+//! Warnings about imported ACLs that no client can match, or that need certain flags.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,13 @@ use tenure_store::znodes::{AclEntry, Record, Scheme, parse_network, perms};
 
 use crate::digest::{DigestAlgorithm, hash_len};
 
-/// Takes the place of the hash in the id that stands for one of an unknown scheme.
+/// The suffix, in place of a hash, of a digest id that represents an id of an unknown scheme.
 const UNSUPPORTED: &[u8] = b":unsupported";
 
-/// An id of a custom authentication provider becomes a digest id that no password matches,
-/// `SCHEME/ID:unsupported`. Its znode stays protected, and the operator can see for whom it was.
+/// Converts an imported ACL id to a scheme that Tenure knows.
+///
+/// An id of a custom authentication provider becomes the digest id `SCHEME/ID:unsupported`, which
+/// no password matches. The znode stays protected, and the operator can see whom the entry was for.
 pub(super) fn known_id(scheme: &[u8], id: &Bytes) -> (Scheme, Bytes) {
     if let Some(scheme) = Scheme::named(scheme) {
         return (scheme, id.clone());
@@ -21,7 +23,8 @@ pub(super) fn known_id(scheme: &[u8], id: &Bytes) -> (Scheme, Bytes) {
     (Scheme::Digest, user.chain(UNSUPPORTED.iter().copied()).collect())
 }
 
-/// Why a client of a cluster with the default flags cannot match an entry; none if it can.
+/// Describes why no client can match an ACL entry on a cluster with the default flags. Returns
+/// `None` if a client can match it.
 fn obstacle(entry: &AclEntry<'_>) -> Option<String> {
     let text = match entry.scheme {
         Scheme::World => return None,
@@ -50,8 +53,8 @@ fn obstacle(entry: &AclEntry<'_>) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// One warning for each obstacle that keeps clients from a permission, with the number of znodes
-/// and the first of them.
+/// Returns one warning for each kind of unmatchable ACL entry that leaves a permission unavailable
+/// to clients. A warning has the number of affected znodes and the first one's path.
 pub(super) fn warnings<'a>(records: impl Iterator<Item = &'a Record>) -> Vec<String> {
     let mut found = BTreeMap::<String, (usize, &Bytes)>::new();
     for Record { path, acl, .. } in records {

@@ -1,4 +1,4 @@
-//! ZooKeeper's tree, as its files describe it.
+//! The state of a ZooKeeper server, as reconstructed from its files.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,32 +12,36 @@ use tenure_store::znodes::{
 use super::acls;
 use crate::wire::jute::RawAclEntry;
 
-/// The owner field of a container, and the top byte of that of a TTL node.
+/// The value of the owner field that marks a container znode.
 const CONTAINER_OWNER: i64 = i64::MIN;
+/// The top byte of the owner field that marks a TTL znode. The low bits hold the TTL.
 const TTL_OWNER: i64 = -1 << 56;
 
-/// The state of a server.
+/// The znodes and sessions of a ZooKeeper server, as read from its snapshot and transaction log.
 #[derive(Default)]
 pub struct Database {
-    /// Its last transaction.
+    /// The zxid of the server's last transaction.
     pub last_zxid: i64,
-    /// Whether its files have a digest of the final tree, which has matched. ZooKeeper writes one
-    /// since 3.6.
+    /// Whether the files contain a digest of the final tree, and that digest matches. ZooKeeper
+    /// writes digests since 3.6.
     pub is_verified: bool,
-    /// What the operator should know.
+    /// Warnings for the operator about the files or their content.
     pub warnings: Vec<String>,
-    /// The beginning of its last epoch.
+    /// The zxid at which the server's last epoch begins. Clients may have seen it even if the epoch
+    /// has no transaction.
     pub(super) seen_zxid: i64,
     pub(super) nodes: BTreeMap<Bytes, Record>,
-    /// By session and path. It may name znodes that are gone.
+    /// The session id and path of each ephemeral znode. The set may also contain znodes that no
+    /// longer exist.
     pub(super) ephemerals: BTreeSet<(i64, Bytes)>,
-    /// The timeouts of the open sessions.
+    /// The timeouts of the open sessions, by session id.
     pub(super) timeouts_ms: BTreeMap<i64, u32>,
-    /// The longest of any session, for owners whose own is not in the files.
+    /// The longest timeout of any session. It is used for owners of ephemeral znodes whose own
+    /// timeout is not in the files.
     pub(super) max_timeout_ms: u32,
-    /// The digest after the last transaction that changed anything.
+    /// The tree digest that ZooKeeper recorded after the last transaction that changed anything.
     pub(super) digest: Option<i64>,
-    /// The snapshot contains changes up to this zxid.
+    /// The highest zxid whose changes the fuzzy snapshot may contain.
     pub(super) snapshot_end: i64,
 }
 
@@ -70,7 +74,7 @@ pub(super) fn acl_of(entries: &[RawAclEntry]) -> Acl {
 }
 
 impl Database {
-    /// How many znodes it has.
+    /// Returns the number of znodes.
     pub fn node_count(&self) -> usize {
         self.nodes.len()
     }
@@ -88,7 +92,7 @@ impl Database {
         self.max_timeout_ms = self.max_timeout_ms.max(timeout_ms);
     }
 
-    /// The sessions that own znodes, with their timeouts.
+    /// Returns the id and timeout of each session that owns ephemeral znodes.
     pub(super) fn owners(&self) -> Vec<(i64, u32)> {
         let owner = |record: &Record| {
             if let Kind::Ephemeral(id) = record.meta.kind { Some(id) } else { None }
@@ -100,13 +104,20 @@ impl Database {
             .collect()
     }
 
-    /// There is no log to complete a fuzzy snapshot. ZooKeeper starts with it as it is.
+    /// Accepts a fuzzy snapshot as the final state, when there is no log to complete it. ZooKeeper
+    /// also starts from such a snapshot as it is.
     pub(super) fn end_with_snapshot(&mut self) {
         let zxids = self.nodes.values().flat_map(|record| [record.meta.mzxid, record.meta.pzxid]);
         self.last_zxid = zxids.fold(self.last_zxid.max(self.snapshot_end), i64::max);
     }
 
-    /// Checks that the result is a tree, and the one that ZooKeeper had.
+    /// Checks that the znodes form a tree that matches ZooKeeper's digest, and adds warnings about
+    /// ACLs and quotas.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log ends before the snapshot does, if a znode has an invalid path or no parent,
+    /// or if the digest differs although all paths are ASCII.
     pub fn verify(&mut self) -> Result<(), String> {
         if self.last_zxid < self.snapshot_end {
             return Err(format!(
@@ -132,8 +143,8 @@ impl Database {
         Ok(())
     }
 
-    /// ZooKeeper's digest covers the paths in the default charset of its JVM, which the files do
-    /// not name.
+    /// Compares the tree with ZooKeeper's digest. The digest covers the paths in the default
+    /// charset of the JVM, which the files do not record, so the common charsets are tried.
     fn verify_digest(&mut self) -> Result<(), String> {
         let Some(expected) = self.digest else { return Ok(()) };
         let counted =
@@ -161,8 +172,8 @@ impl Database {
     }
 }
 
-/// The usual default charsets. ASCII is that of a JVM before Java 18 under `LC_ALL=C`, as in many
-/// containers.
+/// The common default charsets of a JVM. ASCII is the default before Java 18 under `LC_ALL=C`, as
+/// in many containers.
 #[derive(Clone, Copy)]
 enum Charset {
     Utf8,
@@ -171,7 +182,8 @@ enum Charset {
 }
 
 impl Charset {
-    /// Java writes a question mark for a character that the charset lacks.
+    /// Encodes a path in this charset. As in Java, a character that the charset lacks becomes a
+    /// question mark.
     fn encode(self, path: &[u8]) -> Cow<'_, [u8]> {
         let last = match self {
             Charset::Utf8 => return path.into(),
@@ -185,7 +197,7 @@ impl Charset {
     }
 }
 
-/// What a znode adds to ZooKeeper's digest.
+/// Returns a znode's checksum. ZooKeeper's tree digest is the sum of these checksums.
 fn checksum(Record { path, data, meta, .. }: &Record, charset: Charset) -> i64 {
     let &Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children } =
         meta;

@@ -1,4 +1,4 @@
-//! A file of the transaction log.
+//! Replays a file of ZooKeeper's transaction log.
 //!
 //! ```text
 //! log    = "ZKLG" 2 db_id (adler32 length record "B")… zeros
@@ -15,7 +15,7 @@ use crate::wire::opcode;
 
 const HEADER_BYTES: usize = 16;
 
-/// What all operations of a transaction share.
+/// The header of a transaction, which applies to all its operations.
 #[derive(Clone, Copy)]
 struct Header {
     session: i64,
@@ -24,9 +24,16 @@ struct Header {
 }
 
 impl Database {
-    /// Applies the transactions of a file that come after the last one. Returns false if the file
-    /// ends within a record, as a crash leaves it, or without padding, as a partial copy or large
-    /// records do.
+    /// Applies the transactions in a log file that come after `last_zxid`, and returns whether the
+    /// file is complete.
+    ///
+    /// The result is `false` if the file ends within a record, as after a crash, or if it lacks the
+    /// padding of zeros, as after a partial copy or with large records.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is not a transaction log, if a record is damaged or of an unknown type, or
+    /// if transactions are missing.
     pub fn replay(&mut self, mut bytes: Bytes) -> Result<bool, String> {
         // A crash may also leave a file without a header.
         if bytes.len() < HEADER_BYTES || bytes.iter().all(|&byte| byte == 0) {
@@ -45,7 +52,7 @@ impl Database {
                 (Some(record), Some(true))
                     if checksum == Some(adler2::adler32_slice(&record).into()) =>
                 {
-                    // A copy, so that a znode does not keep the whole file in memory.
+                    // The record is copied, so that a znode does not keep the whole file in memory.
                     self.apply_record(Reader(Bytes::copy_from_slice(&record)))?;
                 }
                 // ZooKeeper pads its files with zeros.
@@ -68,14 +75,14 @@ impl Database {
         if zxid < last {
             return Ok(());
         }
-        // Each epoch counts from 1.
+        // The counter in the low 32 bits of a zxid restarts at 1 in each epoch.
         if zxid != last && zxid - 1 != last && zxid as u32 > 1 {
             return Err(format!(
                 "the transactions between zxid {last:#x} and {zxid:#x} are missing"
             ));
         }
-        // The snapshot has its own last transaction already, but may lack the digest that follows
-        // the body.
+        // The snapshot already contains its own last transaction, but may lack the digest that
+        // follows the body. So that transaction is parsed into a scratch database.
         let target = if zxid == last { &mut Database::default() } else { &mut *self };
         target
             .apply(Header { session, zxid, time_ms }, kind, &mut reader)
@@ -89,7 +96,8 @@ impl Database {
         Ok(())
     }
 
-    /// None if the body is malformed.
+    /// Applies the body of a transaction. Returns `None` if the body is malformed, and an error if
+    /// its type is unknown.
     fn apply(
         &mut self,
         header: Header,
@@ -121,7 +129,8 @@ impl Database {
             }
             opcode::MULTI => {
                 let ops = reader.list(|reader| Some((reader.int()?, reader.bytes()?)))?;
-                // A failed multi is logged with the operations before the failure.
+                // A failed multi has no effect, although the log has its operations before the
+                // failure.
                 if ops.iter().all(|(kind, _)| *kind != opcode::ERROR) {
                     for (kind, body) in ops {
                         if let Err(why) = (kind != opcode::MULTI)
@@ -146,7 +155,8 @@ impl Database {
         Some(Ok(()))
     }
 
-    /// If the snapshot has the znode already, all its later changes are in the log too.
+    /// Applies a create transaction. If the fuzzy snapshot already has the znode, it is
+    /// overwritten: all its later changes are in the log too.
     fn create(&mut self, header: Header, opcode: i32, reader: &mut Reader) -> Option<()> {
         let path = reader.bytes()?;
         let data = reader.nullable()?;
@@ -195,8 +205,8 @@ impl Database {
 
     fn close_session(&mut self, header: Header, reader: &mut Reader) -> Option<()> {
         self.timeouts_ms.remove(&header.session);
-        // The list of znodes is optional. The digest alone begins with its version and has 12
-        // bytes; a list with two paths is longer.
+        // The list of znodes is optional. A digest without a list has 12 bytes and begins with its
+        // version, 2. A list that begins with 2 has two paths, and is longer.
         let has_list = !reader.0.is_empty()
             && (reader.0.len() != 12 || !reader.0.starts_with(&DIGEST_VERSION.to_be_bytes()));
         let mut paths = if has_list { reader.list(Reader::bytes)? } else { Vec::new() };

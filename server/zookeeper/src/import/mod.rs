@@ -1,8 +1,8 @@
 //! Reads the files of a stopped ZooKeeper server, and loads its tree into a running cluster.
 //!
-//! A snapshot is *fuzzy*: it was written while the tree changed. So the log is replayed from the
-//! zxid in the snapshot's name, and each transaction sets its final values, whether or not the
-//! snapshot has them already.
+//! A ZooKeeper snapshot is *fuzzy*: it was written while the tree changed. So the log is replayed
+//! from the zxid in the snapshot's file name. Each transaction sets absolute values, so it does not
+//! matter whether the snapshot already contains it.
 
 mod acls;
 mod database;
@@ -18,24 +18,24 @@ use tenure_store::znodes::{Code, ImportStep, MAX_SESSIONS, QUOTA_PATH, Record};
 pub use self::database::Database;
 use crate::client::{Client, ClientError};
 
-/// How many bytes of znodes one request has; a single one may be larger.
+/// Maximum size of the znodes in one import request. A request with a single znode may be larger.
 const CHUNK_BYTES: usize = 128 << 10;
-/// How many sessions one request has.
+/// Maximum number of sessions in one import request.
 const CHUNK_SESSIONS: usize = 4096;
 const SNAPPY_MAGIC: &[u8] = b"\x82SNAPPY\0";
 
-/// Why an import has failed. The cluster is unchanged.
+/// An error of an import. The cluster is unchanged, or is restored when the importing session ends.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     /// A file or a directory is missing, unreadable or damaged.
     #[error("{}: {why}", path.display())]
     File {
-        /// Which.
+        /// The path of the file or directory.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         why: String,
     },
-    /// The cluster has refused it, or the connection has failed.
+    /// The cluster has rejected the import, or the connection has failed.
     #[error("{0}")]
     Cluster(String),
 }
@@ -44,7 +44,8 @@ fn error_at(path: &Path, why: &dyn ToString) -> ImportError {
     ImportError::File { path: path.to_owned(), why: why.to_string() }
 }
 
-/// The files `PREFIX.ZXID` in a directory or in its `version-2`, ascending.
+/// Lists the files named `PREFIX.ZXID` by ascending zxid, in the subdirectory `version-2` if it
+/// exists and otherwise in `directory`.
 fn list(directory: &Path, prefix: &str) -> Result<Vec<(i64, PathBuf)>, ImportError> {
     let directory = Some(directory.join("version-2"))
         .filter(|it| it.is_dir())
@@ -67,10 +68,10 @@ fn list(directory: &Path, prefix: &str) -> Result<Vec<(i64, PathBuf)>, ImportErr
     Ok(files)
 }
 
-/// The stream of snappy-java, which is not Snappy's own framing: its magic number, two versions,
-/// and blocks with their lengths.
+/// Decompresses a stream in snappy-java's format, which differs from Snappy's own framing: a magic
+/// number, two version numbers, and length-prefixed blocks.
 fn decompress_snappy(stream: &[u8]) -> Option<Vec<u8>> {
-    /// Three bytes stand for 64 at most.
+    /// An upper bound on Snappy's compression ratio: 3 bytes expand to at most 64.
     const MAX_RATIO: usize = 22;
     let mut rest = stream.get(SNAPPY_MAGIC.len() + 8..)?;
     let mut out = Vec::new();
@@ -96,8 +97,13 @@ fn read_snapshot(path: &Path, zxid: i64) -> Result<Database, String> {
     Database::from_snapshot(&bytes.into(), zxid)
 }
 
-/// Reads the newest intact snapshot in `data_dir` and the log after it, which is in `log_dir`, and
+/// Reads the newest intact snapshot in `data_dir`, replays the transaction log in `log_dir`, and
 /// verifies ZooKeeper's digest.
+///
+/// # Errors
+///
+/// Returns [`ImportError::File`] if a needed file is missing, unreadable or damaged, or if the
+/// resulting tree fails [`Database::verify`].
 pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
     let mut found = None;
     let mut skipped = Vec::new();
@@ -111,8 +117,9 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
         }
     }
     let logs = list(log_dir, "log.")?;
-    // ZooKeeper 3.4 takes no snapshot at its first start. The log of an ensemble begins in the
-    // epoch of its first write.
+    // ZooKeeper 3.4 takes no snapshot at its first start, so a log that begins with the first
+    // transaction of an epoch is accepted alone. The log of an ensemble begins in the epoch of its
+    // first write.
     if let Some(&(first, _)) = logs.first().filter(|(zxid, _)| found.is_none() && *zxid as u32 == 1)
     {
         let database = found.insert(Database::default());
@@ -140,13 +147,14 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
         database.warnings.push(error_at(log_dir, &why).to_string());
         database.end_with_snapshot();
     }
-    // The last file that begins before the snapshot may go on after it.
+    // The last file that begins before the snapshot may contain transactions after the snapshot.
     for (_, path) in
         &logs[logs.iter().rposition(|(zxid, _)| *zxid <= database.last_zxid).unwrap_or(0)..]
     {
         let bytes = fs::read(path).map_err(|error| error_at(path, &error))?;
         let is_complete = database.replay(bytes.into()).map_err(|why| error_at(path, &why))?;
-        // What an earlier file lacks shows as a gap, or in the digest.
+        // Only the last file needs a warning: a loss in an earlier file shows as a gap or in the
+        // digest.
         if !is_complete && logs.last().is_some_and(|(_, last)| last == path) {
             database.warnings.push(format!(
                 "{}: the file may be incomplete; compare the last zxid with that of the server",
@@ -160,7 +168,7 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
         }
         database.warnings.push(format!("{error}; used an older snapshot and the log"));
     }
-    // After an election clients see the zxid of the new epoch, also if it has no transaction.
+    // After an election, clients see the zxid of the new epoch even if it has no transaction.
     for name in
         ["currentEpoch", "acceptedEpoch", "version-2/currentEpoch", "version-2/acceptedEpoch"]
     {
@@ -173,8 +181,14 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
     Ok(database)
 }
 
-/// Loads the tree into a cluster whose own is empty and has no other sessions. If it fails, ending
-/// the client's session undoes it.
+/// Loads the znodes and their sessions into a running cluster. After a failure, ending the client's
+/// session undoes the partial import.
+///
+/// # Errors
+///
+/// Returns [`ImportError::Cluster`] if the cluster already has znodes or other sessions, if the
+/// client lacks the permission ADMIN on `/`, if the data exceeds the cluster's limits, or if the
+/// connection fails.
 pub async fn load(database: &Database, client: &mut Client) -> Result<(), ImportError> {
     let explain = |error: ClientError| {
         let code =
@@ -215,8 +229,8 @@ pub async fn load(database: &Database, client: &mut Client) -> Result<(), Import
     };
     let mut chunk = Vec::new();
     let mut bytes = 0;
-    // A path sorts before all that begin with it, so parents come first. The root comes last:
-    // undoing an import does not undo its ACL.
+    // A path sorts before all paths that begin with it, so parents come first. The root is sent
+    // last, because undoing an import does not restore the root's ACL.
     let root = database.nodes.values().take(1);
     let others = database.nodes.values().skip(1);
     for record in others.filter(|record| !is_quota(record)).chain(root) {

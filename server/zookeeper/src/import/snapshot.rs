@@ -1,8 +1,10 @@
-//! A snapshot file.
+//! Reads a ZooKeeper snapshot file.
 //!
 //! ```text
-//! snapshot = "ZKSN" 2 db_id [session timeout] [key [ACL]] node… "/" seal (zxid version digest seal (last_zxid seal)?)?
-//! node     = path data acl_key czxid mzxid ctime mtime version created_children aversion owner pzxid
+//! snapshot = "ZKSN" 2 db_id [session timeout] [key [ACL]] node… "/" seal
+//!            (zxid version digest seal (last_zxid seal)?)?
+//! node     = path data acl_key czxid mzxid ctime mtime version created_children aversion owner
+//!            pzxid
 //! seal     = adler32_of_all_before "/"
 //! ```
 
@@ -14,15 +16,19 @@ use tenure_store::znodes::{Acl, Meta, Record};
 use super::database::{Database, acl_of, kind_of};
 use crate::wire::jute::Reader;
 
-/// The way of computing the digest that this importer knows.
+/// The version of ZooKeeper's digest algorithm that this importer can verify.
 pub(super) const DIGEST_VERSION: i32 = 2;
-/// The key of the open ACL.
+/// The ACL key that stands for the open ACL, `world:anyone` with all permissions.
 const OPEN_ACL: i64 = -1;
 
 pub(super) const DAMAGED: &str = "the snapshot is truncated or damaged";
 
 impl Database {
-    /// The state in a snapshot file whose name has this zxid.
+    /// Parses an uncompressed snapshot file. `zxid` is the zxid in the file's name.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is not a snapshot of a supported version, or is truncated or damaged.
     pub fn from_snapshot(bytes: &Bytes, zxid: i64) -> Result<Database, String> {
         if !bytes.starts_with(b"ZKSN\0\0\0\x02") {
             return Err("not a ZooKeeper snapshot, or an unsupported version".to_owned());
@@ -46,8 +52,8 @@ impl Database {
         }
         check_seal(bytes, reader)?;
         for (key, mut record) in records {
-            // The ACLs are written first. A znode with a newer one gets it from the log; until then
-            // it permits nothing.
+            // The ACL table is written before the znodes, so it may lack a znode's ACL. The log
+            // then supplies that ACL, and until then the znode permits nothing.
             let closed = || acl_of(&[(0, "world".into(), "anyone".into())]);
             record.acl = acls.get(&key).cloned().unwrap_or_else(closed);
             database.insert(record);
@@ -60,7 +66,8 @@ impl Database {
             };
             check_seal(bytes, reader)?;
             database.snapshot_end = at;
-            // With zxid 0 there is none. At a later one, the log has a later one too.
+            // A zxid of 0 means that there is no digest. If the digest is for a later zxid than the
+            // snapshot's, the log has a digest too.
             database.digest =
                 (at != 0 && at == zxid && version == DIGEST_VERSION).then_some(digest);
         }
@@ -68,7 +75,8 @@ impl Database {
     }
 }
 
-/// A znode, and the key of its ACL.
+/// Reads the fields of the znode at `path`. Returns the key of its ACL, and its record without the
+/// ACL.
 fn node(path: Bytes, reader: &mut Reader) -> Option<(i64, Record)> {
     let data = reader.nullable()?;
     let key = reader.long()?;
@@ -86,6 +94,7 @@ fn node(path: Bytes, reader: &mut Reader) -> Option<(i64, Record)> {
     Some((key, Record { path, data, acl: Acl::default(), meta }))
 }
 
+/// Reads a seal, and verifies its checksum over all preceding bytes of the file.
 fn check_seal(file: &[u8], reader: &mut Reader) -> Result<(), &'static str> {
     let checksum = adler2::adler32_slice(&file[..file.len() - reader.0.len()]);
     if reader.long() == Some(checksum.into()) && reader.bytes().is_some() {

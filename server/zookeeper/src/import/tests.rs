@@ -1,5 +1,5 @@
-//! Which sets of files can be imported. `tests/zookeeper/run` has the same cases with the files of
-//! real servers.
+//! Tests of which sets of files can be imported. `tests/zookeeper/run` has the same cases with the
+//! files of real servers.
 
 use tempfile::TempDir;
 
@@ -16,8 +16,8 @@ fn seal(file: &mut Vec<u8>) {
     );
 }
 
-/// A snapshot without sessions, whose znodes have no data and a Stat of zeros; with a digest, and
-/// the zxid that it belongs to.
+/// Builds a snapshot file without sessions, whose znodes have empty data and a Stat of zeros.
+/// `digest` is an optional pair of a zxid and the tree digest at that zxid.
 fn snapshot(paths: &[&str], digest: Option<(i64, i64)>) -> Vec<u8> {
     let mut file = [&b"ZKSN\0\0\0\x02"[..], &[0; 16]].concat();
     for path in [""].iter().chain(paths) {
@@ -34,7 +34,8 @@ fn snapshot(paths: &[&str], digest: Option<(i64, i64)>) -> Vec<u8> {
     file
 }
 
-/// A log of transactions from a zxid on: their sessions, types and bodies.
+/// Builds a log file that starts at `first_zxid`. Each transaction is given as its session id, type
+/// and body.
 fn log(first_zxid: i64, transactions: &[(i64, i32, Vec<u8>)]) -> Vec<u8> {
     let mut file = [&b"ZKLG\0\0\0\x02"[..], &[0; 8]].concat();
     for (zxid, (session, kind, body)) in (first_zxid..).zip(transactions) {

@@ -10,25 +10,26 @@ use super::config_node::{self, server_id};
 use super::shared::{LastResponse, Latency, Peer, Server};
 use crate::wire::opcode;
 
-/// Clients choose features by the number. go-zookeeper parses the date only in this form.
+/// The version that the server reports. Clients choose features by its number, and go-zookeeper can
+/// parse the date only in this format.
 const VERSION: &str =
     concat!("3.10.0-tenure-", env!("CARGO_PKG_VERSION"), ", built on 01/01/1970 00:00 UTC");
 
-/// A connected follower that lacks fewer entries counts as synced.
+/// The lag, in entries, below which a connected follower counts as synced.
 const MAX_SYNCED_LAG: u64 = 1_000;
 
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
-/// All of ZooKeeper's.
+/// All four-letter words that ZooKeeper defines.
 const WORDS: [&str; 18] = [
     "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst",
     "srvr", "stat", "stmk", "wchc", "wchp", "wchs",
 ];
 
-/// The response to a word; none if it is no word of ZooKeeper's.
+/// Returns the response to a four-letter word, or `None` if ZooKeeper has no such word.
 pub(super) async fn respond(server: &Server, word: [u8; 4]) -> Option<String> {
     let word = WORDS.into_iter().find(|known| known.as_bytes() == word)?;
-    // ZooKeeper's own scripts need `srvr`.
+    // `srvr` is always allowed, because ZooKeeper's own scripts need it.
     if word != "srvr"
         && !server.options.allowed_words.iter().any(|allowed| allowed == word || allowed == "*")
     {
@@ -65,7 +66,8 @@ fn mode(server: &Server) -> &'static str {
     }
 }
 
-/// The minimum, average and maximum latency in milliseconds, and the requests without a response.
+/// Returns the minimum, average and maximum latency in milliseconds, and the number of outstanding
+/// requests.
 fn load(server: &Server) -> (u64, f64, u64, usize) {
     let state = server.lock();
     let Latency { count, sum_us, min_us, max_us } = state.latency;
@@ -102,7 +104,8 @@ fn connections(server: &Server, has_details: bool) -> String {
     text + "\n"
 }
 
-/// Client libraries parse these fields by their order.
+/// Formats the details of a connection for `cons`. Client libraries depend on the order of the
+/// fields.
 fn details(peer: &Peer, session: Session) -> String {
     let LastResponse { opcode, xid, zxid, time_ms, latency_us } = peer.last;
     let Latency { count, sum_us, min_us, max_us } = peer.latency;
@@ -127,7 +130,8 @@ fn watches(server: &Server) -> String {
     )
 }
 
-/// All sessions with their ephemeral znodes, in the form that ZooKeeper's followers use.
+/// Returns the response to `dump`: all sessions and their ephemeral znodes, in the format that
+/// ZooKeeper's followers use.
 async fn dump(server: &Server) -> Result<String, Error> {
     let permit = server.service.pool().read_permit().await?;
     let tree = server.lock().processor.tree().clone();
@@ -191,7 +195,7 @@ fn monitoring(server: &Server) -> String {
     text
 }
 
-/// What only a leader reports.
+/// Returns the lines of `mntr` about followers, which only a leader reports.
 async fn followers(server: &Server) -> String {
     let Ok(status) = server.service.member().status().await else { return String::new() };
     if mode(server) != "leader" {
@@ -207,7 +211,7 @@ async fn followers(server: &Server) -> String {
         connected().filter(|it| it.is_learner == is_learner && is_synced(it.id)).count()
     };
     let values = [
-        // Its name before ZooKeeper 3.6, which many dashboards still use.
+        // The name of `learners` before ZooKeeper 3.6, which many dashboards still use.
         ("followers", connected().count()),
         ("learners", connected().count()),
         ("synced_followers", synced(false)),

@@ -1,9 +1,9 @@
-//! Keeps `/zookeeper/config` true. Each member maintains its own line, and removes those of former
-//! members.
+//! Keeps the znode `/zookeeper/config` up to date. Each member maintains its own line, and removes
+//! the lines of former members.
 //!
-//! A line has a client address only on request. Curator replaces its connect string with those
-//! addresses, and before 5.6 it drops its chroot in doing so: its next session writes to other
-//! znodes than the other clients of the same application.
+//! A line has a client address only if the operator configures one. Curator replaces its connect
+//! string with those addresses, and before 5.6 it loses its chroot in doing so: its next session
+//! then writes to different znodes from the other clients of the same application.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -19,24 +19,27 @@ use tokio::time::{sleep, timeout};
 use super::shared::time_ms;
 use crate::options::Address;
 
-/// How long to wait after a failed proposal.
+/// The delay before a failed proposal is retried.
 const RETRY: Duration = Duration::from_millis(500);
-/// How often the node is checked although the members have not changed.
+/// The interval at which the znode is checked while the membership does not change.
 const INTERVAL: Duration = Duration::from_mins(1);
 
-/// A member's number as a server. Solr parses it as a Java `int`.
+/// Returns a member's ZooKeeper server id. It has 31 bits, because Solr parses it as a Java `int`.
 pub(super) fn server_id(member: NodeId) -> u64 {
     member.as_u64() % (1 << 31)
 }
 
-/// The data of the node.
+/// Returns the data of `/zookeeper/config` as text.
 pub(super) fn text(tree: &Tree) -> String {
     String::from_utf8_lossy(tree.get(CONFIG_PATH).and_then(|node| node.data()).unwrap_or_default())
         .into_owned()
 }
 
-/// Publishes this member's line, or that it has none if it has no `address`. Runs until it is
-/// dropped.
+/// Returns a task that maintains this member's line in `/zookeeper/config`, until the task is
+/// dropped or the member stops.
+///
+/// Without an `address` the member has no line. The line includes `address` as the client address
+/// only if `lists_client_address` is true.
 pub fn advertise(
     service: Service,
     address: Option<Address>,
@@ -44,7 +47,7 @@ pub fn advertise(
 ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     Box::pin(async move {
         let mut members = service.member().membership();
-        // The format needs two more ports, which differ. Nothing connects to them.
+        // The format requires two distinct server ports. Nothing connects to them.
         let line = address.map(|address| {
             let address = address.url().address();
             let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
@@ -53,7 +56,7 @@ pub fn advertise(
             format!("{host}:0:1:participant{for_clients}")
         });
         loop {
-            // etcd's log has no such command.
+            // While etcd leads, the command cannot be proposed: etcd's log has no equivalent.
             if service.predecessor().is_some() {
                 sleep(RETRY).await;
                 continue;
@@ -77,6 +80,8 @@ pub fn advertise(
     })
 }
 
+/// Returns the command that corrects `/zookeeper/config`, or `None` if the znode is up to date.
+/// `own` is this member's line.
 fn correction(replica: &Replica, own: Option<&str>, time_ms: i64) -> Option<TreeCommand> {
     let tree = replica.store().tree();
     let before = text(tree);

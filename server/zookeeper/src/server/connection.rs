@@ -1,4 +1,5 @@
-//! One connection: frames in, frames out, and at most one proposal in flight.
+//! Serves one client connection: reads requests, writes responses and events, and keeps at most one
+//! proposal in flight.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -27,31 +28,32 @@ use crate::wire::opcode;
 use crate::wire::request::{self, Handshake, Tag};
 use crate::wire::response::{Encoder, put_event, put_handshake};
 
-/// The longest handshake.
+/// Maximum size of a handshake frame.
 const MAX_HANDSHAKE_BYTES: usize = 1 << 10;
-/// How much is read, and encoded, at a time.
+/// The approximate number of bytes that are read or encoded at a time.
 const CHUNK_BYTES: usize = 16 << 10;
-/// With this much in requests without a response, no more is read.
+/// The size of a connection's outstanding requests at which it stops reading, for backpressure.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
-/// A longer list is made on the blocking pool.
+/// Maximum cost, in bytes, of a response that the connection's task encodes itself. A longer list
+/// is encoded on the blocking pool.
 const MAX_INLINE_BYTES: usize = 128 << 10;
-/// The memory of a result that waits to be encoded.
+/// The memory that is charged for each output that waits to be encoded.
 const OUTPUT_BYTES: usize = 256;
-/// A connection whose output waits for this long is charged for the old versions of znodes that it
-/// refers to. Others may refer to the same ones, so an earlier charge would close clients that keep
-/// up.
+/// The time after which a connection with unsent output is charged for the old znode versions that
+/// the output keeps alive. Several connections may share those versions, so an earlier charge would
+/// close clients that keep up.
 const STALL: Duration = Duration::from_secs(1);
-/// After this much work, other tasks get their turn.
+/// The time of uninterrupted work after which a connection yields to other tasks.
 const TIME_SLICE: Duration = Duration::from_millis(1);
-/// How long the last frames of a closed connection may take.
+/// The time that a closing connection is given to deliver its last frames.
 const LINGER: Duration = Duration::from_secs(2);
-/// The wait after admission control has refused a proposal.
+/// The delay before a proposal that admission control has rejected is retried.
 const RETRY: Duration = Duration::from_millis(50);
-/// How long a handshake waits for a leader. Most elections are over by then, and a client that
-/// every member has refused pauses for a second.
+/// Maximum time that a handshake waits for a leader. Most elections end within it, and a client
+/// that every member has rejected backs off for a second.
 const ELECTION_WAIT: Duration = Duration::from_millis(200);
-/// A handshake may take a third of its session timeout, which leaves the client time for another
-/// member; but at least this long.
+/// Minimum timeout of a handshake. The timeout is otherwise a third of the session timeout, which
+/// leaves the client time to try another member.
 const MIN_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Proposal = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
@@ -87,8 +89,8 @@ pub(super) async fn serve(server: Arc<Server>, accepted: Accepted) {
     if let Err(error) = result {
         return tracing::debug!(address = %remote, %error, "closed a ZooKeeper connection");
     }
-    // Closing with unread requests would reset the connection, and the client might lose the last
-    // response.
+    // Closing a socket with unread requests would reset the connection, and the client might lose
+    // the last response.
     let linger = async {
         stream.shutdown().await?;
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
@@ -96,7 +98,8 @@ pub(super) async fn serve(server: Arc<Server>, accepted: Accepted) {
     let _ = timeout(LINGER, linger).await;
 }
 
-/// Reads the handshake; or a four-letter word, and responds to it.
+/// Reads and returns the handshake. If the client sends a four-letter word instead, responds to it
+/// and returns `None`.
 async fn greet(
     server: &Server,
     client: &Arc<Client>,
@@ -122,7 +125,8 @@ async fn greet(
     }
 }
 
-/// Takes a complete frame from the input, if there is one.
+/// Removes and returns the first frame in `input`, if it is complete. Fails if the frame's length
+/// exceeds `max_bytes`.
 fn next_frame(input: &mut BytesMut, max_bytes: usize) -> io::Result<Option<Bytes>> {
     let Some(length) = input.first_chunk().map(|length| u32::from_be_bytes(*length) as usize)
     else {
@@ -136,7 +140,7 @@ fn next_frame(input: &mut BytesMut, max_bytes: usize) -> io::Result<Option<Bytes
     Ok((input.len() >= 4 + length).then(|| {
         input.advance(4);
         let frame = input.split_to(length).freeze();
-        // Otherwise the connection would keep the buffer of its largest request.
+        // Replace the buffer, or the connection would keep the memory of its largest request.
         if length > MAX_QUEUED_BYTES {
             *input = BytesMut::from(&input[..]);
         }
@@ -147,9 +151,9 @@ fn next_frame(input: &mut BytesMut, max_bytes: usize) -> io::Result<Option<Bytes
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Open,
-    /// No more requests are read; those that were get their responses.
+    /// No more requests are read. The requests that were already read still get their responses.
     Draining,
-    /// Only the remaining output is sent, until this time.
+    /// The connection only sends its remaining output, until this deadline.
     Closed(Instant),
 }
 
@@ -163,15 +167,15 @@ struct Connection {
     stage: Stage,
     is_importing: bool,
     input: BytesMut,
-    /// Decoding has paused at [`MAX_QUEUED_BYTES`]: a request may take far more memory than its
-    /// frame.
+    /// Whether decoding has paused because the queued requests have reached [`MAX_QUEUED_BYTES`]. A
+    /// decoded request may take far more memory than its frame.
     is_paused: bool,
     outputs: VecDeque<Output<(Tag, Time)>>,
-    /// The response that precedes them, if its first parts are encoded.
+    /// A partly encoded response, which must be finished before any of `outputs`.
     unfinished: Option<Encoder>,
-    /// When those were taken from the processor.
+    /// The time at which `outputs` were taken from the processor.
     taken_at: Instant,
-    /// Encoded frames, and how much of them is sent.
+    /// The encoded frames to send, of which the first `sent_bytes` bytes are already written.
     out: Vec<u8>,
     sent_bytes: usize,
     proposal: Option<Proposal>,
@@ -222,8 +226,8 @@ impl Connection {
     }
 
     async fn run(&mut self, handshake: &Handshake, stream: &mut Stream) -> io::Result<()> {
-        // Without a leader the client tries the next server. A proposal would wait, and might later
-        // take the session back from there.
+        // Without a leader the connection is closed, and the client tries the next server. A
+        // proposal would wait, and might later take the session back from that server.
         let mut leadership = self.server.service.leadership().clone();
         if timeout(ELECTION_WAIT, leadership.wait_for(|now| now.leader_id.is_some())).await.is_err()
         {
@@ -258,7 +262,8 @@ impl Connection {
             }
             let reads = has_room && !self.is_paused;
             if reads {
-                // The buffer grows with what arrives, whatever a length announces.
+                // The buffer grows only with the data that arrives, whatever length a frame
+                // announces.
                 self.input.reserve(CHUNK_BYTES / 2);
             }
             let buffers_bytes =
@@ -293,7 +298,8 @@ impl Connection {
         }
     }
 
-    /// Removes the connection's watches, a few at a time. Their memory stays reserved until then.
+    /// Closes the connection in the processor, and removes its watches in small batches. Their
+    /// memory stays reserved until all are removed.
     async fn close(&mut self) {
         self.server.lock().processor.close(self.id);
         while !self.server.lock().processor.release_watches(self.id) {
@@ -306,7 +312,8 @@ impl Connection {
         let options = &self.server.options;
         let timeout_ms = (timeout_ms.max(0) as u32)
             .clamp(options.min_session_timeout_ms, options.max_session_timeout_ms);
-        // A random one is also certainly wrong.
+        // A new session gets a random password. So does a handshake with a malformed password,
+        // which then certainly does not match.
         let password = match Password::try_from(&handshake.password[..]) {
             Ok(given) if session != 0 => given,
             _ => self.server.service.host().random_bytes(),
@@ -322,14 +329,15 @@ impl Connection {
         self.proposal = Some(Box::pin(async { proposal.await.unwrap_or(Err(Error::Canceled)) }));
     }
 
-    /// The limit for the next frame. An imported znode may be as large as a request, and comes with
-    /// its metadata.
+    /// Returns the size limit for the next frame. It is doubled for import requests, because an
+    /// imported znode may be as large as a request and comes with its metadata.
     fn max_frame_bytes(&self) -> usize {
         let may_import = self.input.get(8..12).is_none_or(|it| *it == opcode::IMPORT.to_be_bytes());
         self.server.options.max_request_bytes * if self.is_importing && may_import { 2 } else { 1 }
     }
 
-    /// Decodes the complete frames of the input.
+    /// Decodes the complete frames in the input. A request that has changed the client's identities
+    /// is returned with the new identities.
     fn decode(&mut self) -> Vec<(request::Decoded, Option<Arc<[Identity]>>)> {
         let mut requests = Vec::new();
         let mut queued_bytes = if self.input.is_empty() {
@@ -377,7 +385,8 @@ impl Connection {
         requests
     }
 
-    /// Passes new requests to the processor, and takes its output and its next proposal.
+    /// Passes new requests to the processor, takes its output, and starts its next proposal.
+    /// Returns the connection's resource usage.
     fn exchange(&mut self) -> Usage {
         let requests = self.decode();
         let id = self.id;
@@ -405,7 +414,7 @@ impl Connection {
         let usage = state.processor.usage(id);
         drop(state);
         if let Some((command, bytes)) = command {
-            // The result of the previous one has arrived with its outcome.
+            // The previous proposal can be dropped: the processor has already received its outcome.
             self.proposal = Some(Box::pin(propose(self.server.service.clone(), command, bytes)));
         }
         if usage.is_closed && !matches!(self.stage, Stage::Closed(_)) {
@@ -414,7 +423,7 @@ impl Connection {
         usage
     }
 
-    /// Encodes the next chunk of output, if the last one is sent.
+    /// Encodes the next chunk of output, if the previous chunk has been sent.
     async fn encode(&mut self, has_flag: bool) -> io::Result<()> {
         let is_sent = self.out.is_empty();
         if is_sent {
@@ -433,7 +442,8 @@ impl Connection {
                 Output::Connected(Err(Refusal::Expired)) => {
                     put_handshake(None, has_flag, &mut self.out)
                 }
-                // A response would tell the client that its session has expired.
+                // No response is sent: the client would conclude from it that its session has
+                // expired.
                 Output::Connected(Err(refusal)) => {
                     if let Some(times) = self.server.lock().refusals.again() {
                         let reason = if refusal == Refusal::Ahead {
@@ -457,7 +467,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Encodes a response on the blocking pool, or its start if it has several parts.
+    /// Encodes a response on the blocking pool. For a response with several parts, only the start
+    /// is encoded, and the encoder is stored in `unfinished`.
     async fn encode_large(&mut self, mut encoder: Encoder) -> Result<(), Error> {
         let pool = self.server.service.pool();
         let mut out = std::mem::take(&mut self.out);
@@ -478,14 +489,15 @@ impl Connection {
 async fn propose(service: Service, command: TreeCommand, bytes: usize) -> Result<(), Error> {
     loop {
         match service.execute_on_tree(command.clone(), bytes).await {
-            // Certainly not executed. ZooKeeper's clients know no overload: they wait.
+            // The command was certainly not executed. ZooKeeper's protocol has no error for
+            // overload, so the client is made to wait.
             Err(Error::Overloaded(_)) => sleep(RETRY).await,
             result => return result,
         }
     }
 }
 
-/// Sends the rest of `out`, and empties it. Cancel safe.
+/// Writes the unsent rest of `out`, and then clears it. This function is cancel safe.
 async fn send(
     writer: &mut (impl AsyncWrite + Unpin),
     out: &mut Vec<u8>,

@@ -1,4 +1,5 @@
-//! The port: a task for each connection, and one that passes on what the member has applied.
+//! The ZooKeeper server: a task for each connection, and a task that passes the member's applied
+//! updates to the connections.
 
 mod admin;
 mod config_node;
@@ -18,8 +19,9 @@ pub use self::config_node::advertise;
 use self::shared::Server;
 use crate::options::Options;
 
-/// Serves clients at these listeners. The tasks end, and all connections are closed, when the
-/// service [stops](Service::stopping). Without a listener it does nothing.
+/// Spawns the tasks that serve ZooKeeper clients on `listeners`, if there are any listeners.
+///
+/// The tasks end, and all connections are closed, when the service [stops](Service::stopping).
 pub fn serve(
     service: &Service,
     options: Options,

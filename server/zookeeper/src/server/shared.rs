@@ -1,4 +1,4 @@
-//! What the connections of a member share.
+//! The state that all ZooKeeper connections of a member share.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,11 +19,12 @@ use tokio::time::Instant;
 use crate::options::Options;
 use crate::wire::request::Tag;
 
-/// Freeing more effects of one entry takes about a millisecond.
+/// The number of effects of one entry above which they are freed on another thread. Freeing this
+/// many takes about a millisecond.
 const MANY_EFFECTS: usize = 4096;
-/// How long requests in flight may take when the member stops.
+/// The time that requests in flight are given to finish when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
-/// How often it is checked whether reads wait for a stalled disk.
+/// The interval between checks for reads that wait for a stalled disk.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Server {
@@ -34,9 +35,10 @@ pub(super) struct Server {
     state: Mutex<State>,
 }
 
-/// The lock is held for lookups and queues only: responses are encoded without it.
+/// The mutable state that the connections share. Its lock is held only for lookups and queue
+/// operations: responses are encoded without it.
 pub(super) struct State {
-    /// A request carries the time of its arrival.
+    /// The processor of all connections' requests. Each request is tagged with its arrival time.
     pub(super) processor: Processor<(Tag, Time)>,
     pub(super) peers: BTreeMap<u64, Peer>,
     pub(super) last_id: u64,
@@ -44,11 +46,11 @@ pub(super) struct State {
     pub(super) refusals: LogThrottle,
 }
 
-/// A connection, as other tasks see it.
+/// The part of a connection's state that other tasks use: its wake-up signal and its statistics.
 pub(super) struct Peer {
     pub(super) remote: RemoteAddr,
     pub(super) ready: Arc<Notify>,
-    /// The time of day at its handshake.
+    /// The time of the connection's handshake, in milliseconds since the Unix epoch.
     pub(super) established_ms: i64,
     pub(super) received: u64,
     pub(super) sent: u64,
@@ -56,18 +58,19 @@ pub(super) struct Peer {
     pub(super) last: LastResponse,
 }
 
-/// The last response of a connection, for the word `cons`.
+/// Details of a connection's last response, for the four-letter word `cons`.
 #[derive(Clone, Copy, Default)]
 pub(super) struct LastResponse {
     pub(super) opcode: i32,
-    /// Of the last request that the client has numbered; pings, for instance, have a negative one.
+    /// The last xid that the client has assigned. Negative xids, such as that of a ping, are
+    /// skipped.
     pub(super) xid: i32,
     pub(super) zxid: i64,
     pub(super) time_ms: i64,
     pub(super) latency_us: u64,
 }
 
-/// From the arrival of requests to their results.
+/// Statistics of the time from a request's arrival to its result.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Latency {
     pub(super) count: u64,
@@ -89,7 +92,8 @@ impl Latency {
 }
 
 impl State {
-    /// Counts what has arrived on a connection, and what is about to be sent.
+    /// Updates the statistics of connection `id` with the requests that have arrived and the output
+    /// that is about to be sent.
     pub(super) fn count(
         &mut self,
         id: u64,
@@ -113,7 +117,7 @@ impl State {
         }
     }
 
-    /// Wakes the connections for which something has happened.
+    /// Wakes the connections that the processor has marked as ready.
     fn wake(&mut self) {
         for id in self.processor.take_ready() {
             self.peers.get(&id).inspect(|peer| peer.ready.notify_one());
@@ -137,7 +141,8 @@ impl Server {
         Time(self.started.elapsed().as_micros() as u64)
     }
 
-    /// Renews the sessions whose entries wait for stalled disks. Runs until it is dropped.
+    /// Periodically renews the sessions whose log entries wait for stalled disks, so that their
+    /// reads can be served. Runs until it is dropped.
     pub(super) async fn renew_overdue(self: Arc<Self>) {
         loop {
             tokio::time::sleep(STALL_CHECK_INTERVAL).await;
@@ -157,8 +162,8 @@ impl Server {
         }
     }
 
-    /// Passes on what the member applies, until it stops. Then all connections are closed, and
-    /// their clients go to other members.
+    /// Passes the member's applied updates to the processor until the member stops. Then closes all
+    /// connections, so that their clients move to other members.
     pub(super) async fn follow(self: Arc<Self>, mut updates: UnboundedReceiver<TreeUpdate>) {
         let mut stopping = self.service.stopping().clone();
         let drained = async {
@@ -169,8 +174,8 @@ impl Server {
         };
         let follow = async {
             let mut batch = Vec::new();
-            // All at once: if the watchers cost more than this task can do, their limit closes
-            // them, and it catches up.
+            // All pending updates are taken at once. If the watchers cause more work than this task
+            // can do, they exceed their limit and are closed, and the task catches up.
             while updates.recv_many(&mut batch, usize::MAX).await > 0 {
                 let before = {
                     let mut state = self.lock();
@@ -180,8 +185,8 @@ impl Server {
                     state.wake();
                     before
                 };
-                // Freed without the lock; and on another thread if that would hold up the
-                // responses.
+                // The old tree and the updates are freed outside the lock, and on another thread if
+                // freeing them would delay the responses.
                 if batch
                     .iter()
                     .flat_map(TreeUpdate::outcomes)
@@ -205,7 +210,7 @@ impl Server {
     }
 }
 
-/// The time of day, in milliseconds since 1970.
+/// Returns the wall-clock time, in milliseconds since the Unix epoch.
 pub(super) fn time_ms(service: &Service) -> i64 {
     service.host().unix_time().as_millis() as i64
 }

@@ -1,13 +1,14 @@
-//! The elements of Jute, ZooKeeper's serialization. A reader yields none where its input is
-//! malformed.
+//! The primitives of Jute, ZooKeeper's serialization format. The methods of the reader return
+//! `None` for malformed input.
 
 use bytes::{Buf, BufMut, Bytes};
 use tenure_store::znodes::{AclEntry, Stat};
 
-/// An ACL entry as it was sent: permissions, scheme and id.
+/// An unvalidated ACL entry: its permissions, scheme and id.
 pub(crate) type RawAclEntry = (i32, Bytes, Bytes);
 
-/// Reads from the front of some bytes, whose memory the results share.
+/// A reader that consumes a buffer from the front. The byte strings that it returns share the
+/// buffer's memory.
 pub(crate) struct Reader(pub(crate) Bytes);
 
 impl Reader {
@@ -23,19 +24,20 @@ impl Reader {
         self.0.try_get_u8().ok().map(|byte| byte != 0)
     }
 
-    /// A buffer, which may be null.
+    /// Reads a buffer that may be null. Returns `Some(None)` for null.
     #[expect(clippy::option_option, reason = "malformed, or null")]
     pub(crate) fn nullable(&mut self) -> Option<Option<Bytes>> {
         let Some(length) = self.length()? else { return Some(None) };
         Some(Some(self.0.split_to(length)))
     }
 
-    /// A buffer or a string; null is empty.
+    /// Reads a buffer or a string. Null is returned as empty.
     pub(crate) fn bytes(&mut self) -> Option<Bytes> {
         self.nullable().map(Option::unwrap_or_default)
     }
 
-    /// A list; null is empty. Nothing is allocated for the count, which may be wrong.
+    /// Reads a list, where null counts as empty. No memory is preallocated, because the element
+    /// count is untrusted.
     pub(crate) fn list<T>(
         &mut self,
         mut element: impl FnMut(&mut Reader) -> Option<T>,
@@ -86,7 +88,8 @@ pub(crate) fn put_nullable(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes a number that is known only after what follows it.
+/// Writes a 32-bit prefix, such as a length or count, followed by the output of `put`. `put`
+/// returns the value of the prefix.
 fn put_before(out: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>) -> usize) {
     let at = out.len();
     out.put_i32(0);

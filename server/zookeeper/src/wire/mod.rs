@@ -1,5 +1,5 @@
-//! ZooKeeper's wire format. A frame is a length and that many bytes; records are their fields in
-//! order, big endian.
+//! ZooKeeper's wire format. A frame is a length followed by that many bytes. A record is the
+//! sequence of its fields, with big-endian integers.
 
 pub(crate) mod jute;
 pub(crate) mod opcode;

@@ -1,4 +1,4 @@
-//! The numbers of the operations, and of the transactions in ZooKeeper's log.
+//! The opcodes of ZooKeeper's requests, which are also the types of the transactions in its log.
 
 pub(crate) const CLOSE_SESSION: i32 = -11;
 pub(crate) const CREATE_SESSION: i32 = -10;
@@ -32,11 +32,11 @@ pub(crate) const GET_ALL_CHILDREN_NUMBER: i32 = 104;
 pub(crate) const SET_WATCHES2: i32 = 105;
 pub(crate) const ADD_WATCH: i32 = 106;
 pub(crate) const WHO_AM_I: i32 = 107;
-/// Ours, for `tenure zk import`. The body is a buffer with an
+/// Tenure's own opcode, for `tenure zk import`. The body is a buffer with an
 /// [`ImportStep`](tenure_store::znodes::ImportStep).
 pub(crate) const IMPORT: i32 = 0x7e01;
 
-/// ZooKeeper's name for an operation in the response to `cons`.
+/// Returns ZooKeeper's abbreviation for an operation, as it appears in the response to `cons`.
 pub(crate) fn abbreviation(opcode: i32) -> &'static str {
     match opcode {
         0 => "SESS",

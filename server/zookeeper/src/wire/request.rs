@@ -1,5 +1,5 @@
-//! From a frame to a request. It is parsed whole, and everything that needs no state is checked,
-//! before anything is proposed.
+//! Decodes frames into requests. A frame is parsed completely, and all checks that need no state
+//! are made, before anything is proposed.
 
 use bytes::{BufMut, Bytes};
 use tenure_kv::zookeeper::{Read, Request, SetWatches, WatchKinds};
@@ -11,18 +11,20 @@ use super::jute::{Reader, put_bytes, put_list, put_nullable};
 use super::opcode;
 use crate::auth::Auth;
 
-/// The memory of an element of a list in a request.
+/// The memory that is charged for each element of a list in a request.
 const ELEMENT_BYTES: usize = 128;
-/// A list with fewer elements is charged only when it is decoded.
+/// The list length from which memory is reserved before the elements are decoded. A shorter list is
+/// charged afterwards.
 const UNRESERVED_ELEMENTS: usize = 1 << 10;
 
-/// The first frame of a connection.
+/// The first frame of a connection, which opens or resumes a session.
 pub(crate) struct Handshake {
     pub(crate) last_zxid: i64,
     pub(crate) timeout_ms: i32,
     pub(crate) session: i64,
     pub(crate) password: Bytes,
-    /// Whether it ends with the read-only flag. Older clients send none, and expect none.
+    /// Whether the handshake ends with the read-only flag. Older clients do not send the flag, and
+    /// expect none in the response.
     pub(crate) has_flag: bool,
 }
 
@@ -44,33 +46,34 @@ impl Handshake {
     }
 }
 
-/// What is needed to encode the response to a request.
+/// The information about a request that is needed to encode its response.
 #[derive(Debug, Default)]
 pub(crate) struct Tag {
     pub(crate) xid: i32,
     pub(crate) opcode: i32,
-    /// The operations of a multi.
+    /// For a multi, the opcode of each operation's result.
     pub(crate) opcodes: Vec<i32>,
-    /// The body of the response, if it needs no state.
+    /// The encoded body of the response, if it does not depend on the tree.
     pub(crate) body: Vec<u8>,
-    /// The zxid of the response, if it is a fixed one.
+    /// A fixed zxid for the response, which replaces the tree's zxid.
     pub(crate) zxid: Option<i64>,
     /// Whether the connection is closed after the response.
     pub(crate) is_last: bool,
 }
 
-/// A request.
+/// A decoded request, with the tag for its response.
 pub(crate) struct Decoded {
     pub(crate) tag: Tag,
     pub(crate) request: Request,
-    /// About the memory that it takes.
+    /// The approximate memory that the request uses, in bytes.
     pub(crate) bytes: usize,
 }
 
-/// Decodes a frame; none if it lacks even a header. Authentication takes effect at once.
+/// Decodes a frame into a request. An authentication request takes effect on `auth` immediately.
 ///
-/// A long list takes many times the memory of its frame, so `reserve` is asked for bytes as it
-/// grows. If it refuses, the result is none.
+/// A long list takes many times the memory of its frame, so `reserve` is called with a number of
+/// bytes before such a list grows. Returns `None` if `reserve` refuses, or if the frame has no
+/// complete header.
 pub(crate) fn decode(
     frame: &Bytes,
     auth: &mut Auth,
@@ -92,7 +95,8 @@ pub(crate) fn decode(
     let request =
         decoder.request().unwrap_or(Request::Read(Read::Reply(Err(Code::MarshallingError))));
     let expansion_bytes = max_expansion_bytes - decoder.room_bytes;
-    // Each queued request keeps the identities that there were when it arrived.
+    // Each queued request keeps the identities that the client had when the request arrived, so a
+    // request that changes them is charged for the new copy.
     let identities_bytes =
         if decoder.auth.identities().len() == identities { 0 } else { decoder.auth.size_bytes() };
     let bytes = frame.len()
@@ -110,7 +114,7 @@ struct Decoder<'a> {
     is_refused: bool,
     tag: Tag,
     elements: usize,
-    /// By how much the scheme `auth` may still enlarge ACLs.
+    /// The remaining number of bytes by which the scheme `auth` may expand this request's ACLs.
     room_bytes: usize,
 }
 
@@ -151,8 +155,8 @@ impl Decoder<'_> {
         }))
     }
 
-    /// The operations of a multi, each behind a header: its opcode, whether the list has ended, and
-    /// an unused error.
+    /// Decodes the operations of a multi, calling `one` for each. Each operation has a header with
+    /// its opcode, a flag for the end of the list, and an unused error code.
     fn multi<T>(&mut self, one: impl Fn(&mut Self, i32) -> Option<(i32, T)>) -> Option<Vec<T>> {
         let mut ops = Vec::new();
         while let (opcode, false, _) =
@@ -170,8 +174,8 @@ impl Decoder<'_> {
         Some(ops)
     }
 
-    /// Reserves the memory of the list that comes next, if it is long. No element is shorter than
-    /// four bytes.
+    /// Reserves memory for the next list in the input, if that list is long. The count is capped by
+    /// the remaining input, since no element is shorter than four bytes.
     fn reserve_list(&mut self) -> Option<()> {
         let count = i32::from_be_bytes(*self.reader.0.first_chunk()?).max(0) as usize;
         let count = count.min(self.reader.0.len() / 4);
@@ -183,7 +187,7 @@ impl Decoder<'_> {
         (!self.is_refused).then_some(())
     }
 
-    /// A create, and the opcode of its result in a multi.
+    /// Decodes a create. Returns the opcode that its result has in a multi, and the operation.
     fn create(&mut self, opcode: i32, is_in_multi: bool) -> Option<(i32, Op)> {
         const CONTAINER: i32 = 4;
         let path = self.reader.bytes()?;
@@ -191,7 +195,8 @@ impl Decoder<'_> {
         let acl = self.acl()?;
         let flags = self.reader.int()?;
         let ttl_ms = if opcode == opcode::CREATE_TTL { self.reader.long()? } else { -1 };
-        // Outside a multi only the opcode makes a container, and within one only the flags do.
+        // Outside a multi only the opcode selects a container, and inside a multi only the flags
+        // do.
         let is_container =
             if is_in_multi { flags == CONTAINER } else { opcode == opcode::CREATE_CONTAINER };
         let kind = match flags {
@@ -257,7 +262,7 @@ impl Decoder<'_> {
                     .filter(|it| !it.trim_ascii().is_empty())
                     .unwrap_or_default(),
             },
-            // As in ZooKeeper, these set no watches.
+            // As in ZooKeeper, the reads of a multi set no watches.
             opcode::MULTI_READ => Read::Multi(self.multi(|this, opcode| {
                 match (opcode, this.reader.bytes()?, this.reader.boolean()?) {
                     (opcode::GET_DATA, path, _) => {
@@ -274,7 +279,8 @@ impl Decoder<'_> {
                 Read::Sync
             }
             opcode::ADD_WATCH => {
-                // Java's client disconnects if the response has no error code of its own.
+                // The Java client disconnects unless the body of the response has its own error
+                // code.
                 tag.body.put_i32(0);
                 let kinds = [WatchKinds::PERSISTENT, WatchKinds::RECURSIVE];
                 Read::AddWatch { path: reader.bytes()?, kind: *kinds.get(reader.int()? as usize)? }
@@ -313,6 +319,8 @@ impl Decoder<'_> {
         })
     }
 
+    /// Handles a request that does not need the tree, such as a ping or authentication, and returns
+    /// its result.
     fn stateless(&mut self) -> Option<Result<(), Code>> {
         let Decoder { reader, auth, tag, .. } = self;
         let result = match tag.opcode {

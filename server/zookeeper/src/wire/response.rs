@@ -1,4 +1,4 @@
-//! From results and events to frames.
+//! Encodes responses and watch events as frames.
 
 use bytes::{BufMut, Bytes};
 use tenure_kv::zookeeper::Response;
@@ -8,11 +8,12 @@ use super::jute::{put_acl_entry, put_bytes, put_frame, put_list, put_nullable, p
 use super::opcode;
 use super::request::Tag;
 
-/// A list, or a multi-read, may be larger than the memory for clients. So it is encoded in parts of
-/// about this size, as the client reads.
+/// The approximate size of the parts in which a long response is encoded while the client reads it.
+/// A whole list or multi-read may be larger than the memory budget for clients.
 const PART_BYTES: usize = 256 << 10;
 
-/// The response to a handshake. Without a session it says that the client's has expired.
+/// Appends the response to a handshake. If `session` is `None`, the response says that the client's
+/// session has expired.
 pub(crate) fn put_handshake(session: Option<Session>, has_flag: bool, out: &mut Vec<u8>) {
     put_frame(out, |out| {
         out.put_i32(0);
@@ -33,7 +34,7 @@ pub(crate) fn put_event(zxid: i64, event: EventType, path: &[u8], out: &mut Vec<
     });
 }
 
-/// Encodes a response, in parts if it is long.
+/// An encoder for one response, which produces a long response in several parts.
 pub(crate) struct Encoder {
     tag: Tag,
     zxid: i64,
@@ -41,12 +42,12 @@ pub(crate) struct Encoder {
     position: Position,
 }
 
-/// Where the next part begins.
+/// The position in a response at which its next part begins.
 #[derive(Clone, Default)]
 struct Position {
-    /// The index of a result of a multi.
+    /// The index of the next result of a multi.
     result: usize,
-    /// The next name of a list that has begun.
+    /// The next name to encode, if the previous part ended inside a list of names.
     name: Option<Bytes>,
 }
 
@@ -55,7 +56,8 @@ impl Encoder {
         Encoder { zxid: tag.zxid.unwrap_or(zxid), tag, result, position: Position::default() }
     }
 
-    /// Appends the whole frame, and returns true; or nothing, if it has several parts.
+    /// Appends the whole frame and returns `true` if the response fits into one part. Otherwise
+    /// appends nothing and returns `false`.
     pub(crate) fn put_short(&self, out: &mut Vec<u8>) -> bool {
         let start = out.len();
         let mut is_complete = false;
@@ -69,8 +71,8 @@ impl Encoder {
         is_complete
     }
 
-    /// Appends the length and the header of the frame. To learn the length it encodes all parts,
-    /// which takes long.
+    /// Appends the length and the header of the frame. This is slow, because it encodes all parts
+    /// to compute the length.
     pub(crate) fn put_start(&mut self, out: &mut Vec<u8>) {
         let mut position = Position::default();
         let mut part = Vec::new();
@@ -91,8 +93,8 @@ impl Encoder {
         put_header(self.tag.xid, self.zxid, error, out);
     }
 
-    /// Appends the next part after the [start](Encoder::put_start), and returns whether it was the
-    /// last.
+    /// Appends the next part of the response, and returns whether it was the last. Call this after
+    /// [`Encoder::put_start`].
     pub(crate) fn put_next(&mut self, out: &mut Vec<u8>) -> bool {
         let mut position = std::mem::take(&mut self.position);
         let is_complete = self.put_part(&mut position, out);
@@ -118,7 +120,8 @@ impl Encoder {
                 true
             }
             Ok(response) => put_body(*opcode, response, &mut position.name, end, out),
-            // Java's client ignores this error code, and learns of the failure from a null token.
+            // The Java client ignores this error code, and detects the failure by a null token in
+            // the body.
             Err(_) if *opcode == opcode::SASL => true,
             Err(_) => return true,
         };
@@ -146,8 +149,8 @@ fn put_error(error: i32, out: &mut Vec<u8>) {
     out.put_i32(error);
 }
 
-/// This and the next two stop soon after `out` has the length `end`, and return whether they are
-/// done.
+/// Appends the results of a multi, starting at `position`. Stops soon after `out` has reached the
+/// length `end`, and returns whether all results are encoded.
 fn put_results(
     opcodes: &[i32],
     results: &[Result<Response, Code>],
@@ -174,6 +177,8 @@ fn put_results(
     true
 }
 
+/// Appends the body of one result, resuming a list at the name `next`. Stops soon after `out` has
+/// reached the length `end`, and returns whether the body is complete.
 fn put_body(
     opcode: i32,
     response: &Response,
@@ -230,6 +235,8 @@ fn put_body(
     true
 }
 
+/// Appends names until `out` exceeds the length `end`. Returns whether all are encoded, and
+/// otherwise stores the first remaining name in `next`.
 fn put_names<'a>(
     names: impl Iterator<Item = &'a [u8]>,
     next: &mut Option<Bytes>,

@@ -1,5 +1,5 @@
-//! Frames as ZooKeeper's protocol defines them. `tests/zookeeper` compares whole programs with a
-//! real server.
+//! Tests that decode frames as ZooKeeper's protocol defines them. `tests/zookeeper` compares the
+//! behaviour of whole programs with a real ZooKeeper server.
 
 use bytes::Bytes;
 use tenure_kv::zookeeper::{Read, Request};
@@ -8,10 +8,10 @@ use tenure_store::znodes::{Acl, Code, Kind, Op, Write};
 use super::request::Handshake;
 use crate::decode_for_fuzzing as decode;
 
-/// A create of `/q/n-` with null data and the open ACL, ephemeral and sequential.
+/// A request that creates the ephemeral, sequential znode `/q/n-`, with null data and the open ACL.
 const CREATE: &[u8] =
     b"\0\0\0\x07\0\0\0\x01\0\0\0\x05/q/n-\xff\xff\xff\xff\0\0\0\x01\0\0\0\x1f\0\0\0\x05world\0\0\0\x06anyone\0\0\0\x03";
-/// A multi with a check of `/a` at version 2, and a delete of `/a` at any.
+/// A multi request that checks `/a` at version 2, and deletes `/a` at any version.
 const MULTI: &[u8] = b"\0\0\0\x08\0\0\0\x0e\
     \0\0\0\x0d\0\xff\xff\xff\xff\0\0\0\x02/a\0\0\0\x02\
     \0\0\0\x02\0\xff\xff\xff\xff\0\0\0\x02/a\xff\xff\xff\xff\
