@@ -1,5 +1,5 @@
-//! The continuous backup of the key-value store: its settings, and the states that can be recovered
-//! from it.
+//! The settings of the key-value store's continuous backup, and the recovery of states from that
+//! backup.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Seek, Write};
@@ -13,37 +13,42 @@ use tenure_replica::{Replay, Restore};
 use tenure_runtime::StartError;
 use tenure_store::{Cursor, Snapshot};
 
-/// A replay moves values to files when it has this much of them in memory.
+/// The size of the values in memory at which a replay moves them to files.
 const MAX_UNSAVED_BYTES: u64 = 128 << 20;
 
-/// Where and how a cluster is backed up.
+/// The configuration of a cluster's continuous backup.
 #[derive(Clone, Debug)]
 pub struct BackupConfig {
-    /// The bucket, and the keys.
+    /// The backup's bucket and encryption keys.
     pub archive: Archive,
-    /// The intervals.
+    /// The upload intervals, the retention and the object sizes.
     pub settings: Settings,
-    /// How much of the log a member keeps until it is uploaded.
+    /// Maximum size of the log, in bytes, that a member retains because it is not uploaded yet.
     pub max_log_bytes: u64,
 }
 
-/// The state right after a revision was written.
+/// Returns the restore target for the state right after `revision` was written.
 pub fn revision_target(revision: i64) -> Target {
     let cursor = |zxid| Cursor { revision, zxid }.into();
     Target::Cursor { first: cursor(0), last: cursor(i64::MAX) }
 }
 
-/// A state from an archive. Its large values are in a temporary directory, which is removed with
-/// it.
+/// A state that was recovered from a backup. Its large values are in a temporary directory, which
+/// is removed when the state is dropped.
 pub struct Recovered {
     replay: Replay<Kv, RealDisk>,
-    /// Where it is in the archive.
+    /// The position and time of this state in the backup.
     pub moment: Moment,
     _directory: TempDir,
 }
 
 impl Recovered {
-    /// Executes a plan, with temporary files in `work_dir`. Blocks the thread.
+    /// Recovers a state by executing a restore plan, with temporary files in `work_dir`. This
+    /// blocks the thread.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the backup cannot be read or replayed, or if the temporary files cannot be written.
     pub async fn replay(
         archive: &Archive,
         mut plan: Plan,
@@ -65,12 +70,16 @@ impl Recovered {
         Ok(Recovered { replay, moment, _directory: directory })
     }
 
-    /// The keys, leases, users and znodes.
+    /// Returns a snapshot of the recovered keys, leases, users and znodes.
     pub fn state(&self) -> Snapshot {
         self.replay.state().machine().store().snapshot()
     }
 
-    /// Writes it to an empty file as an etcd snapshot, and rewinds that.
+    /// Writes the state to the empty `file` as an etcd snapshot, and rewinds the file.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a value cannot be read, or if the file cannot be written.
     pub fn write_snapshot(&self, file: &mut File) -> io::Result<()> {
         let mut out = BufWriter::with_capacity(1 << 20, &mut *file);
         tenure_etcd::write_snapshot(&self.state(), self.replay.last().term.0, &mut out)?;

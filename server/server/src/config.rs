@@ -1,6 +1,6 @@
-//! The settings with which a member is started, validated.
+//! The settings with which a member is started, and their validation.
 //!
-//! The names are those of etcd's flags. The binary reads them from the command line and the
+//! Most settings are named after etcd's flags. The binary reads them from the command line and the
 //! environment.
 
 use std::path::PathBuf;
@@ -16,165 +16,172 @@ use tenure_runtime::{Host, Options, OptionsError};
 use tenure_service::{AutoCompaction, Jwt, JwtSettings};
 use tenure_zookeeper::Address;
 
-/// The largest request of either protocol becomes a shorter command. It is no setting, because the
-/// leader must accept what any member does.
+/// Maximum size of a command, which exceeds the command for the largest request of either protocol.
+/// It is not configurable, because the leader must accept every command that any member accepts.
 const MAX_COMMAND_BYTES: usize = 48 << 20;
 
 /// The settings of a member.
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct Config {
-    /// The member's name, by which it finds itself in `initial_cluster`.
+    /// The member's name, which identifies it in `initial_cluster`.
     pub name: String,
-    /// Where it keeps its data.
+    /// The member's data directory.
     pub data_dir: PathBuf,
-    /// A separate directory for the WAL.
+    /// A separate directory for the WAL, if it is not in the data directory.
     pub wal_dir: Option<PathBuf>,
-    /// Where it listens for clients.
+    /// The URLs on which the member listens for etcd clients.
     pub listen_client_urls: Vec<Url>,
-    /// Where it listens for the other members.
+    /// The URLs on which the member listens for its peers.
     pub listen_peer_urls: Vec<Url>,
-    /// URLs for HTTP and JSON only. If set, `listen_client_urls` serve only gRPC.
+    /// The URLs that serve only HTTP and JSON. If there are any, `listen_client_urls` serve only
+    /// gRPC.
     pub listen_client_http_urls: Vec<Url>,
-    /// URLs for metrics and health probes only.
+    /// The URLs that serve only metrics and health probes.
     pub listen_metrics_urls: Vec<Url>,
-    /// Whether other processes may listen at the same TCP ports (`SO_REUSEPORT`).
+    /// Whether other processes may listen on the same TCP ports (`SO_REUSEPORT`).
     pub reuses_port: bool,
     /// The client URLs that this member advertises.
     pub advertise_client_urls: Vec<Url>,
-    /// The peer URLs that this member advertises; etcd's default if not given.
+    /// The peer URLs that this member advertises, or `None` for etcd's default.
     pub initial_advertise_peer_urls: Option<Vec<Url>>,
-    /// The members of a new cluster and their peer URLs, as they were written; this member alone if
-    /// not given. Only a new member reads it; it is ignored at later starts, so it cannot be
-    /// invalid then.
+    /// The unparsed value of `--initial-cluster`: the members of a new cluster and their peer URLs.
+    /// `None` means this member alone.
+    ///
+    /// Only a new member parses the value. Later starts ignore it, even if it is invalid.
     pub initial_cluster: Option<String>,
-    /// Distinguishes clusters that would otherwise have the same ids; etcd's default if not given.
+    /// A token that distinguishes clusters that would otherwise have the same ids, or `None` for
+    /// etcd's default.
     pub initial_cluster_token: Option<String>,
-    /// Whether the cluster exists already and has added this member: then the member joins it
-    /// instead of creating one.
+    /// Whether the member joins an existing cluster that has already added it, instead of
+    /// bootstrapping a new cluster.
     pub is_cluster_existing: bool,
     /// Whether to restart as a one-member cluster after a permanent loss of quorum. Takes effect
     /// only once.
     pub forces_new_cluster: bool,
-    /// Whether leases can still be renewed in a cluster that was forced.
+    /// Whether existing leases can still be renewed after a forced new cluster.
     pub keep_leases: bool,
     /// The maximum number of learners awaiting manual promotion.
     pub max_learners: usize,
-    /// How often a leader sends heartbeats, in milliseconds.
+    /// The interval between a leader's heartbeats, in milliseconds.
     pub heartbeat_interval_ms: u64,
-    /// How long a follower waits for the leader, in milliseconds.
+    /// The time without contact to a leader after which a follower campaigns, in milliseconds.
     pub election_timeout_ms: u64,
     /// Whether a follower campaigns early when the leader's heartbeats were regular and then stop.
     pub suspects_silent_leader: bool,
     /// Whether a member that has just started waits only one or two heartbeat intervals for a
     /// leader.
     pub campaigns_at_start: bool,
-    /// The largest request, in bytes.
+    /// The maximum size of a request, in bytes.
     pub max_request_bytes: usize,
     /// The maximum number of operations in a transaction.
     pub max_txn_ops: usize,
-    /// The space quota, above which puts are refused. `None` for no limit.
+    /// The space quota in bytes, above which puts are rejected. `None` for no limit.
     pub quota_bytes: Option<u64>,
-    /// The memory that this member may use, in bytes; none for no limit.
+    /// The memory that this member may use, in bytes. `None` for no limit.
     pub memory_budget_bytes: Option<u64>,
-    /// How much history is kept when the leader compacts it from time to time.
+    /// The policy by which the leader periodically compacts the history of the keys.
     pub auto_compaction: AutoCompaction,
-    /// How often the whole state is checked for damaged memory and files. If it is zero, only the
-    /// files are, every six hours.
+    /// The interval at which the whole state is checked for corruption in memory and in files. If
+    /// it is zero, only the files are checked, every six hours.
     pub corrupt_check_interval: Duration,
-    /// The cost of hashing a password (bcrypt); each step doubles the time.
+    /// The bcrypt cost for hashing passwords. Each increment doubles the time.
     pub bcrypt_cost: u32,
-    /// How long a client's token lasts if it is not used.
+    /// The time after which an unused auth token expires.
     pub auth_token_ttl: Duration,
-    /// Whether passwords and tokens are accepted. If not, users are known only by their
+    /// Whether passwords and tokens are accepted. If not, users can authenticate only with
     /// certificates.
     pub uses_tokens: bool,
-    /// How tokens are signed, if not with a secret of the cluster. The same on all members.
+    /// The settings for signing tokens as JWTs, or `None` to sign tokens with a secret of the
+    /// cluster. They must be the same on all members.
     pub jwt: Option<JwtSettings>,
-    /// The certificates of the port for clients.
+    /// The TLS settings of the client ports.
     pub client_tls: TlsSettings,
-    /// The certificates of the port for members, and of this member when it connects to others.
+    /// The TLS settings of the peer port, and of this member's connections to its peers.
     pub peer_tls: TlsSettings,
-    /// TLS settings shared by the client and peer ports.
+    /// The TLS protocol settings that the client and peer ports share.
     pub tls_protocol: TlsProtocol,
     /// Whether a client without a token is authenticated by its certificate's common name.
     pub is_certificate_a_user: bool,
-    /// The origins that CORS allows (`--cors`); all if empty.
+    /// The origins that CORS allows (`--cors`). An empty list allows all.
     pub cors: Vec<Url>,
-    /// The `Host` headers accepted on HTTP requests without TLS; all if empty.
+    /// The `Host` headers that are accepted in HTTP requests without TLS. An empty list accepts
+    /// all.
     pub host_whitelist: Vec<String>,
-    /// Whether the port for clients also serves calls as JSON over HTTP.
+    /// Whether the client ports also serve the JSON gateway.
     pub is_json_served: bool,
-    /// How many requests a client may have in flight on one connection.
+    /// The maximum number of requests that a client may have in flight on one connection.
     pub max_concurrent_streams: u32,
-    /// How long a client's connection is idle before the server sends a ping; 0 disables pings.
+    /// The idle time after which the server pings a client's connection. Zero disables pings.
     pub grpc_keepalive_interval: Duration,
-    /// How long the response to a ping may take; 0 disables pings.
+    /// The timeout for the response to a ping. Zero disables pings.
     pub grpc_keepalive_timeout: Duration,
-    /// How often watches that asked for it get progress notifications while there are no events.
+    /// The interval between progress notifications for idle watches that have requested them.
     pub watch_progress_notify_interval: Duration,
-    /// Whether the metrics have a histogram of the durations of each call.
+    /// Whether the metrics include a latency histogram for each gRPC method.
     pub are_calls_timed: bool,
-    /// A request that takes longer is logged.
+    /// The duration above which a request is logged as slow.
     pub slow_request: Duration,
-    /// After how many entries a checkpoint is taken, give or take an eighth: each member has its
-    /// own interval.
+    /// The number of entries between two checkpoints. Each member varies the number by up to an
+    /// eighth.
     pub snapshot_count: u64,
-    /// How many entries before a checkpoint are kept for followers that are a little behind.
+    /// The number of entries before a checkpoint that are retained for slightly lagging followers.
     pub snapshot_catchup_entries: u64,
-    /// Where it listens for ZooKeeper's clients; nowhere by default.
+    /// The addresses on which the member listens for ZooKeeper clients. There are none by default.
     pub listen_zookeeper_urls: Vec<Address>,
-    /// The client address that it lists in `/zookeeper/config`; none by default.
+    /// The client address that the member lists in `/zookeeper/config`. There is none by default.
     pub advertise_zookeeper_url: Option<Address>,
-    /// The settings of that port.
+    /// The settings of the ZooKeeper front end.
     pub zookeeper: tenure_zookeeper::Options,
-    /// The continuous backup, if there is one.
+    /// The configuration of the continuous backup, if it is enabled.
     pub backup: Option<crate::backup::BackupConfig>,
-    /// The highest feature level that the member admits to, for tests of upgrades; `None` for no
-    /// limit.
+    /// The highest feature level that the member reports, for upgrade tests. `None` for no limit.
     pub max_feature_level: Option<u8>,
-    /// Where it runs: on the operating system, or in a simulation.
+    /// The environment in which the member runs: the operating system, or a simulation.
     pub host: Host,
 }
 
-/// Invalid settings.
+/// An error in the settings of a member.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The flags that describe the cluster.
+    /// The flags that describe the cluster are invalid.
     #[error(transparent)]
     Cluster(#[from] OptionsError),
-    /// The flags of the continuous backup.
+    /// The flags of the continuous backup are invalid.
     #[error("{0}")]
     Backup(String),
-    /// A flag without its required value.
+    /// A flag that requires a value is empty.
     #[error("--{flag} must not be empty")]
     Empty {
-        /// The flag.
+        /// The name of the flag, without the leading dashes.
         flag: &'static str,
     },
-    /// Followers would campaign between two heartbeats.
+    /// The election timeout is less than five heartbeat intervals, so followers might campaign
+    /// between two heartbeats.
     #[error(
         "--election-timeout[{election_timeout_ms}ms] should be at least as 5 times as \
          --heartbeat-interval[{heartbeat_interval_ms}ms]"
     )]
     ElectionTooShort {
-        /// The election timeout.
+        /// The configured election timeout, in milliseconds.
         election_timeout_ms: u64,
-        /// The heartbeat interval.
+        /// The configured heartbeat interval, in milliseconds.
         heartbeat_interval_ms: u64,
     },
-    /// The election timeout exceeds etcd's limit.
+    /// The election timeout, given in milliseconds, exceeds etcd's limit of 50 seconds.
     #[error("--election-timeout[{0}ms] is too long, and should be set less than 50000ms")]
     ElectionTooLong(u64),
-    /// Such a request would be too large for a message between members, and for a write of the log.
+    /// `--max-request-bytes` allows requests that would be too large for a peer message or a log
+    /// write.
     #[error("--max-request-bytes={found_bytes} is too large: the maximum is {limit_bytes}")]
     RequestTooLarge {
-        /// The requested limit.
+        /// The configured value of `--max-request-bytes`.
         found_bytes: usize,
-        /// The largest possible limit.
+        /// The largest allowed value of `--max-request-bytes`.
         limit_bytes: usize,
     },
-    /// Clients would be sent to an address where no server listens.
+    /// `--listen-client-urls` is set without `--advertise-client-urls`, so clients would be sent to
+    /// an address where no server listens.
     #[error("--advertise-client-urls is required when --listen-client-urls is set explicitly")]
     NothingAdvertised,
     /// More than one bootstrap or discovery flag is set.
@@ -183,58 +190,61 @@ pub enum ConfigError {
          \"discovery-srv\""
     )]
     TwoClusters,
-    /// Only one of the flags for a discovery service.
+    /// Only one of `--discovery-token` and `--discovery-endpoints` is set.
     #[error("both --discovery-token and --discovery-endpoints must be set")]
     DiscoveryIncomplete,
-    /// An encrypted port without a certificate.
+    /// A listen URL uses TLS, but no certificate is configured for it.
     #[error(
         "{url} needs a certificate and a key: --{flag}cert-file and --{flag}key-file, or --{flag}auto-tls"
     )]
     NoCertificate {
-        /// The address.
+        /// The listen URL that needs a certificate.
         url: String,
-        /// What the names of the flags begin with.
+        /// The prefix of the certificate flags for that URL: `peer-`, or empty for clients.
         flag: &'static str,
     },
-    /// An encrypted metrics address without a certificate.
+    /// A metrics URL uses TLS, but no certificate is configured for the client ports.
     #[error(
         "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"
     )]
     NoCertificateForMetrics,
-    /// A certificate requirement without CAs to verify it.
+    /// A flag requires checks of remote certificates, but no CA is configured to verify them.
     #[error("--{flag} needs --{authorities}: without CAs, no certificate can be checked")]
     NoAuthority {
-        /// The flag.
+        /// The name of the flag that requires the checks.
         flag: &'static str,
-        /// The flag that names the CAs.
+        /// The name of the missing flag that configures the CAs.
         authorities: &'static str,
     },
-    /// An empty range.
+    /// The minimum ZooKeeper session timeout is above the maximum.
     #[error("--zookeeper-min-session-timeout must not be above --zookeeper-max-session-timeout")]
     SessionTimeouts,
-    /// A required scheme with which no client could authenticate.
+    /// ZooKeeper clients are required to authenticate with this scheme, but it is not configured.
     #[error(
         "--zookeeper-require-auth {0} cannot be met: sasl needs --zookeeper-jaas-file, and x509 a tls:// address with --trusted-ca-file"
     )]
     UnavailableScheme(&'static str),
-    /// No password would match the super user's digest.
+    /// The ZooKeeper super user's digest has the wrong length for the digest algorithm, so no
+    /// password would match it.
     #[error("--zookeeper-super-digest does not match --zookeeper-digest-algorithm")]
     SuperDigest,
-    /// A limit of zero.
+    /// A flag that must be positive is zero.
     #[error("--{flag} must be at least 1")]
     Zero {
-        /// The flag.
+        /// The name of the flag, without the leading dashes.
         flag: &'static str,
     },
 }
 
-/// etcd's default address for peers.
+/// etcd's default peer URL.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 const MAX_ELECTION_TIMEOUT_MS: u64 = 50_000;
-/// Including its encoding, a request of this size becomes a command that fits into a frame.
+/// The largest allowed value of `--max-request-bytes`. The command for a request of this size still
+/// fits into a peer frame, including its encoding overhead.
 const MAX_REQUEST_BYTES: usize = 32 << 20;
 
-/// The flags for what [`TlsSettings::requirements`] lists.
+/// The names of the client flags for the checks that [`TlsSettings::requirements`] lists, in the
+/// same order.
 const CLIENT_REQUIREMENTS: [&str; 4] = [
     "client-cert-auth",
     "client-cert-allowed-hostname",
@@ -249,7 +259,11 @@ const PEER_REQUIREMENTS: [&str; 4] = [
 ];
 
 impl Config {
-    /// Checks that the settings are consistent.
+    /// Checks that the settings are valid and consistent.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first problem that is found.
     pub fn check(&self) -> Result<(), ConfigError> {
         if let Some(backup) = &self.backup {
             backup.settings.check().map_err(|error| ConfigError::Backup(error.to_string()))?;
@@ -332,8 +346,12 @@ impl Config {
         check_authorities(&self.peer_tls, "peer-trusted-ca-file", PEER_REQUIREMENTS)
     }
 
-    /// Fails if the data directory exists but cannot be read. It would look empty, and the member
-    /// would try to join as a new one.
+    /// Checks that the data directory is readable, if it exists. An unreadable directory would look
+    /// empty, and the member would try to join as a new member.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the data directory, or the snapshot or log directory, cannot be listed.
     pub fn check_access(&self) -> Result<(), MigrateError> {
         if matches!(self.data_dir.try_exists(), Ok(false)) {
             Ok(())
@@ -342,26 +360,32 @@ impl Config {
         }
     }
 
-    /// Whether the member was started before, by Tenure or by etcd. Then the flags that describe a
-    /// new cluster are ignored, and may be invalid, as in etcd.
+    /// Whether the member was started before, by Tenure or by etcd. If so, the flags that describe
+    /// a new cluster are ignored and may be invalid, as in etcd.
     pub fn has_begun(&self) -> bool {
         self.layout().is_tenures() || self.layout().is_etcds()
     }
 
-    /// Whether the member was bootstrapped by mistake: a peer knows it by an earlier data
-    /// directory, so it cannot start again.
+    /// Whether the member was bootstrapped by mistake after it had lost its data. A peer knows the
+    /// member by an earlier data directory, so it cannot start again from this one.
     pub fn has_lost_data(&self) -> bool {
         let file =
             std::fs::read(self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE)).unwrap_or_default();
         MemberRecord::parse(&file).is_some_and(|record| record.has_lost_data())
     }
 
-    /// Renames the member's directories, so that it can start with empty ones.
+    /// Moves the member's data aside under the name `disowned-TIMESTAMP`, so that the member can
+    /// start with empty directories.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file or directory cannot be moved.
     pub fn set_data_aside(&self) -> std::io::Result<()> {
         let suffix =
             format!("disowned-{}", std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
-        // The directory of the log may be a mount point. It comes first: the other one has the
-        // record.
+        // The log directory may be a mount point, so its files are moved instead of the directory.
+        // They are moved first: the member directory has the record that triggers this step again
+        // after a crash.
         if let Some(wal_dir) = self.wal_dir.as_ref().filter(|it| it.exists()) {
             let entries = wal_dir.read_dir()?.collect::<Result<Vec<_>, _>>()?;
             std::fs::create_dir_all(wal_dir.join(&suffix))?;
@@ -380,26 +404,30 @@ impl Config {
         Layout::new(&self.data_dir, self.wal_dir.as_deref())
     }
 
-    /// The peer URLs that the other members are told.
+    /// Returns the peer URLs that this member advertises: the configured ones, or etcd's default.
     pub fn advertised_peer_urls(&self) -> Vec<Url> {
         let default = || vec![DEFAULT_PEER_URL.parse().expect("the default is a URL")];
         self.initial_advertise_peer_urls.clone().unwrap_or_else(default)
     }
 
-    /// Checks the flags that only a new member reads.
+    /// Checks the flags that only a new member reads, such as `--initial-cluster`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ConfigError::Cluster`] if they are invalid.
     pub fn check_beginning(&self) -> Result<(), ConfigError> {
         Ok(self.member_options().check()?)
     }
 
-    /// The id that this member gets as one of the first members of a cluster, whatever the others
-    /// are.
+    /// Returns the id that this member gets if it is a founding member of a cluster. The id does
+    /// not depend on the other members.
     pub fn founder_id(&self) -> u64 {
         let options =
             self.member_options().initial_advertise_peer_urls(Some(self.advertised_peer_urls()));
         options.founder_id().expect("its URLs are known").as_u64()
     }
 
-    /// The settings of the service.
+    /// Returns the options for the service.
     pub(crate) fn service_options(
         &self,
         jwt: Option<Jwt>,
@@ -422,7 +450,7 @@ impl Config {
         }
     }
 
-    /// The settings of the etcd front end.
+    /// Returns the options for the etcd front end.
     pub(crate) fn front_end_options(&self, on_log_level: OnLogLevel) -> tenure_etcd::Options {
         tenure_etcd::Options {
             on_log_level,
@@ -440,7 +468,7 @@ impl Config {
         }
     }
 
-    /// The settings of the ZooKeeper front end.
+    /// Returns the options for the ZooKeeper front end.
     pub(crate) fn zookeeper_options(&self) -> tenure_zookeeper::Options {
         let is_encrypted =
             self.listen_zookeeper_urls.iter().any(|address| address.url().is_encrypted());
@@ -448,8 +476,9 @@ impl Config {
         tenure_zookeeper::Options { has_certificates, ..self.zookeeper.clone() }
     }
 
-    /// The address for ZooKeeper's clients. One that stands for all interfaces gets the host that
-    /// etcd's clients are told.
+    /// Returns the address to advertise for ZooKeeper clients: the configured one, or else the
+    /// first listen address. A wildcard host in the listen address is replaced by the host of an
+    /// advertised client URL.
     pub(crate) fn advertised_zookeeper_address(&self) -> Option<Address> {
         let first = self.listen_zookeeper_urls.first()?;
         if self.advertise_zookeeper_url.is_some()
@@ -461,9 +490,10 @@ impl Config {
         format!("{}:{}", client_url.address().rsplit_once(':')?.0, first.url().port()?).parse().ok()
     }
 
-    /// The settings of the runtime.
+    /// Returns the options for the runtime.
     pub(crate) fn member_options(&self) -> Options {
-        // A flag that is not given is no difference to the first start.
+        // The default URL applies only at the first start. Later, an omitted flag must not look
+        // like a change of the URLs.
         let default_urls = || (!self.has_begun()).then(|| self.advertised_peer_urls());
         let defaults = Options::new(&self.name, &self.data_dir, "");
         let unsaved_bytes = defaults.max_unsaved_bytes;
@@ -503,16 +533,16 @@ impl Config {
     }
 }
 
-/// Upgrade tests use this to make a member behave like an older version. No release has this
-/// switch.
+/// Returns the feature level in `TENURE_TEST_FEATURE_LEVEL`, with which upgrade tests make a member
+/// behave like an older version. Release builds ignore the variable.
 fn pretended_level() -> Option<u8> {
     let level =
         std::env::var("TENURE_TEST_FEATURE_LEVEL").ok().filter(|_| cfg!(debug_assertions))?;
     Some(level.parse().expect("a test names a level"))
 }
 
-/// Refuses requirements of certificates without CAs: they would let everybody in. On a port that is
-/// not encrypted they have no effect, as in etcd.
+/// Rejects certificate requirements without a CA, which would let every client in. On a port
+/// without TLS the requirements have no effect, as in etcd.
 fn check_authorities(
     tls: &TlsSettings,
     authorities: &'static str,

@@ -1,4 +1,4 @@
-//! Why a server does not start, or stops.
+//! The errors that keep a server from starting, or that stop it.
 
 use std::path::PathBuf;
 
@@ -11,28 +11,28 @@ use tenure_service::admission::fd_budget::TooFewDescriptors;
 use crate::config::ConfigError;
 use crate::listeners::ListenError;
 
-/// Why a member did not start, or had to stop.
+/// An error that has kept a member from starting, or has stopped it.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// Invalid settings.
+    /// The settings are invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A certificate, a key, or something else that TLS or tokens need.
+    /// A certificate, a key or another setting for TLS or for tokens cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// A snapshot cannot be restored.
     #[error(transparent)]
     Restore(#[from] RestoreError),
-    /// The limit of open files is too low.
+    /// The limit on open file descriptors is too low.
     #[error(transparent)]
     FdBudget(#[from] TooFewDescriptors),
-    /// A data directory of Tenure has a WAL of etcd in it.
+    /// A Tenure data directory contains a WAL segment of etcd.
     #[error(
         "{path} is an etcd file in a Tenure data directory. etcd's files from before a migration lack all writes made \
          since, and cannot be used again: remove them"
     )]
     EtcdData {
-        /// The file.
+        /// The path of etcd's WAL segment.
         path: PathBuf,
     },
     /// etcd's data directory cannot be taken over, or its cluster cannot be joined.
@@ -41,10 +41,10 @@ pub enum ServeError {
     /// An address cannot be bound.
     #[error(transparent)]
     Listen(#[from] ListenError),
-    /// The member ran, and had to stop.
+    /// The member was running, and stopped because of an error.
     #[error(transparent)]
     Stopped(#[from] StopError),
-    /// The member did not start.
+    /// The runtime could not start the member.
     #[error(transparent)]
     Start(StartError),
 }

@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-/// Of two names that begin alike, the longer comes first.
+/// The library's option names, each with the server's flag. A name must come before any name that
+/// is a prefix of it.
 const FLAGS: [(&str, &str); 11] = [
     ("Options::forces_new_cluster", "--force-new-cluster"),
     ("Options::joins_existing", "--initial-cluster-state existing"),
@@ -17,7 +18,7 @@ const FLAGS: [(&str, &str); 11] = [
     ("TlsProtocol::cipher_suites", "--cipher-suites"),
 ];
 
-/// A message with the server's flags in place of the library's options.
+/// Returns `message` with the library's option names replaced by the server's flags.
 pub fn with_flag_names(message: &str) -> Cow<'_, str> {
     FLAGS.iter().fold(message.into(), |message, (option, flag)| {
         if message.contains(option) { message.replace(option, flag).into() } else { message }

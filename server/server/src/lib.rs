@@ -1,8 +1,8 @@
-//! The wiring of a Tenure server: from one configuration to a member of [`tenure_runtime`], the
-//! [`tenure_service`] on top of it, and the front ends [`tenure_etcd`] and [`tenure_zookeeper`].
+//! The wiring of a Tenure server. From one configuration it starts a member of [`tenure_runtime`],
+//! the [`tenure_service`] on top of that member, and the front ends [`tenure_etcd`] and
+//! [`tenure_zookeeper`].
 //!
-//! What this crate does not know: any request, any file format, how a process gets its flags and
-//! its log.
+//! This crate does not know about requests, file formats, flag parsing or the setup of logging.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

@@ -1,4 +1,4 @@
-//! Opens the addresses at which a member listens.
+//! Binds the addresses on which a member listens for clients.
 
 use std::io;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use tenure_net::{Listener, Url};
 
 use crate::config::Config;
 
-/// An address cannot be bound.
+/// The error for a listen address that cannot be bound.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen for {whom} at {url}: {source}. --{flag} sets another address")]
 pub struct ListenError {
@@ -19,7 +19,7 @@ pub struct ListenError {
     r#source: io::Error,
 }
 
-/// The listeners for clients, and for scrapers and probes.
+/// Binds the listeners for etcd clients, and those for metrics and health probes.
 pub(crate) async fn for_clients(
     config: &Config,
     tls: Option<&Arc<Tls>>,
@@ -48,7 +48,7 @@ pub(crate) async fn for_clients(
     Ok(listeners)
 }
 
-/// The listeners for ZooKeeper's clients.
+/// Binds the listeners for ZooKeeper clients.
 pub(crate) async fn for_zookeeper(
     config: &Config,
     tls: Option<&Arc<Tls>>,
@@ -74,7 +74,7 @@ async fn open(
     config.host.bind(url, tls, config.reuses_port).await.map_err(error)
 }
 
-/// Says once that others can read what members and clients say, if they can.
+/// Logs one warning if any listener accepts unencrypted connections on a non-loopback address.
 pub(crate) fn warn_of_plain_text<'a>(listeners: impl Iterator<Item = &'a Listener>) {
     let plain = listeners.filter(|listener| listener.accepts_plain_text);
     let addresses = plain.filter_map(|listener| listener.socket.address());

@@ -1,15 +1,18 @@
-//! How much memory this process may use: the default of its memory budget.
+//! Detects the memory that this process may use, from which the default memory budget is derived.
 
 use std::fs;
 use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
 
-/// `ulimit -d` also counts memory that is mapped and not used: stacks, and the allocator's arenas.
+/// The allowance that is subtracted from `ulimit -d`, because that limit also counts memory that is
+/// mapped but unused: stacks, and the allocator's arenas.
 const IDLE_DATA_BYTES: u64 = 160 << 20;
 
-/// The least of the machine's memory, the limits of its cgroup and those above it, and `ulimit -d`;
-/// none if none is known.
+/// Returns the memory available to this process, in bytes, or `None` if no limit is known.
+///
+/// This is the minimum of the machine's memory, the limits of the process's cgroup and its
+/// ancestors, and `ulimit -d`.
 pub fn available_memory_bytes() -> Option<u64> {
     let read = |path: &Path| fs::read_to_string(path).ok();
     let machine = read(Path::new("/proc/meminfo")).and_then(|text| total_bytes(&text));
@@ -25,8 +28,9 @@ fn total_bytes(meminfo: &str) -> Option<u64> {
     line.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// A container may see its own cgroup as the root, whatever its path is said to be. So every
-/// ancestor is tried.
+/// Returns the lowest memory limit of the cgroups in `membership`, the text of `/proc/self/cgroup`,
+/// and of their ancestors. The root is included, because a container may see its own cgroup as the
+/// root regardless of the listed path.
 fn cgroup_limit(membership: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let limit_of = |line: &str| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;

@@ -1,4 +1,4 @@
-//! Saves what can be read of a stopped member's state.
+//! Saves the readable part of a stopped member's state as a snapshot.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -12,8 +12,13 @@ use tenure_runtime::{Options, StartError};
 
 use crate::error::ServeError;
 
-/// Writes a snapshot to the new file `output`, with the member's state after its whole log, but
-/// without the values that it cannot read.
+/// Writes a snapshot of a stopped member to the new file `output`. The snapshot has the state after
+/// the member's whole log, without the values that cannot be read.
+///
+/// # Errors
+///
+/// Fails if `data_dir` is not a readable Tenure data directory, or if `output` exists or cannot be
+/// written.
 pub fn salvage(
     data_dir: &Path,
     wal_dir: Option<&Path>,

@@ -23,25 +23,29 @@ use crate::config::{Config, ConfigError};
 use crate::error::ServeError;
 use crate::listeners;
 
-/// How long requests in flight may take when the member stops.
+/// The time that requests in flight are given to finish when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the remaining ones may take to be told that the member has stopped.
+/// The time for sending error responses to the remaining requests when the event loop stops.
 const CLIENTS_GRACE_PERIOD: Duration = Duration::from_millis(500);
-/// The maximum delay of a clean stop by the last upload to the continuous backup.
+/// The timeout for the last upload to the continuous backup, during a clean stop.
 const LAST_UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The limit of a simulated process: low enough for a few clients to reach it.
+/// The file descriptor limit of a simulated process. It is low enough for a few clients to reach.
 const SIMULATED_DESCRIPTORS: u64 = 192;
 
-/// Runs a member until `shutdown` resolves, then transfers its leadership and stops.
+/// Runs a member until `shutdown` resolves, then transfers its leadership and stops it.
+///
+/// # Errors
+///
+/// The future fails if the member cannot start, or has to stop because of a fault.
 pub fn serve(
     config: Config,
     shutdown: Pin<Box<dyn Future<Output = ()>>>,
     on_phase: OnPhase,
     on_log_level: OnLogLevel,
 ) -> Pin<Box<dyn Future<Output = Result<(), ServeError>>>> {
-    // An `async fn` is compiled in the crate that polls it, with all that it spawns. Boxed, the
-    // server is compiled once, here, with this crate's optimization level (ADR 34).
+    // An `async fn` is compiled in the crate that polls it, together with all that it spawns.
+    // Boxing makes the server compile once, here, at this crate's optimization level (ADR 34).
     Box::pin(run(config, shutdown, on_phase, on_log_level))
 }
 
@@ -58,11 +62,11 @@ async fn run(
     Ok(())
 }
 
-/// What follows when a member has stopped without an error.
+/// The action to take after a member has stopped without an error.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Then {
     Exit,
-    /// A snapshot has replaced the state that it had from etcd.
+    /// Start the member again, because a snapshot replaces the state that it inherited from etcd.
     Restart,
 }
 
@@ -75,7 +79,8 @@ async fn run_once(
     let mut options = config.member_options();
     // etcd's files and processes are not simulated.
     let layout = (!config.host.is_simulated()).then(|| config.layout());
-    // Before the ports, which a running etcd holds too.
+    // The lock is taken before the ports are bound: a running etcd holds both, and the lock gives
+    // the clearer error.
     let etcds =
         layout.as_ref().filter(|layout| layout.is_etcds()).map(EtcdLock::take).transpose()?;
     if etcds.is_none() {
@@ -88,7 +93,7 @@ async fn run_once(
     }?;
     (options.max_unknown_peers, options.max_handshakes) =
         (descriptors.peers / 4, descriptors.unknown_peers);
-    // Files that nothing uses need not exist, as in etcd.
+    // As in etcd, the certificate files need not exist if no listener uses TLS.
     let http_urls = config.listen_client_http_urls.iter().chain(&config.listen_metrics_urls);
     let zookeeper_urls = config.listen_zookeeper_urls.iter().map(Address::url);
     let is_encrypted = config
@@ -98,7 +103,8 @@ async fn run_once(
         .chain(zookeeper_urls)
         .any(Url::is_encrypted);
     let client_tls = if is_encrypted {
-        // Where etcd keeps it. Scripts read it there, and clients may have been told to trust it.
+        // The self-signed certificate is stored where etcd stores it: scripts read it there, and
+        // clients may be configured to trust it.
         let self_signed_dir = Some(config.data_dir.join("fixtures/client"));
         let mut settings = config.client_tls.clone();
         settings.self_signed_dir = self_signed_dir;
@@ -109,7 +115,7 @@ async fn run_once(
     let jwt = config.jwt.as_ref().map(Jwt::new).transpose()?;
     let client_listeners = listeners::for_clients(config, client_tls.as_ref()).await?;
     let zookeeper_listeners = listeners::for_zookeeper(config, client_tls.as_ref()).await?;
-    // Only now: after a mistake in the flags, etcd can still be started.
+    // The take-over comes only now, so that etcd can still be started after a mistake in the flags.
     if let Some(lock) = etcds {
         tenure_migrate::take_over(&options, config.memory_budget_bytes, lock).await?;
     } else if let Some(layout) = &layout {
@@ -126,7 +132,7 @@ async fn run_once(
         values.small_state_bytes.min(config.memory_budget_bytes.unwrap_or(u64::MAX) / 16);
     let machine = Kv::default().with_values(values).with_keep_leases(config.keep_leases);
     let mut recovered = Recovered::open(options.clone(), machine).await?;
-    // Before the member votes or acknowledges anything.
+    // The guards against etcd must exist before the member votes or acknowledges anything.
     layout.as_ref().map_or(Ok(()), Layout::keep_etcd_out)?;
     let migration = Migration::attach(
         &mut recovered,
@@ -148,7 +154,7 @@ async fn run_once(
     let service = running.service().clone();
     let mut shutdown = pin!(shutdown);
     running.spawn(migration.verifier(&service));
-    // Until then, connections wait in the listeners' backlog.
+    // Until the member's keys are verified, client connections wait in the listeners' backlog.
     if let Err(cause) =
         supervise(&mut running, &migration, &mut shutdown, migration.verified()).await
     {
@@ -191,16 +197,16 @@ async fn run_once(
     stop(running, cause, clients, config.backup.as_ref(), on_phase).await
 }
 
-/// Why a member stops.
+/// The reason why a member stops.
 enum Cause {
     Shutdown,
-    /// The event loop has ended, and knows why.
+    /// The event loop has ended. Stopping the member returns the loop's error, if there is one.
     Ended,
     Fault(String),
     Restart,
 }
 
-/// Waits for a step, unless the member has to stop first.
+/// Waits for `step` to finish. Returns the cause as an error if the member has to stop first.
 async fn supervise<T>(
     running: &mut Running,
     migration: &Migration,
@@ -209,7 +215,7 @@ async fn supervise<T>(
 ) -> Result<T, Cause> {
     let mut leadership = running.service().member().leadership();
     tokio::select! {
-        // The channel closes with the event loop.
+        // The channel closes when the event loop ends.
         _ = leadership.wait_for(|_| false) => Err(Cause::Ended),
         Some(why) = running.fault() => Err(Cause::Fault(why)),
         () = migration.needs_restart() => Err(Cause::Restart),
@@ -218,7 +224,8 @@ async fn supervise<T>(
     }
 }
 
-/// Stops the parts of a member in order.
+/// Stops a member. On a graceful shutdown it first transfers the leadership, drains the clients,
+/// and flushes the continuous backup.
 async fn stop(
     running: Running,
     cause: Cause,
@@ -247,7 +254,7 @@ async fn stop(
             );
         }
     }
-    // When the event loop has stopped, all waiting requests get an error; sending the responses
+    // When the event loop stops, all waiting requests get an error, and sending those responses
     // takes a moment.
     let (end, _) = tokio::join!(
         member.stop(error),
@@ -257,8 +264,15 @@ async fn stop(
     Ok(end.map(|()| then)?)
 }
 
-/// Makes the data directory of a new member from a snapshot. The settings say which cluster the
-/// member belongs to; all its members must be restored from the same file, with the same options.
+/// Creates the data directory of a new member from a snapshot file.
+///
+/// `config` determines the cluster that the member belongs to. All members of that cluster must be
+/// restored from the same file, with the same options.
+///
+/// # Errors
+///
+/// The future fails if [`check_restorable`] does, if the snapshot cannot be read, or if the data
+/// directory cannot be written.
 pub fn restore(
     config: &Config,
     file: File,
@@ -274,7 +288,11 @@ pub fn restore(
     })
 }
 
-/// Fails if the settings do not describe a new member, or its directories are in use.
+/// Checks that a snapshot can be restored with these settings.
+///
+/// # Errors
+///
+/// Fails if the settings do not describe a new member, or if its directories are in use.
 pub fn check_restorable(config: &Config) -> Result<(), ServeError> {
     if !config.host.is_simulated() {
         if !config.layout().is_empty() {
