@@ -94,7 +94,7 @@ impl Client {
             };
             let is_socket = uri.starts_with("unix:");
             let mut builder = Endpoint::from_shared(uri).map_err(refused)?;
-            if let Some(tls) = tls.as_ref().filter(|_| !is_socket) {
+            if !is_socket && let Some(tls) = &tls {
                 builder = builder.tls_config(tls.clone()).map_err(refused)?;
             }
             let builder =

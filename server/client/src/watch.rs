@@ -142,8 +142,9 @@ impl Changes {
         // A response without events is a progress notification, unless it confirms the creation of
         // the watch. The revision of that confirmation counts only for a watch that starts now.
         let is_start = response.created && self.next == 0;
-        if let Some(header) =
-            response.header.filter(|_| is_start || !response.created && response.events.is_empty())
+        let is_progress = !response.created && response.events.is_empty();
+        if (is_start || is_progress)
+            && let Some(header) = response.header
         {
             self.next = self.next.max(header.revision + 1);
         }

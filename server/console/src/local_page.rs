@@ -11,8 +11,9 @@ use axum::response::{IntoResponse, Response};
 /// The content type of plain text.
 pub const TEXT: &str = "text/plain; charset=utf-8";
 /// The content security policy: a page may load only its own files.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
-                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
+                      connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
+                      frame-ancestors 'none'";
 
 /// The `Host` header values that name a server on localhost: `127.0.0.1:PORT` and `localhost:PORT`.
 pub struct OwnNames([String; 2]);

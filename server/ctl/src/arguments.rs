@@ -96,7 +96,10 @@ fn is_option(word: &OsStr) -> bool {
 
 /// Returns the option of `command` that `word` names, if any.
 fn option<'a>(command: &'a Command, word: &OsStr) -> Option<&'a Arg> {
-    let word = word.to_str().filter(|_| is_option(word))?;
+    if !is_option(word) {
+        return None;
+    }
+    let word = word.to_str()?;
     let found = |argument: &&Arg| match word.strip_prefix("--") {
         Some(long) => argument.get_long() == Some(long.split('=').next().unwrap_or(long)),
         None => argument.get_short().is_some_and(|short| word[1..].starts_with(short)),

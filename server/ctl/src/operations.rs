@@ -278,7 +278,8 @@ pub(super) fn key_range(
     let key = words.next().unwrap_or_default();
     match words.next() {
         Some(_) if prefix || from_key => {
-            let message = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set";
+            let message = "too many arguments, only accept one argument when \
+                           `--prefix` or `--from-key` is set";
             Err(bad_arguments(message))
         }
         Some(end) => Ok((key, end)),
@@ -351,8 +352,9 @@ mod tests {
 
     #[test]
     fn every_option_of_get_reaches_the_request() {
-        let words = "k z --limit 3 --rev 4 --order descend --sort-by VERSION --consistency s --keys-only \
-                     --min-create-rev 5 --max-create-rev 6 --min-mod-rev 7 --max-mod-rev 8";
+        let words = "k z --limit 3 --rev 4 --order descend --sort-by VERSION --consistency s \
+                     --keys-only --min-create-rev 5 --max-create-rev 6 \
+                     --min-mod-rev 7 --max-mod-rev 8";
         let words: Vec<_> = words.split_whitespace().collect();
         let expected = RangeRequest {
             key: "k".into(),

@@ -42,9 +42,8 @@ const ENVIRONMENT: [(&str, [&str; 2]); 19] = [
 
 /// `--endpoints` and the other common options.
 #[derive(Clone, Debug, clap::Args)]
-#[command(
-    next_help_heading = "Options of all client commands (or TENURE_… or ETCDCTL_… in the environment)"
-)]
+#[command(next_help_heading = "Options of all client commands \
+                               (or TENURE_… or ETCDCTL_… in the environment)")]
 pub struct Options {
     /// Endpoints, separated by commas; the first that responds is used
     #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', default_value = "127.0.0.1:2379")]

@@ -78,7 +78,10 @@ impl Registration<'_> {
                 }
             };
             let size = size.ok_or_else(|| {
-                format!("discovery: size key not found: put the number of members into {prefix}/_config/size")
+                format!(
+                    "discovery: size key not found: \
+                     put the number of members into {prefix}/_config/size"
+                )
             })?;
             let size = size
                 .parse()

@@ -65,7 +65,9 @@ impl Session<'_> {
             done = action => done.map(End::Done),
             signaled = signaled() => signaled.map(|()| End::Signal),
             // The lease is not revoked: it expires by itself, and the cluster may be unreachable.
-            () = self.expired() => return (Err(Failure::new(exit::ERROR, "session expired")), Ok(())),
+            () = self.expired() => {
+                return (Err(Failure::new(exit::ERROR, "session expired")), Ok(()));
+            }
         };
         (ended, self.end().await)
     }

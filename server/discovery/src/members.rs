@@ -38,8 +38,8 @@ pub fn initial_cluster(
     }
     let urls = peer_urls.join(",");
     Err(format!(
-        "cannot find local etcd member {name:?} in SRV records: {} lists {members}, and this member has {urls} \
-         (--initial-advertise-peer-urls)",
+        "cannot find local etcd member {name:?} in SRV records: {} lists {members}, \
+         and this member has {urls} (--initial-advertise-peer-urls)",
         domain.name
     ))
 }
@@ -71,7 +71,8 @@ mod tests {
             let domain = Domain { name: "a.test", service };
             initial_cluster(&resolver, domain, "a", &[url.to_owned()])
         };
-        let all = "localhost:21=http://localhost:21,a=http://localhost:22,n3.invalid:23=http://n3.invalid:23";
+        let all = "localhost:21=http://localhost:21,a=http://localhost:22,\
+                   n3.invalid:23=http://n3.invalid:23";
         assert_eq!(cluster("", "http://127.0.0.1:22").as_deref(), Ok(all), "found by its address");
         let last = cluster("", "http://n3.invalid:23").expect("found by its name alone");
         assert!(last.ends_with(",a=http://n3.invalid:23"), "{last}");

@@ -241,7 +241,10 @@ fn host(name: &Name<'_>) -> Option<String> {
 /// Returns the DNS server that end-to-end tests set in `TENURE_TEST_DNS`. Release builds ignore the
 /// variable.
 fn tests_server() -> Option<SocketAddr> {
-    let server = std::env::var("TENURE_TEST_DNS").ok().filter(|_| cfg!(debug_assertions))?;
+    if !cfg!(debug_assertions) {
+        return None;
+    }
+    let server = std::env::var("TENURE_TEST_DNS").ok()?;
     Some(server.parse().expect("a test names an address"))
 }
 

@@ -47,7 +47,8 @@ pub(crate) fn check_size(options: &Options, request: &impl Message) -> Result<()
         return Ok(());
     }
     let message = format!(
-        "rpc error: code = ResourceExhausted desc = trying to send message larger than max ({found} vs. {limit})\n\
+        "rpc error: code = ResourceExhausted desc = \
+         trying to send message larger than max ({found} vs. {limit})\n\
          --max-request-bytes allows more here; the servers have a flag of the same name."
     );
     Err(Failure::new(exit::ERROR, message))
@@ -105,8 +106,9 @@ pub(crate) async fn del(options: &Options, arguments: DelArguments) -> Result<()
         let first = quote::quote(&request.key);
         let end = quote::quote(&request.range_end);
         eprintln!(
-            "Warning: Keys between {first} and {end} will be deleted. Please interrupt the command within \
-             next 2 seconds to cancel. You can provide `--range` flag to avoid the delay."
+            "Warning: Keys between {first} and {end} will be deleted. \
+             Please interrupt the command within next 2 seconds to cancel. \
+             You can provide `--range` flag to avoid the delay."
         );
         tokio::time::sleep(SECOND_THOUGHT).await;
     }

@@ -42,9 +42,8 @@ pub struct LockArguments {
 
 /// Arguments of `elect`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(
-    override_usage = "tenure elect [OPTIONS] <ELECTION> <PROPOSAL>\n       tenure elect [OPTIONS] --listen <ELECTION>"
-)]
+#[command(override_usage = "tenure elect [OPTIONS] <ELECTION> <PROPOSAL>\n       \
+                            tenure elect [OPTIONS] --listen <ELECTION>")]
 pub struct ElectArguments {
     /// The name of the election, and the value to proclaim as its leader
     #[arg(value_name = "ELECTION PROPOSAL")]
@@ -69,7 +68,7 @@ pub(crate) async fn lock(options: &Options, arguments: LockArguments) -> Result<
     let name = words.next().ok_or_else(|| {
         bad_arguments("lock takes one lock name argument and an optional command to execute")
     })?;
-    let name: _ = bytes(name);
+    let name = bytes(name);
     let command: Vec<OsString> = words.collect();
     let session = Session::begin(options, arguments.ttl).await?;
     let lease = session.lease;

@@ -26,14 +26,25 @@ pub struct AddArguments {
     /// The name that the new member will have
     name: String,
     /// Its peer URLs, separated by commas
-    #[arg(long, value_name = "URLS", value_delimiter = ',', required = true, action = clap::ArgAction::Set)]
+    #[arg(
+        long,
+        value_name = "URLS",
+        value_delimiter = ',',
+        required = true,
+        action = clap::ArgAction::Set
+    )]
     peer_urls: Vec<String>,
     /// Keep it a learner until `member promote`; otherwise it becomes a voter as soon as it has
     /// caught up
     #[arg(long)]
     learner: bool,
     /// Its voting weight, when it is promoted automatically
-    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "learner")]
+    #[arg(
+        long,
+        value_name = "COUNT",
+        value_parser = clap::value_parser!(u32).range(1..),
+        conflicts_with = "learner"
+    )]
     votes: Option<u32>,
 }
 
@@ -61,7 +72,13 @@ pub struct UpdateArguments {
     /// The id of the member, as in `member list`
     id: String,
     /// Its new peer URLs, separated by commas
-    #[arg(long, value_name = "URLS", value_delimiter = ',', required = true, action = clap::ArgAction::Set)]
+    #[arg(
+        long,
+        value_name = "URLS",
+        value_delimiter = ',',
+        required = true,
+        action = clap::ArgAction::Set
+    )]
     peer_urls: Vec<String>,
 }
 
@@ -162,7 +179,9 @@ fn environment(name: &str, added: &Member, members: &[Member], peer_urls: &str) 
     let cluster = addresses.collect::<Vec<_>>().join(",");
     let [name, cluster, peer_urls] = [name, &cluster, peer_urls].map(|text| quote(text.as_bytes()));
     format!(
-        "\nETCD_NAME={name}\nETCD_INITIAL_CLUSTER={cluster}\nETCD_INITIAL_ADVERTISE_PEER_URLS={peer_urls}\n\
+        "\nETCD_NAME={name}\n\
+         ETCD_INITIAL_CLUSTER={cluster}\n\
+         ETCD_INITIAL_ADVERTISE_PEER_URLS={peer_urls}\n\
          ETCD_INITIAL_CLUSTER_STATE=\"existing\"\n"
     )
     .into_bytes()

@@ -42,7 +42,12 @@ pub struct MirrorArguments {
     #[arg(long, value_name = "REVISION", default_value_t = 0)]
     rev: i64,
     /// Maximum number of operations in a transaction at the destination
-    #[arg(long, value_name = "OPERATIONS", default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(
+        long,
+        value_name = "OPERATIONS",
+        default_value_t = 128,
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
     max_txn_ops: u32,
     /// Replace --prefix by this at the destination
     #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]

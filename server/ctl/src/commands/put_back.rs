@@ -112,16 +112,15 @@ impl PutBack {
     ) -> Result<(), String> {
         let run = async {
             let connection = Lasting::begin(options).await?;
-            let (leases, batch, counts) = Default::default();
             let mut writer = Writer {
                 how: self,
                 options,
                 connection,
-                leases,
-                batch,
+                leases: BTreeMap::new(),
+                batch: Vec::new(),
                 max_keys: MAX_KEYS,
                 batch_bytes: 0,
-                counts,
+                counts: BTreeMap::new(),
             };
             let mut next_old =
                 || old.next().transpose().map_err(|why| Failure::new(exit::ERROR, why));
@@ -340,9 +339,15 @@ impl Writer<'_> {
             let Some(Response::ResponseTxn(response)) = response.response else { continue };
             // If a response was lost, the retry fails the comparison, but reads the result of the
             // earlier attempt.
-            let is_done = response.succeeded
-                || matches!(response.responses.first().and_then(|it| it.response.as_ref()), Some(Response::ResponseRange(range))
-                    if range.kvs.first().map_or(old.is_none(), |found| old.as_ref().is_some_and(|old| is_same(found, old))));
+            let read = response.responses.first().and_then(|it| it.response.as_ref());
+            let is_restored = match read {
+                Some(Response::ResponseRange(range)) => match (range.kvs.first(), old) {
+                    (Some(found), Some(old)) => is_same(found, old),
+                    (found, old) => found.is_none() && old.is_none(),
+                },
+                _ => false,
+            };
+            let is_done = response.succeeded || is_restored;
             self.report(if is_done { *action } else { Action::SkipChanged }, &present.key)?;
         }
         Ok(Ok(()))

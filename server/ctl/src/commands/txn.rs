@@ -34,11 +34,14 @@ use crate::{Failure, exit, print};
 /// Arguments of `txn`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    after_help = "The transaction is read from standard input: comparisons, requests to do if all of \
-                        them hold, requests to do if not; an empty line ends each part.\n\n  \
-                        mod(\"key1\") > \"0\"\n\n  put key1 \"overwrote it\"\n\n  put key1 \"created it\"\n  \
-                        put key2 'and another'\n\nComparisons: create, mod, version, value, lease; =, !=, <, >. \
-                        Requests: get, put, del with their options."
+    after_help = "The transaction is read from standard input: comparisons, requests to do if all \
+                  of them hold, requests to do if not; an empty line ends each part.\n\n  \
+                  mod(\"key1\") > \"0\"\n\n  \
+                  put key1 \"overwrote it\"\n\n  \
+                  put key1 \"created it\"\n  \
+                  put key2 'and another'\n\n\
+                  Comparisons: create, mod, version, value, lease; =, !=, <, >. \
+                  Requests: get, put, del with their options."
 )]
 pub struct TxnArguments {
     /// Print a prompt for each part
@@ -243,7 +246,8 @@ mod tests {
 
     #[test]
     fn a_transaction_has_three_parts() {
-        let text = "mod(\"key1\") > \"0\"\n\n put key1 \"over \\x77rote\"\n get --prefix key\n\ndel 'a b'\n\n";
+        let text = "mod(\"key1\") > \"0\"\n\n put key1 \"over \\x77rote\"\n \
+                    get --prefix key\n\ndel 'a b'\n\n";
         let txn = read(text).expect("a transaction");
         let op = |request| RequestOp { request: Some(request) };
         let put =

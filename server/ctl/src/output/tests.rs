@@ -15,9 +15,15 @@ const HEADER: ResponseHeader = ResponseHeader {
     revision: 14,
     raft_term: 2,
 };
-const HEADER_JSON: &str = r#""header":{"cluster_id":324952591200643719,"member_id":3319814642761637952,"revision":14,"raft_term":2}"#;
-const HEADER_FIELDS: &str = "\"ClusterID\" : 324952591200643719\n\"MemberID\" : 3319814642761637952\n\"Revision\" : 14\n\"RaftTerm\" : 2\n";
-const HEADER_HEX_FIELDS: &str = "\"ClusterID\" : 48276a8f75b6a87\n\"MemberID\" : 2e1259d415f2a040\n\"Revision\" : 14\n\"RaftTerm\" : 2\n";
+const HEADER_JSON: &str = concat!(
+    r#""header":{"cluster_id":324952591200643719,"member_id":3319814642761637952,"#,
+    r#""revision":14,"raft_term":2}"#,
+);
+const HEADER_FIELDS: &str = "\"ClusterID\" : 324952591200643719\n\
+                             \"MemberID\" : 3319814642761637952\n\
+                             \"Revision\" : 14\n\"RaftTerm\" : 2\n";
+const HEADER_HEX_FIELDS: &str = "\"ClusterID\" : 48276a8f75b6a87\n\"MemberID\" : 2e1259d415f2a040\n\
+                                 \"Revision\" : 14\n\"RaftTerm\" : 2\n";
 
 fn options(write_out: Format, hex: bool) -> Options {
     Options { write_out, hex, ..Options::usual() }
@@ -66,7 +72,10 @@ fn the_health_of_endpoints() {
     assert_eq!(output, "a:1 is healthy: successfully committed proposal: took = 1.5ms\n");
     assert_eq!(errors, "b:1 is unhealthy: failed to commit proposal: context deadline exceeded\n");
     let (output, errors) = printed(Format::Json);
-    let json = r#"[{"endpoint":"a:1","health":true,"took":"1.5ms"},{"endpoint":"b:1","health":false,"took":"1.5ms","error":"context deadline exceeded"}]"#;
+    let json = concat!(
+        r#"[{"endpoint":"a:1","health":true,"took":"1.5ms"},{"endpoint":"b:1","health":false,"#,
+        r#""took":"1.5ms","error":"context deadline exceeded"}]"#,
+    );
     assert_eq!((output.trim_end(), errors.as_str()), (json, ""));
     let fields = "\"Endpoint\" : \"a:1\"\n\"Health\" : true\n\"Took\" : 1.5ms\n\"Error\" : \n\n";
     assert!(printed(Format::Fields).0.starts_with(fields));
@@ -95,7 +104,10 @@ fn get() {
     let hex = text(kv_printer(Format::Simple, true).get(&range()));
     assert_eq!(hex, "\\x66\\x6f\\x6f\n\\x62\\x61\\x72\\x33\n");
     let json = text(kv_printer(Format::Json, true).get(&range()));
-    let kvs = r#""kvs":[{"key":"Zm9v","create_revision":2,"mod_revision":4,"version":3,"value":"YmFyMw=="}]"#;
+    let kvs = concat!(
+        r#""kvs":[{"key":"Zm9v","create_revision":2,"mod_revision":4,"version":3,"#,
+        r#""value":"YmFyMw=="}]"#,
+    );
     assert_eq!(json, format!("{{{HEADER_JSON},{kvs},\"count\":1}}\n"));
     let fields = text(kv_printer(Format::Fields, false).get(&range()));
     let pair = "\"Key\" : \"foo\"\n\"CreateRevision\" : 2\n\"ModRevision\" : 4\n\"Version\" : 3\n\
@@ -150,7 +162,10 @@ fn put() {
         text(kv_printer(Format::Json, false).put(&nothing_before)),
         format!("{{{HEADER_JSON}}}\n")
     );
-    let prev = r#""prev_kv":{"key":"Zm9v","create_revision":2,"mod_revision":4,"version":3,"value":"YmFyMw=="}"#;
+    let prev = concat!(
+        r#""prev_kv":{"key":"Zm9v","create_revision":2,"mod_revision":4,"version":3,"#,
+        r#""value":"YmFyMw=="}"#,
+    );
     assert_eq!(
         text(kv_printer(Format::Json, false).put(&before)),
         format!("{{{HEADER_JSON},{prev}}}\n")
@@ -169,7 +184,10 @@ fn del() {
     let none = DeleteRangeResponse { header: Some(HEADER), ..DeleteRangeResponse::default() };
     assert_eq!(text(kv_printer(Format::Simple, false).del(&one)), "1\nfoo\nbar3\n");
     assert_eq!(text(kv_printer(Format::Simple, false).del(&none)), "0\n");
-    let prev = r#""prev_kvs":[{"key":"Zm9v","create_revision":2,"mod_revision":4,"version":3,"value":"YmFyMw=="}]"#;
+    let prev = concat!(
+        r#""prev_kvs":[{"key":"Zm9v","create_revision":2,"mod_revision":4,"version":3,"#,
+        r#""value":"YmFyMw=="}]"#,
+    );
     let json = text(kv_printer(Format::Json, false).del(&one));
     assert_eq!(json, format!("{{{HEADER_JSON},\"deleted\":1,{prev}}}\n"));
     assert_eq!(text(kv_printer(Format::Json, false).del(&none)), format!("{{{HEADER_JSON}}}\n"));
@@ -193,7 +211,11 @@ fn txn() {
         text(kv_printer(Format::Simple, false).txn(&failed)),
         "FAILURE\n\nOK\n\nfoo\nbar3\n"
     );
-    let responses = r#""responses":[{"Response":{"response_put":{"header":{"revision":13}}}},{"Response":{"response_range":{"header":{"revision":13},"kvs":[{"key":"Zm9v","create_revision":2,"mod_revision":4,"version":3,"value":"YmFyMw=="}],"count":1}}}]"#;
+    let responses = concat!(
+        r#""responses":[{"Response":{"response_put":{"header":{"revision":13}}}},"#,
+        r#"{"Response":{"response_range":{"header":{"revision":13},"kvs":[{"key":"Zm9v","#,
+        r#""create_revision":2,"mod_revision":4,"version":3,"value":"YmFyMw=="}],"count":1}}}]"#,
+    );
     let json = text(kv_printer(Format::Json, false).txn(&txn));
     assert_eq!(json, format!("{{{HEADER_JSON},\"succeeded\":true,{responses}}}\n"));
     let json = text(kv_printer(Format::Json, false).txn(&failed));
@@ -229,28 +251,51 @@ fn status() {
     let printed = |format| text(endpoint_printer(format).status(&status_responses()));
     assert_eq!(
         printed(Format::Simple),
-        "127.0.0.1:23790, 2e1259d415f2a040, 3.7.3, 3.7.0, 20 kB, 16 kB, 20%, 2.1 GB, true, false, 2, 27, 27, , , false\n"
+        "127.0.0.1:23790, 2e1259d415f2a040, 3.7.3, 3.7.0, 20 kB, 16 kB, 20%, 2.1 GB, \
+         true, false, 2, 27, 27, , , false\n"
     );
-    let status = r#""version":"3.7.3","dbSize":20480,"leader":3319814642761637952,"raftIndex":27,"raftTerm":2,"raftAppliedIndex":27,"dbSizeInUse":16384,"storageVersion":"3.7.0","dbSizeQuota":2147483648,"downgradeInfo":{}"#;
+    let status = concat!(
+        r#""version":"3.7.3","dbSize":20480,"leader":3319814642761637952,"raftIndex":27,"#,
+        r#""raftTerm":2,"raftAppliedIndex":27,"dbSizeInUse":16384,"storageVersion":"3.7.0","#,
+        r#""dbSizeQuota":2147483648,"downgradeInfo":{}"#,
+    );
     let json =
         format!("[{{\"Endpoint\":\"127.0.0.1:23790\",\"Status\":{{{HEADER_JSON},{status}}}}}]\n");
     assert_eq!(printed(Format::Json), json);
     let status = "\"Version\" : \"3.7.3\"\n\"StorageVersion\" : \"3.7.0\"\n\"DBSize\" : 20480\n\
-                  \"DBSizeInUse\" : 16384\n\"DBSizeQuota\" : 2147483648\n\"Leader\" : 3319814642761637952\n\
-                  \"IsLearner\" : false\n\"RaftIndex\" : 27\n\"RaftAppliedIndex\" : 27\n\"Errors\" : []\n\
+                  \"DBSizeInUse\" : 16384\n\"DBSizeQuota\" : 2147483648\n\
+                  \"Leader\" : 3319814642761637952\n\
+                  \"IsLearner\" : false\n\"RaftIndex\" : 27\n\"RaftAppliedIndex\" : 27\n\
+                  \"Errors\" : []\n\
                   \"Endpoint\" : \"127.0.0.1:23790\"\n\"DowngradeTargetVersion\" : \"\"\n\
                   \"DowngradeEnabled\" : false\n\n";
     assert_eq!(printed(Format::Fields), format!("{HEADER_FIELDS}{status}"));
-    assert_eq!(
-        printed(Format::Table),
+    // The table is too wide for this file, so it is given in groups of columns.
+    let groups = [
         "\
-┌─────────────────┬──────────────────┬─────────┬─────────────────┬─────────┬────────┬───────────────────────┬────────┬───────────┬────────────┬───────────┬────────────┬────────────────────┬────────┬──────────────────────────┬───────────────────┐
-│    ENDPOINT     │        ID        │ VERSION │ STORAGE VERSION │ DB SIZE │ IN USE │ PERCENTAGE NOT IN USE │ QUOTA  │ IS LEADER │ IS LEARNER │ RAFT TERM │ RAFT INDEX │ RAFT APPLIED INDEX │ ERRORS │ DOWNGRADE TARGET VERSION │ DOWNGRADE ENABLED │
-├─────────────────┼──────────────────┼─────────┼─────────────────┼─────────┼────────┼───────────────────────┼────────┼───────────┼────────────┼───────────┼────────────┼────────────────────┼────────┼──────────────────────────┼───────────────────┤
-│ 127.0.0.1:23790 │ 2e1259d415f2a040 │   3.7.3 │           3.7.0 │   20 kB │  16 kB │                   20% │ 2.1 GB │      true │      false │         2 │         27 │                 27 │        │                          │             false │
-└─────────────────┴──────────────────┴─────────┴─────────────────┴─────────┴────────┴───────────────────────┴────────┴───────────┴────────────┴───────────┴────────────┴────────────────────┴────────┴──────────────────────────┴───────────────────┘
-"
-    );
+┌─────────────────┬──────────────────┬─────────┬─────────────────┬─────────┬────────┬
+│    ENDPOINT     │        ID        │ VERSION │ STORAGE VERSION │ DB SIZE │ IN USE │
+├─────────────────┼──────────────────┼─────────┼─────────────────┼─────────┼────────┼
+│ 127.0.0.1:23790 │ 2e1259d415f2a040 │   3.7.3 │           3.7.0 │   20 kB │  16 kB │
+└─────────────────┴──────────────────┴─────────┴─────────────────┴─────────┴────────┴
+",
+        "\
+───────────────────────┬────────┬───────────┬────────────┬───────────┬────────────┬
+ PERCENTAGE NOT IN USE │ QUOTA  │ IS LEADER │ IS LEARNER │ RAFT TERM │ RAFT INDEX │
+───────────────────────┼────────┼───────────┼────────────┼───────────┼────────────┼
+                   20% │ 2.1 GB │      true │      false │         2 │         27 │
+───────────────────────┴────────┴───────────┴────────────┴───────────┴────────────┴
+",
+        "\
+────────────────────┬────────┬──────────────────────────┬───────────────────┐
+ RAFT APPLIED INDEX │ ERRORS │ DOWNGRADE TARGET VERSION │ DOWNGRADE ENABLED │
+────────────────────┼────────┼──────────────────────────┼───────────────────┤
+                 27 │        │                          │             false │
+────────────────────┴────────┴──────────────────────────┴───────────────────┘
+",
+    ];
+    let line = |row| groups.map(|group| group.lines().nth(row).expect("five lines")).concat();
+    assert_eq!(printed(Format::Table), [0, 1, 2, 3, 4].map(line).join("\n") + "\n");
 }
 
 #[test]
@@ -316,14 +361,18 @@ fn members() {
     );
     assert_eq!(
         printed(Format::Json, false),
-        "{\"header\":{\"cluster_id\":324952591200643719,\"member_id\":3319814642761637952,\"raft_term\":2},\
-         \"members\":[{\"ID\":3319814642761637952,\"name\":\"m1\",\"peerURLs\":[\"http://127.0.0.1:23800\"],\
+        "{\"header\":{\"cluster_id\":324952591200643719,\"member_id\":3319814642761637952,\
+         \"raft_term\":2},\
+         \"members\":[{\"ID\":3319814642761637952,\"name\":\"m1\",\
+         \"peerURLs\":[\"http://127.0.0.1:23800\"],\
          \"clientURLs\":[\"http://127.0.0.1:23790\"]}]}\n"
     );
     assert_eq!(
         printed(Format::Json, true),
-        "{\"header\":{\"cluster_id\":\"48276a8f75b6a87\",\"member_id\":\"2e1259d415f2a040\",\"raft_term\":2},\
-         \"members\":[{\"ID\":\"2e1259d415f2a040\",\"name\":\"m1\",\"peerURLs\":[\"http://127.0.0.1:23800\"],\
+        "{\"header\":{\"cluster_id\":\"48276a8f75b6a87\",\"member_id\":\"2e1259d415f2a040\",\
+         \"raft_term\":2},\
+         \"members\":[{\"ID\":\"2e1259d415f2a040\",\"name\":\"m1\",\
+         \"peerURLs\":[\"http://127.0.0.1:23800\"],\
          \"clientURLs\":[\"http://127.0.0.1:23790\"]}]}\n"
     );
     assert_eq!(

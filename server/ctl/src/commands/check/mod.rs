@@ -156,7 +156,8 @@ pub(crate) async fn datascale(
     };
     let before = memory::resident_bytes(options, "before").await?;
     let start = format!(
-        "Start data scale check for work load [{} key-value pairs, {} bytes per key-value, {} concurrent clients].\n",
+        "Start data scale check for work load [{} key-value pairs, {} bytes per key-value, \
+         {} concurrent clients].\n",
         size.keys(),
         load.key_bytes + load.value_bytes,
         load.clients
@@ -207,7 +208,10 @@ async fn clean_up(
         connection::request(options, Kind::Write, compact).await?;
         print(format!("Compacted with revision {revision}\n").as_bytes())?;
     }
-    for endpoint in options.endpoints()?.iter().filter(|_| wanted.auto_defrag) {
+    if !wanted.auto_defrag {
+        return Ok(());
+    }
+    for endpoint in options.endpoints()? {
         print(format!("Defragmenting {endpoint:?}\n").as_bytes())?;
         let defragment = async |connection| {
             MaintenanceClient::new(connection).defragment(DefragmentRequest {}).await
@@ -269,9 +273,11 @@ mod tests {
 
     #[test]
     fn verdict_text_matches_etcdctl() {
-        let good = "PASS: Throughput is 3 writes/s\nPASS: Slowest request took 0.300000s\nPASS: Stddev is 0.100000s\nPASS\n";
+        let good = "PASS: Throughput is 3 writes/s\nPASS: Slowest request took 0.300000s\n\
+                    PASS: Stddev is 0.100000s\nPASS\n";
         assert_eq!(verdict(&outcome(&[0.1, 0.3, 0.1, 0.3], &[]), 2), (good.to_owned(), true));
-        let bad = "FAIL: too many errors\nFAIL: ERROR(no) -> 7\nFAIL: Throughput too low: 2 writes/s\n\
+        let bad = "FAIL: too many errors\nFAIL: ERROR(no) -> 7\n\
+                   FAIL: Throughput too low: 2 writes/s\n\
                    Slowest request took too long: 0.700000s\nStddev too high: 0.300000s\nFAIL\n";
         assert_eq!(verdict(&outcome(&[0.1, 0.7], &[("no", 7)]), 2), (bad.to_owned(), false));
         assert!(!verdict(&outcome(&[], &[]), 2).1);
