@@ -1,4 +1,4 @@
-//! `tenure zk`: a quick look at the znodes, and the import of ZooKeeper's files.
+//! `tenure zk`: reads and changes znodes, and imports ZooKeeper's data files.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -137,7 +137,8 @@ enum ZkCommand {
     },
 }
 
-/// A server would only say that there is no such znode.
+/// Validates a znode path. For an invalid path, a server would only report that there is no such
+/// znode.
 fn path(text: &str) -> Result<String, &'static str> {
     let is_valid = tenure_zookeeper::is_valid_path(text.as_bytes());
     is_valid
@@ -157,7 +158,8 @@ pub(crate) fn main(arguments: &ZkArguments) -> ExitCode {
 
 fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
     let ZkArguments { server, digest, ca_file, cert_file, key_file, command } = arguments;
-    // Before the session begins: it may take longer than its timeout.
+    // Read the files before the session is opened: reading may take longer than the session
+    // timeout.
     let mut database = Database::default();
     if let ZkCommand::Import { data_dir, log_dir, dry_run } = command {
         database = import::read(data_dir, log_dir.as_ref().unwrap_or(data_dir))?;
@@ -244,7 +246,8 @@ async fn execute(
     output.with_context(|| path.clone())
 }
 
-/// Reads znodes for the console, each in a session of its own.
+/// Returns the callback with which the console reads a znode and its children. Each read opens its
+/// own session.
 pub(crate) fn for_console(servers: Vec<Address>) -> ReadZnode {
     const MAX_CHILDREN: usize = 500;
     let read = |servers: Vec<Address>, path: String| async move {
@@ -272,7 +275,8 @@ pub(crate) fn for_console(servers: Vec<Address>) -> ReadZnode {
     })
 }
 
-/// With the names that zkCli prints; the times are in milliseconds since 1970.
+/// Formats a znode's metadata with the field names that zkCli prints. The times are in milliseconds
+/// since the Unix epoch.
 fn describe(stat: &Stat) -> String {
     let Stat {
         czxid,

@@ -1,4 +1,4 @@
-//! Snapshots that are saved and restored.
+//! Saving snapshots, and restoring clusters from them.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,8 @@ use crate::eventually;
 use crate::http;
 use crate::process::tenure;
 
-/// Runs a command; returns its output, or its error.
+/// Runs the binary with these arguments. Returns its standard output, or its standard error if it
+/// fails.
 pub(crate) async fn run(words: &[&str]) -> Result<String, String> {
     let mut command = tenure();
     command.args(words);
@@ -21,7 +22,8 @@ pub(crate) async fn run(words: &[&str]) -> Result<String, String> {
     if status.success() { Ok(text(stdout)) } else { Err(text(stderr)) }
 }
 
-/// Makes the data directories of all members of a new cluster from a snapshot for each.
+/// Creates the data directories of a new cluster, each from the snapshot at the same position in
+/// `files`. Members beyond the end of `files` get no directory.
 pub(crate) async fn restore(cluster: &Cluster, files: &[&str]) {
     restore_with(cluster, files, &[]).await;
 }
@@ -40,7 +42,8 @@ pub(crate) async fn restore_with(cluster: &Cluster, files: &[&str], flags: &[&st
     }
 }
 
-/// Saves a snapshot of a member with some keys, history and users.
+/// Saves a snapshot of a new member with some keys, history and users. Returns the member's
+/// `HashKV` hash and compaction revision.
 async fn save(file: &Path) -> (u32, i64) {
     let cluster = Cluster::with_flags(1, &["--bcrypt-cost", "4"]).await;
     let endpoint = format!("127.0.0.1:{}", cluster.members[0].client_port);
@@ -69,7 +72,7 @@ async fn a_restored_cluster_has_the_snapshots_keys_history_and_users() {
     let file = directory.path().join("saved.db");
     let hash = save(&file).await;
     let file = file.to_str().expect("text");
-    // Seven keys, of which the users are none.
+    // Seven keys: users are not counted as keys.
     let status = run(&["snapshot", "status", file, "-w", "json"]).await.expect("a status");
     assert!(status.contains("\"revision\":21,\"totalKey\":7,"), "{status}");
     let mut cluster = Cluster::of(3, &["--bcrypt-cost", "4"]);
@@ -88,7 +91,8 @@ async fn a_restored_cluster_has_the_snapshots_keys_history_and_users() {
     assert_eq!(hashes.matches(&format!(", {}", hash.0)).count(), 3, "{hashes}, not {hash:?}");
     assert_eq!(run(&[&["put", "key0", "new"][..], &at].concat()).await.as_deref(), Ok("OK\n"));
 
-    // A member that has waited to set the secret must not enable auth when it comes to lead.
+    // A follower that was waiting to generate the token secret must not enable authentication again
+    // when it becomes leader.
     run(&[&["auth", "disable"][..], &at].concat()).await.expect("it is disabled");
     let leader = cluster.leader().await;
     assert!(cluster.members[leader].terminate().await.success());
@@ -99,8 +103,8 @@ async fn a_restored_cluster_has_the_snapshots_keys_history_and_users() {
     }
 }
 
-/// Members that were restored from two snapshots would have different data, although they agree on
-/// all that follows.
+/// Members that were restored from different snapshots would have different data, even though they
+/// agree on all later log entries.
 #[tokio::test]
 async fn a_member_restored_from_a_different_snapshot_stops_before_serving() {
     let directory = TempDir::new().expect("a directory");
@@ -125,7 +129,7 @@ async fn a_member_restored_from_a_different_snapshot_stops_before_serving() {
     );
     cluster.healthy().await;
     assert_eq!(cluster.members[0].client().get("key").await.expect("a read"), Some(one));
-    // Else nobody would send them requests.
+    // The other two must report healthy, or a load balancer would send them no requests.
     for path in ["/health", "/readyz"] {
         let (status, body) = http::get(cluster.members[0].client_port, path).await;
         assert_eq!(status, 200, "{path}: {body}");
@@ -176,7 +180,8 @@ async fn a_restore_that_was_interrupted_does_not_start_empty() {
     let directory = TempDir::new().expect("a directory");
     let file = directory.path().join("backup.db");
     save(&file).await;
-    // As after a kill before the log, and before the checkpoint; and a checkpoint that was lost.
+    // Simulates a kill before the log was written, and then a checkpoint that was never written or
+    // was lost.
     for missing in [&["snap", "wal"][..], &["snap"]] {
         let mut cluster = Cluster::of(1, &[]);
         restore(&cluster, &[file.to_str().expect("text")]).await;

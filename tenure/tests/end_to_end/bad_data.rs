@@ -1,4 +1,4 @@
-//! Invalid data directories.
+//! Members refuse to start on damaged or incompatible data directories.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ use tenure_disk::SmallFile;
 
 use crate::cluster::{Cluster, Member};
 
-/// Starts a member that must fail to start; returns its output of this start.
+/// Starts a member that must fail to start, and returns what it logs during this attempt.
 async fn refused(cluster: &mut Cluster, position: usize) -> String {
     let before = cluster.members[position].log().len();
     cluster.launch(position);

@@ -1,4 +1,4 @@
-//! Invalid requests: they get etcd's code and text, and the cluster continues.
+//! Invalid requests are rejected with etcd's error code and message, and the cluster keeps serving.
 
 use prost::Message;
 use tenure_api::pb::etcdserverpb::request_op::Request;
@@ -37,7 +37,7 @@ fn assert_refused<T: std::fmt::Debug>(result: Result<T, Status>, code: Code, tex
     assert_eq!((status.code(), status.message()), (code, text));
 }
 
-/// Nothing was changed, and the member still serves.
+/// Asserts that nothing has been written, and that the member still serves requests.
 async fn assert_unharmed(client: &Client) {
     assert_eq!(client.range("a", "z").await.expect("a range"), []);
     let revision = client.put("zz", "v").await.expect("a put");
@@ -102,7 +102,7 @@ async fn a_request_that_expands_in_memory_is_refused_by_its_length() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let client = cluster.members[0].client();
     let id = cluster.members[0].process().id();
-    // Empty operations: two bytes each.
+    // An empty operation takes two bytes on the wire, but far more once decoded.
     let request =
         TxnRequest { success: vec![RequestOp::default(); 8 << 20], ..TxnRequest::default() };
     let before = resident_bytes(id);

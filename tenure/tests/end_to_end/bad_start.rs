@@ -7,12 +7,13 @@ use crate::cluster::Cluster;
 use crate::ports::free_ports;
 use crate::process::tenure;
 
-/// Runs `serve` with invalid flags; returns its output.
+/// Runs `serve` with invalid flags, asserts exit code 2, and returns its standard error.
 fn refused(flags: &[&str], environment: &[(&str, &str)]) -> String {
     failed(flags, environment, 2)
 }
 
-/// Runs `serve` with the flags, which must exit with the code; returns its output.
+/// Runs `serve`, asserts that it exits with `exit_code` and creates no files in its working
+/// directory, and returns its standard error.
 fn failed(flags: &[&str], environment: &[(&str, &str)], exit_code: i32) -> String {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut command = tenure();
@@ -55,7 +56,7 @@ fn invalid_flags_are_named_in_the_error() {
             &["--listen-peer-urls", "https://127.0.0.1:1"],
             "--peer-cert-file and --peer-key-file, or --peer-auto-tls",
         ),
-        // Otherwise everybody would be let in.
+        // Without a CA, these flags would admit every client.
         (&["--auto-tls", "--client-cert-auth"], "--client-cert-auth needs --trusted-ca-file"),
         (
             &["--auto-tls", "--client-cert-allowed-hostname=a"],

@@ -1,4 +1,5 @@
-//! A client of one member. Like etcd's own, it retries a request that was certainly not executed.
+//! A test client for one member. Like etcd's client, it retries a request that was certainly not
+//! executed.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use tonic::transport::{Channel, Endpoint};
 use crate::in_process::{channel, url};
 use crate::{POLL_INTERVAL, TIME_LIMIT};
 
-/// Longer than a member ever keeps a request waiting.
+/// The timeout of a request. It is longer than a member ever keeps a request waiting.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether a request failed because of an election, and was certainly not executed.
@@ -29,7 +30,7 @@ pub(crate) fn was_not_executed(status: &Status) -> bool {
     )
 }
 
-/// Makes a call, and repeats it as long as it [`was_not_executed`].
+/// Makes a call, and retries it for up to `TIME_LIMIT` as long as it [`was_not_executed`].
 pub(crate) async fn retried<T, F>(mut call: impl FnMut() -> F) -> Result<T, Status>
 where
     F: Future<Output = Result<T, Status>>,
@@ -49,12 +50,12 @@ fn endpoint(port: u16) -> Endpoint {
     Endpoint::from_shared(url(port)).expect("a URL")
 }
 
-/// For calls without a time limit.
+/// Returns a channel without a request timeout, for streams and other long calls.
 pub(crate) fn stream_channel(port: u16) -> Channel {
     channel(&endpoint(port), port)
 }
 
-/// Connects to one member, and reconnects when it is back.
+/// The gRPC clients for one member. They reconnect after the member restarts.
 #[derive(Clone)]
 pub(crate) struct Client {
     pub(crate) kv: KvClient<Channel>,
@@ -70,12 +71,12 @@ impl Client {
         Client { kv, lease, maintenance: MaintenanceClient::new(channel) }
     }
 
-    /// Puts a key; returns the revision of the put.
+    /// Puts a key, and returns the revision of the put.
     pub(crate) async fn put(&self, key: &str, value: &str) -> Result<i64, Status> {
         retried(|| self.put_once(key, value)).await
     }
 
-    /// Puts a key, without a retry.
+    /// Puts a key without retrying, and returns the revision of the put.
     pub(crate) async fn put_once(&self, key: &str, value: &str) -> Result<i64, Status> {
         let request = PutRequest {
             key: key.to_owned().into(),
@@ -86,13 +87,13 @@ impl Client {
         Ok(response.header.expect("a header").revision)
     }
 
-    /// The key's value.
+    /// Returns the value of `key`, by a linearizable read.
     pub(crate) async fn get(&self, key: &str) -> Result<Option<String>, Status> {
         let pairs = self.range(key, "").await?;
         Ok(pairs.first().map(|pair| String::from_utf8_lossy(&pair.value).into_owned()))
     }
 
-    /// All pairs between two keys.
+    /// Returns the key-value pairs from `start` up to, but excluding, `end`.
     pub(crate) async fn range(&self, start: &str, end: &str) -> Result<Vec<KeyValue>, Status> {
         let key = start.to_owned().into();
         let range_end = end.to_owned().into();
@@ -112,14 +113,15 @@ impl Client {
         Ok(self.maintenance.clone().status(StatusRequest {}).await?.into_inner())
     }
 
-    /// The hash of the keys and their history up to a revision.
+    /// Calls `HashKV`. Returns the hash of the keys and their history up to `revision`, and the
+    /// compaction revision.
     pub(crate) async fn hash_kv(&self, revision: i64) -> Result<(u32, i64), Status> {
         let response =
             self.maintenance.clone().hash_kv(HashKvRequest { revision }).await?.into_inner();
         Ok((response.hash, response.compact_revision))
     }
 
-    /// Lists alarms, raises or disarms one.
+    /// Lists, raises or disarms alarms, and returns the alarms in the response.
     pub(crate) async fn alarm(&self, request: AlarmRequest) -> Result<Vec<AlarmMember>, Status> {
         Ok(retried(|| async { self.maintenance.clone().alarm(request).await })
             .await?
@@ -127,7 +129,7 @@ impl Client {
             .alarms)
     }
 
-    /// The hash of the whole state.
+    /// Returns the hash of the member's whole state.
     pub(crate) async fn hash(&self) -> Result<u32, Status> {
         Ok(self.maintenance.clone().hash(HashRequest {}).await?.into_inner().hash)
     }

@@ -1,4 +1,4 @@
-//! A cluster of processes or of [tasks](crate::in_process), each of which can be killed and
+//! A test cluster whose members are processes or [tasks](crate::in_process), and can be killed and
 //! restarted.
 
 use std::io::{self, Write};
@@ -20,17 +20,17 @@ use crate::ports::free_ports;
 use crate::process::{Process, tenure};
 use crate::{POLL_INTERVAL, eventually};
 
-/// A test that takes longer waits for something that will not happen.
+/// The maximum lifetime of a cluster. A test that takes longer is considered stuck.
 const MAX_DURATION: Duration = Duration::from_mins(5);
 
-/// Longer than a busy machine stalls a member, so that there is no election that a test has not
-/// asked for.
+/// The election timeout that test clusters use by default. It is longer than a busy machine stalls
+/// a member, so that there are no spurious elections.
 const LONG_TIMEOUT: &str = "--election-timeout=5000";
-/// The flag for tests of elections and timeouts: their members run as those of users do. Such a
-/// test must pass even if there are more elections than it causes.
+/// The production election timeout, as a flag for tests of elections and timeouts. Such a test must
+/// pass even if there are more elections than it causes.
 pub(crate) const DEFAULT_TIMEOUT: &str = "--election-timeout=1000";
 
-/// One member: its addresses and directory, and its process while it runs.
+/// A member of a test cluster: its ports and data directory, and its process or task while it runs.
 pub(crate) struct Member {
     pub(crate) name: String,
     pub(crate) client_port: u16,
@@ -38,46 +38,48 @@ pub(crate) struct Member {
     pub(crate) data_dir: PathBuf,
     log_path: PathBuf,
     process: Option<Process>,
-    /// In place of a process and a directory.
+    /// The simulated machine of an in-process member, which has no real process or directory.
     simulated: Option<Simulated>,
     task: Option<Task>,
 }
 
-/// All members. Their data is deleted when this is dropped.
+/// A test cluster. Dropping it kills the members and deletes their data.
 pub(crate) struct Cluster {
     pub(crate) members: Vec<Member>,
     flags: Vec<String>,
     directory: TempDir,
-    /// Closed when the test is over.
+    /// The channel to the watchdog thread. It is closed when the cluster is dropped, which stops
+    /// the watchdog.
     _is_in_use: mpsc::Sender<()>,
 }
 
 impl Cluster {
-    /// Three members that are ready.
+    /// Starts three members, and waits until they are ready.
     pub(crate) async fn of_three() -> Cluster {
         Cluster::with_flags(3, &[]).await
     }
 
-    /// Three members that are ready, with [`DEFAULT_TIMEOUT`].
+    /// Starts three members with [`DEFAULT_TIMEOUT`], and waits until they are ready.
     pub(crate) async fn with_default_timeout() -> Cluster {
         Cluster::with_flags(3, &[DEFAULT_TIMEOUT]).await
     }
 
-    /// `count` members that are ready, each with the flags.
+    /// Starts `count` members, each with `flags`, and waits until they are ready.
     pub(crate) async fn with_flags(count: u16, flags: &[&str]) -> Cluster {
         let mut cluster = Cluster::of(count, flags);
         cluster.start().await;
         cluster
     }
 
-    /// `count` members in this process that are ready. `configure` takes the place of flags.
+    /// Starts `count` in-process members, and waits until they are ready. `configure` adjusts each
+    /// member's configuration, in place of flags.
     pub(crate) async fn in_process(count: u16, configure: fn(&mut Config)) -> Cluster {
         let mut cluster = Cluster::of_tasks(count, configure);
         cluster.start().await;
         cluster
     }
 
-    /// `count` members in this process that have not been started.
+    /// Creates a cluster of `count` in-process members, without starting them.
     pub(crate) fn of_tasks(count: u16, configure: fn(&mut Config)) -> Cluster {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let member = |number| {
@@ -89,7 +91,8 @@ impl Cluster {
         Cluster { members, flags: Vec::new(), directory, _is_in_use: is_in_use }
     }
 
-    /// `count` members that have not been started.
+    /// Creates a cluster of `count` members that run as processes with `flags`, without starting
+    /// them.
     pub(crate) fn of(count: u16, flags: &[&str]) -> Cluster {
         settle();
         let directory = tempfile::tempdir().expect("a temporary directory");
@@ -102,13 +105,13 @@ impl Cluster {
             initial_cluster(&members),
             LONG_TIMEOUT.to_owned(),
         ];
-        // Of a flag that is repeated, the last one counts.
+        // The test's flags come last, so they override the defaults above.
         all_flags.extend(flags.iter().map(|&flag| flag.to_owned()));
         let is_in_use = watch_over(directory.path().to_owned());
         Cluster { members, flags: all_flags, directory, _is_in_use: is_in_use }
     }
 
-    /// Starts those that do not run, and waits until all are ready.
+    /// Starts the members that are not running, and waits until all are ready.
     pub(crate) async fn start(&mut self) {
         for position in 0..self.members.len() {
             if !self.members[position].is_running() {
@@ -118,7 +121,7 @@ impl Cluster {
         self.healthy().await;
     }
 
-    /// Starts one.
+    /// Starts the member at `position`, without waiting for it.
     pub(crate) fn launch(&mut self, position: usize) {
         self.launch_as(position, false);
     }
@@ -142,21 +145,23 @@ impl Cluster {
         member.launch(command);
     }
 
-    /// The command that starts one.
+    /// Returns the command that starts the member at `position`.
     pub(crate) fn command(&self, position: usize) -> Command {
         let mut command = self.members[position].command();
         command.args(&self.flags);
         command
     }
 
-    /// Adds a member to this list, without starting it; returns its position.
+    /// Appends a member to `members`, without starting it or adding it to the Raft membership.
+    /// Returns its position.
     pub(crate) fn push_member(&mut self) -> usize {
         let number = self.members.len() as u16 + 1;
         self.members.push(Member::new(self.directory.path(), number, free_ports(2)));
         self.members.len() - 1
     }
 
-    /// Starts one that joins the others.
+    /// Starts the member at `position` with `--initial-cluster-state existing`, so that it joins
+    /// the running cluster.
     pub(crate) fn launch_joining(&mut self, position: usize) {
         self.launch_as(position, true);
     }
@@ -164,24 +169,24 @@ impl Cluster {
     /// Waits until all running members are ready.
     pub(crate) async fn healthy(&mut self) {
         for member in self.members.iter().filter(|member| member.is_running()) {
-            // It may never be ready if another one has exited.
+            // A member may never become ready if another one has exited.
             unless_exited(&self.members, member.serves()).await;
         }
     }
 
-    /// Clients of all members, running or not.
+    /// Returns a client for each member, whether or not it is running.
     pub(crate) fn clients(&self) -> Vec<Client> {
         self.members.iter().map(Member::client).collect()
     }
 
-    /// `--endpoints` of all members.
+    /// Returns the client addresses of all members, as a value for `--endpoints`.
     pub(crate) fn endpoints(&self) -> String {
         let endpoints =
             self.members.iter().map(|member| format!("127.0.0.1:{}", member.client_port));
         endpoints.collect::<Vec<_>>().join(",")
     }
 
-    /// Waits until all running members agree on a leader, which is one of them. Returns its
+    /// Waits until all running members agree on a leader that is running itself, and returns its
     /// position.
     pub(crate) async fn leader(&self) -> usize {
         let agreed = eventually("all members follow one leader", async || {
@@ -232,8 +237,8 @@ fn initial_cluster(members: &[Member]) -> String {
     tenure_launcher::initial_cluster(members.iter().map(|member| (&member.name, member.peer_url())))
 }
 
-/// Waits for something that needs these members, and fails as soon as one that was started has
-/// exited. The cluster then shows the logs.
+/// Awaits `wait`, but panics as soon as one of the started `members` exits. Dropping the cluster
+/// then prints the logs.
 async fn unless_exited<T>(members: &[Member], wait: impl Future<Output = T>) -> T {
     let exited = async {
         loop {
@@ -249,14 +254,17 @@ async fn unless_exited<T>(members: &[Member], wait: impl Future<Output = T>) -> 
     }
 }
 
-/// Files written by the compiler may still be in the page cache, and a member's first sync would
-/// wait for all of them, for longer than an election timeout.
+/// Flushes the page cache, once per test process.
+///
+/// Files written by the compiler may still be unsynced, and a member's first fsync would wait for
+/// all of them, for longer than an election timeout.
 fn settle() {
     static SETTLED: Once = Once::new();
     SETTLED.call_once(rustix::fs::sync);
 }
 
-/// Ends all tests if one of them takes too long, and shows what its members have logged.
+/// Starts a watchdog thread. Unless the returned sender is dropped within `MAX_DURATION`, it prints
+/// the members' logs and ends the test process.
 fn watch_over(directory: PathBuf) -> mpsc::Sender<()> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
@@ -265,7 +273,7 @@ fn watch_over(directory: PathBuf) -> mpsc::Sender<()> {
                 "{}a test takes more than {MAX_DURATION:?}; its members still run\n",
                 logs(&directory)
             );
-            // Not through `eprint`, whose output would be kept until the test ends.
+            // Not `eprint!`, whose output the test harness captures until the test ends.
             let _ = io::stderr().write_all(what.as_bytes());
             std::process::exit(1);
         }
@@ -273,7 +281,7 @@ fn watch_over(directory: PathBuf) -> mpsc::Sender<()> {
     sender
 }
 
-/// What all members have logged.
+/// Returns the contents of all members' log files in `directory`.
 fn logs(directory: &Path) -> String {
     let files =
         std::fs::read_dir(directory).into_iter().flatten().flatten().map(|file| file.path());
@@ -327,7 +335,7 @@ impl Member {
         command
     }
 
-    /// Starts it with a modified command.
+    /// Starts the member with `command`, usually a modified `Cluster::command`.
     pub(crate) fn launch(&mut self, command: Command) {
         self.process = Some(Process::start(command, &self.log_path));
     }
@@ -345,12 +353,13 @@ impl Member {
         self.process.as_mut().expect("it was started")
     }
 
-    /// Its whole log, over all its starts.
+    /// Returns the member's whole log output, across all its starts.
     pub(crate) fn log(&self) -> String {
         std::fs::read_to_string(&self.log_path).expect("the log can be read")
     }
 
-    /// Waits until its log contains a text: lines are written in the background.
+    /// Waits until the member's log contains `text`. Log lines are written asynchronously, so a
+    /// single check is not enough.
     pub(crate) async fn await_log(&self, text: &str) {
         eventually(&format!("{} logs {text:?}", self.name), async || {
             let has_exited = self.has_exited();
@@ -365,7 +374,8 @@ impl Member {
         .await;
     }
 
-    /// The sum of a metric's samples that have this among their labels.
+    /// Scrapes the member, and returns the sum of the samples of metric `name` whose labels contain
+    /// the string `labels`.
     pub(crate) async fn metric(&self, name: &str, labels: &str) -> u64 {
         Scrape::of(self.client_port).await.sum(name, labels)
     }
@@ -374,7 +384,7 @@ impl Member {
         Client::new(self.client_port)
     }
 
-    /// Waits until it is ready: it knows a leader and can do a linearizable read.
+    /// Waits until the member is ready: it knows a leader and can serve a linearizable read.
     pub(crate) async fn healthy(&mut self) {
         unless_exited(std::slice::from_ref(self), self.serves()).await;
     }
@@ -385,14 +395,14 @@ impl Member {
             .await;
     }
 
-    /// `kill -9`.
+    /// Kills the member, as `kill -9` does.
     pub(crate) fn kill(&mut self) {
         if self.task.take().is_none() {
             self.process.take().expect("it was started").kill();
         }
     }
 
-    /// SIGTERM; returns the exit status.
+    /// Stops the member gracefully, as SIGTERM does, and returns its exit status.
     pub(crate) async fn terminate(&mut self) -> ExitStatus {
         if let Some(task) = self.task.take() {
             assert!(task.terminate().await, "{} has stopped with an error", self.name);
@@ -403,7 +413,7 @@ impl Member {
         process.ended().await
     }
 
-    /// Waits until it exits by itself.
+    /// Waits until the member's process exits by itself, and returns its exit status.
     pub(crate) async fn ended(&mut self) -> ExitStatus {
         let mut process = self.process.take().expect("it was started");
         process.ended().await

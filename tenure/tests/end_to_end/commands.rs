@@ -1,4 +1,4 @@
-//! The client commands, through each member.
+//! The client commands of the binary, run against real members.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Output, Stdio};
@@ -24,7 +24,8 @@ fn run(mut command: Command, input: &str) -> String {
     text(stdout)
 }
 
-/// The standard output of a command that succeeds.
+/// Runs a client command against `endpoints` with `input` on standard input. Asserts that it
+/// succeeds, and returns its standard output.
 fn tenure_at(endpoints: &str, words: &[&str], input: &str) -> String {
     let mut command = tenure();
     command.args(words).args(["--endpoints", endpoints]);
@@ -138,7 +139,7 @@ async fn a_single_member_forms_a_cluster() {
     assert!(status.db_size > 0, "etcdctl 3.7 divides by the size, also of an empty store");
     assert_eq!(tenure_at(&endpoint, &["put", "k", "v"], ""), "OK\n");
     assert!(cluster.members[0].terminate().await.success());
-    // Manifests contain this flag from the second start on.
+    // Deployment manifests often set this flag from the second start on.
     let mut command = cluster.command(0);
     command.args(["--initial-cluster-state", "existing"]);
     cluster.members[0].launch(command);
@@ -212,8 +213,8 @@ async fn commands_under_a_lock_run_one_after_the_other() {
         assert_eq!(stdout, b"OK\n");
     }
     assert_eq!(tenure_at(&endpoints[0], &["get", "n", "--print-value-only"], ""), "6\n");
-    // As in etcdctl, options before `--` are those of `lock`, also after the name. `tenure_at`
-    // appends one.
+    // As in etcdctl, options before `--` belong to `lock`, even after the lock's name. `tenure_at`
+    // appends such an option.
     assert_eq!(
         tenure_at(&endpoints[0], &["lock", "n", "--ttl", "30", "echo", "held"], ""),
         "held\n"
@@ -221,8 +222,9 @@ async fn commands_under_a_lock_run_one_after_the_other() {
     assert_eq!(tenure_at(&endpoints[0], &["lease", "list"], ""), "found 0 leases\n");
 }
 
-/// A member hangs, and with it one of two commands: nobody says that its lease has ended. The other
-/// one knows more members.
+/// A member is paused while two `lock` commands use it. The first command has no other endpoint, so
+/// it must notice by itself that its lease may have expired. The second command fails over to
+/// another member.
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_command_under_a_lock_is_stopped_when_its_lease_may_have_expired() {
@@ -248,7 +250,7 @@ async fn a_command_under_a_lock_is_stopped_when_its_lease_may_have_expired() {
         (status.code(), cut_off.log().as_str()),
         (Some(1), "begun\nError: session expired\n")
     );
-    // Its lease would have ended before.
+    // The second command's lease is shorter, so it would have expired by now without the failover.
     let client = cluster.members[(hanging + 1) % 3].client();
     assert_eq!(client.range("other/", "other0").await.expect("a range").len(), 1);
     assert!(!other.log().contains("Error"), "{}", other.log());

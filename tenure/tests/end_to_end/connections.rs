@@ -1,4 +1,4 @@
-//! Connections that misbehave, and the limit of file descriptors.
+//! Misbehaving connections, and the limit on file descriptors.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -14,16 +14,17 @@ use crate::cluster::Cluster;
 use crate::eventually;
 use crate::grpc::connect;
 
-/// What a client of HTTP/2 sends first.
+/// The HTTP/2 connection preface, which a client sends first.
 pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Kinds and flags of frames.
+/// The type of an HTTP/2 HEADERS frame.
 pub(crate) const HEADERS: u8 = 1;
+/// The type of an HTTP/2 SETTINGS frame.
 pub(crate) const SETTINGS: u8 = 4;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// A member with this limit of open files and sockets.
+/// Wraps `command` in a shell that first sets the limit on open file descriptors to `limit`.
 pub(crate) fn with_limit(limit: u32, command: &Command) -> Command {
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!("ulimit -n {limit} && exec \"$0\" \"$@\"")]);
@@ -35,7 +36,7 @@ pub(crate) fn with_limit(limit: u32, command: &Command) -> Command {
     shell
 }
 
-/// Nobody counts headers before they are complete.
+/// Incomplete headers are not charged to any memory budget, so their size must be limited.
 #[tokio::test]
 async fn endless_headers_are_refused_early() {
     let cluster = Cluster::with_flags(1, &[]).await;
@@ -71,7 +72,7 @@ async fn port_probes_are_not_logged_and_repeated_rejections_only_once() {
     for _ in 0..10 {
         drop(TcpStream::connect(("127.0.0.1", port)).await.expect("it listens"));
     }
-    // The log gets one line about these connections, and still has none about the earlier ones.
+    // These ten connections cause a single log line. The port probes above cause none.
     for _ in 0..10 {
         let mut noise = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
         noise.write_all(b"no handshake").await.expect("it reads");
@@ -106,7 +107,7 @@ async fn requests_cancelled_during_a_pause_do_not_affect_others() {
     cluster.members[0].process().signal(Signal::STOP);
     for _ in 0..500 {
         let (_, mut body) = send(range.clone()).await;
-        // The request is sent before it is cancelled.
+        // Let the connection task send the request before it is cancelled.
         for _ in 0..3 {
             tokio::task::yield_now().await;
         }
@@ -118,18 +119,18 @@ async fn requests_cancelled_during_a_pause_do_not_affect_others() {
     assert_eq!(response.status(), 200);
 }
 
-/// A frame of HTTP/2.
+/// Encodes an HTTP/2 frame.
 pub(crate) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = (payload.len() as u32).to_be_bytes();
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// A whole request: GET, http, /
+/// Encodes a HEADERS frame with a complete request for `GET /`.
 pub(crate) fn get_frame(stream: u32) -> Vec<u8> {
     frame(HEADERS, END_STREAM | END_HEADERS, stream, &[0x82, 0x86, 0x84])
 }
 
-/// The next frame's kind, flags and stream.
+/// Reads the next HTTP/2 frame, and returns its type, flags and stream id.
 async fn read_frame(connection: &mut TcpStream) -> (u8, u8, u32) {
     let mut head = [0; 9];
     connection.read_exact(&mut head).await.expect("the connection lives");
@@ -139,7 +140,8 @@ async fn read_frame(connection: &mut TcpStream) -> (u8, u8, u32) {
     (kind, flags, u32::from_be_bytes(stream))
 }
 
-/// The rest of refused uploads arrives when their streams are already forgotten.
+/// The remaining data of rejected uploads arrives after the server has forgotten their streams.
+/// That must not close the connection.
 #[tokio::test]
 async fn late_frames_of_one_request_do_not_affect_others() {
     const DATA: u8 = 0;
@@ -147,7 +149,7 @@ async fn late_frames_of_one_request_do_not_affect_others() {
     let cluster = Cluster::with_flags(1, &["--max-concurrent-streams", "2000"]).await;
     let port = cluster.members[0].client_port;
     let mut connection = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
-    // The library's own limit, and some more.
+    // Somewhat more streams than h2's default limit on such frames.
     let streams = || (0..1100).map(|number| 2 * number + 1);
     let mut begin = [PREFACE, &frame(SETTINGS, 0, 0, &[])].concat();
     begin.extend(streams().flat_map(get_frame));

@@ -1,5 +1,5 @@
-//! `tenure console`, as its page uses it. What the page shows is tested in a browser, by
-//! `tests/lab`.
+//! The HTTP API of `tenure console`, as its page uses it. The page itself is tested in a browser,
+//! by `tests/lab`.
 
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -10,7 +10,7 @@ use crate::eventually;
 use crate::process::{Process, tenure};
 use crate::tls::{encrypted, run};
 
-/// A console, with its port and its secret.
+/// A running `tenure console` process, with its port and the secret that authorizes requests.
 struct Console {
     port: u16,
     secret: String,
@@ -32,7 +32,7 @@ impl Console {
         Console { port, secret, _process: process }
     }
 
-    /// Makes a call as the page does: the status and the body of the response.
+    /// Sends a POST request as the page does, and returns the status and the body of the response.
     async fn call(&self, path: &str, body: &str, secret: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).await.expect("it listens");
         let request = format!(
@@ -78,7 +78,7 @@ async fn the_console_uses_tls_and_credentials_only_with_its_secret() {
     let (status, body) = ask().await;
     assert!(status == 200 && body.contains("c2VjcmV0"), "{status} {body}");
 
-    // With the users, all tokens end.
+    // Disabling authentication invalidates all tokens, so the console has to log in again.
     for words in [["auth", "disable"], ["auth", "enable"]] {
         run(port, &words, &as_root).await.expect("it is done");
     }

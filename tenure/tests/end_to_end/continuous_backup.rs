@@ -57,7 +57,8 @@ impl Backup {
         .await
     }
 
-    /// Restores a cluster of three, and starts it. Returns it with the point.
+    /// Restores a cluster of three to `target`, and starts it. Returns the cluster and the restore
+    /// point, as `TIMELINE@INDEX`.
     async fn restore(&self, mut target: String) -> (Cluster, String) {
         let mut cluster = self.cluster(3);
         let all: Vec<_> = cluster
@@ -233,13 +234,13 @@ async fn verify_fails_on_a_gap_between_two_ranges_and_the_leader_reports_it() {
     let has_first_put = |path: &&PathBuf| path.to_string_lossy().contains("-0000000000000002000");
     fs::remove_file(backup.objects("log").iter().find(has_first_put).expect("an object"))
         .expect("a file");
-    // The leader notices, and begins a second range. A restart spares the wait for its next
-    // listing.
+    // The leader notices the missing object, and begins a second range. The restart avoids the wait
+    // for its next listing of the bucket.
     cluster.members[0].kill();
     cluster.start().await;
     assert!(backup.await_revision(3).await.contains("  gap\n"));
     assert!(backup.run(&["verify", "--record"]).await.is_err());
-    // This process has not seen the object disappear.
+    // A new process, which has not seen the object disappear, must report the gap too.
     cluster.members[0].kill();
     cluster.start().await;
     reaches(cluster.members[0].client_port, "tenure_backup_has_gap", "", 1).await;

@@ -1,4 +1,4 @@
-//! What the dashboard and the alerts in `packaging/` ask for, a running member gives.
+//! A running member exports every metric that the dashboard and the alerts in `packaging/` query.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,7 +14,7 @@ fn packaged(file: &str) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// All queries below a value of a dashboard.
+/// Collects the PromQL queries (the `expr` fields) anywhere in a dashboard's JSON.
 fn queries(value: &Value) -> Vec<String> {
     match value {
         Value::Object(fields) => fields
@@ -29,7 +29,8 @@ fn queries(value: &Value) -> Vec<String> {
     }
 }
 
-/// The metrics in a query: its words, without functions, operators, labels and ranges.
+/// Returns the metric names in a PromQL query: its identifiers, without functions, operators,
+/// labels and ranges.
 fn metrics(query: &str) -> BTreeSet<String> {
     let mut rest: String = query
         .split_inclusive(['}', ']'])
@@ -87,7 +88,7 @@ async fn every_metric_of_the_dashboard_and_the_alerts_is_exported() {
         let metrics = metrics(&query);
         assert!(!metrics.is_empty(), "no metric in {query}");
         for metric in metrics {
-            // Prometheus itself says whether a member answers.
+            // Prometheus itself generates `up`.
             assert!(
                 metric == "up" || exported.contains(&*metric),
                 "{metric} in {query} is not in {text}"

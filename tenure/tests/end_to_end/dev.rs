@@ -15,12 +15,12 @@ struct Dev {
 }
 
 impl Dev {
-    /// Starts it, and waits until it reports a leader.
+    /// Starts `tenure dev`, and waits until it reports a leader.
     async fn start(directory: &Path, base_port: u16, flags: &[&str]) -> Dev {
         let mut command = tenure();
         command.arg("dev").arg("--data").arg(directory.join("data"));
         command.args(["--base-port", &base_port.to_string()]).args(flags);
-        // Variables for another server must not affect these.
+        // Variables meant for another server must not affect the members.
         command.env("ETCD_NAME", "other").env("TENURE_DATA_DIR", "elsewhere");
         let log_path = directory.join("output");
         let before = std::fs::read_to_string(&log_path).unwrap_or_default().len();
@@ -36,7 +36,7 @@ impl Dev {
         Client::new(self.base_port + 2 * position)
     }
 
-    /// The process id of a member, as last printed in the output.
+    /// Returns the process id that `tenure dev` last printed for the member `name`.
     fn member_id(&self, name: &str) -> i32 {
         let log = self.process.log();
         let start = format!("  {name}  pid ");
@@ -82,7 +82,7 @@ async fn members_of_dev_do_not_outlive_it() {
     let port = free_ports(9);
     let dev = Dev::start(directory.path(), port, &[]).await;
     dev.process.kill();
-    // Their ports are free again only when they have exited.
+    // The members' ports become free only when they have exited.
     let dev = eventually("the members stop", async || {
         let is_free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
         (port..port + 6).all(is_free).then_some(())

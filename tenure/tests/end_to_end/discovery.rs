@@ -1,5 +1,5 @@
-//! Members and clients that find each other by SRV records of DNS, or through another cluster. Test
-//! builds can be told which server to ask.
+//! Discovery of members through DNS SRV records, or through another cluster. In test builds,
+//! `TENURE_TEST_DNS` selects the DNS server.
 
 use std::net::UdpSocket;
 use std::process::{Command, Output};
@@ -16,8 +16,8 @@ use crate::process::{Process, tenure};
 const MEMBERS: &str = "_etcd-server._tcp.a.test";
 const ENDPOINTS: &str = "_etcd-client-east._tcp.a.test";
 
-/// Answers questions for the two names with ports of this machine, as long as the tests run.
-/// Returns its address.
+/// Starts a DNS server that resolves `MEMBERS` and `ENDPOINTS` to SRV records for these ports on
+/// localhost, and returns its address. It runs until the test process exits.
 fn serve_dns(members: Vec<u16>, endpoints: Vec<u16>) -> String {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let address = socket.local_addr().expect("an address").to_string();
@@ -99,7 +99,7 @@ async fn a_domain_lists_the_members_and_the_endpoints() {
     .await;
     assert_eq!(list.lines().count(), 3, "{list}");
 
-    // The list in DNS counts only at the first start.
+    // The SRV records are needed only at the first start.
     members.remove(0).kill();
     members.insert(0, start(0, "127.0.0.1:1"));
     let endpoint = format!("--endpoints=127.0.0.1:{}", client_ports[0]);
@@ -144,7 +144,7 @@ async fn the_first_members_that_register_at_a_discovery_service_are_the_cluster(
     assert!(!cluster.members[3].ended().await.success());
     assert!(cluster.members[3].log().contains("cluster is full"));
 
-    // Only a first start needs the service.
+    // The discovery service is needed only at the first start.
     drop(service);
     cluster.members[2].kill();
     cluster.launch(2);

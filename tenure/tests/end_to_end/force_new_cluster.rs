@@ -1,5 +1,5 @@
-//! A majority is lost for good: `--force-new-cluster` makes a survivor the only member, and others
-//! are added to it.
+//! Recovery from the permanent loss of a majority: `--force-new-cluster` makes a survivor the only
+//! member, and new members are added to it.
 
 use std::fs;
 use std::process::Command;
@@ -12,17 +12,18 @@ use crate::eventually;
 use crate::load::Load;
 use crate::members::{REMOVED, add, ask, await_voter, endpoint, id_of};
 
-/// How much is written between two faults.
+/// The number of acknowledged writes between two faults.
 const WRITES: u64 = 50;
 
-/// Starts a member with the flag.
+/// Starts a member with `--force-new-cluster`.
 fn launch_forced(cluster: &mut Cluster, position: usize) {
     let mut command = cluster.command(position);
     command.arg("--force-new-cluster");
     cluster.members[position].launch(command);
 }
 
-/// Makes a lease with a key, and a user; returns the lease.
+/// Creates a lease with a key, and the user `root`, through the endpoint `at`. Returns the lease
+/// id.
 async fn prepare(at: &str) -> String {
     let granted = ask(at, &["lease", "grant", "6000"]).await.expect("a lease");
     let lease = granted.split(' ').nth(1).expect("the second word is its id").to_owned();
@@ -33,7 +34,7 @@ async fn prepare(at: &str) -> String {
     lease
 }
 
-/// Starts a lost member, which must learn that it is none any more, and stop.
+/// Starts a lost member, and asserts that it learns of its removal and exits cleanly.
 async fn assert_turned_away(cluster: &mut Cluster, position: usize) {
     cluster.launch(position);
     let member = &mut cluster.members[position];
@@ -66,7 +67,7 @@ async fn a_survivor_continues_with_everything_and_others_join_it() {
     let lease = prepare(&at).await;
     let load = Load::start(&cluster.clients());
     load.progress(4 * WRITES).await;
-    // From here on the survivor has all that is acknowledged: nothing is without it.
+    // From here on every quorum includes the survivor, so it has all acknowledged writes.
     cluster.members[other].kill();
     load.progress(WRITES).await;
     cluster.members[leader].kill();
@@ -98,7 +99,7 @@ async fn a_survivor_continues_with_everything_and_others_join_it() {
     }
     cluster.assert_equal().await;
 
-    // The flag is left in place.
+    // A restart with the flag left in place must not remove the new members.
     cluster.members[survivor].kill();
     launch_forced(&mut cluster, survivor);
     cluster.healthy().await;
@@ -170,7 +171,7 @@ async fn a_survivor_may_move_to_the_address_of_a_lost_member() {
 async fn members_that_all_have_the_flag_do_not_continue_separately() {
     let mut cluster = Cluster::with_flags(2, &[]).await;
     cluster.members.iter_mut().for_each(Member::kill);
-    // A member that is still reading its data is one that listens and does not respond yet.
+    // Simulates a member that is still loading its data: it listens, but does not respond yet.
     let slow = TcpListener::bind(("127.0.0.1", cluster.members[1].peer_port))
         .await
         .expect("the port is free");
@@ -229,7 +230,7 @@ async fn a_cluster_forced_from_an_old_copy_rejects_members_added_later() {
     fs::remove_dir_all(&directory)
         .and_then(|()| fs::rename(&copy, &directory))
         .expect("it is replaced");
-    // Not while one of them runs.
+    // The flag is refused while the added member is running.
     launch_forced(&mut cluster, 0);
     assert_eq!(cluster.members[0].ended().await.code(), Some(1));
     assert!(cluster.members[0].log().contains("it connects from"));

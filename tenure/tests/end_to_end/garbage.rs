@@ -1,4 +1,5 @@
-//! Invalid bytes on both ports: the connection is closed, and the member continues.
+//! Invalid bytes on the client and peer ports: the connection is closed, and the member keeps
+//! serving.
 
 use std::io;
 use std::time::Duration;
@@ -17,12 +18,12 @@ use crate::cluster::Cluster;
 use crate::process::resident_bytes;
 use crate::unknown_peers::{handshake, node};
 
-/// The preface of HTTP/2.
+/// The HTTP/2 connection preface.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// How much is read of a response.
+/// The number of bytes after which `send` stops reading a response.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
-/// Random bytes, the same in every run.
+/// Returns `count` pseudo-random bytes, the same in every run.
 fn noise(count: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut next = || {
@@ -34,11 +35,12 @@ fn noise(count: usize) -> Vec<u8> {
     (0..count).map(|_| next()).collect()
 }
 
-/// Sends bytes and reads until the member closes the connection; returns its response.
+/// Sends `bytes` on a new connection, and returns everything that the member sends until it closes
+/// the connection.
 async fn send(port: u16, bytes: &[u8]) -> Vec<u8> {
     let exchange = async {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
-        // It may be closed before everything is sent.
+        // The member may close the connection before everything is sent.
         let _ = stream.write_all(bytes).await;
         let mut response = Vec::new();
         let mut chunk = [0; 4096];
@@ -57,7 +59,8 @@ async fn send(port: u16, bytes: &[u8]) -> Vec<u8> {
     response.unwrap_or_else(|error: io::Error| panic!("port {port}: {error}"))
 }
 
-/// The cluster is unaffected: the same leader, the same term, and it serves.
+/// Asserts that every member still accepts writes, that there was no election, and that the
+/// members' states are equal.
 async fn assert_unharmed(cluster: &Cluster, term_before: u64) {
     for client in cluster.clients() {
         client.put("k", "v").await.expect("a put");
@@ -88,7 +91,7 @@ async fn garbage_at_the_client_port_does_no_harm() {
         http("GET /health HTTP/9.9\n\n"),
         http("GET / HTTP/1.1\nContent-Length: nonsense\n\n"),
         [PREFACE, &noise(4096)].concat(),
-        // A frame of HTTP/2 that claims 16 MiB.
+        // An HTTP/2 frame header that claims 16 MiB.
         [PREFACE, &[0xff, 0xff, 0xff, 0, 0, 0, 0, 0, 1]].concat(),
     ] {
         send(port, &bytes).await;
@@ -113,12 +116,12 @@ async fn garbage_at_the_peer_port_does_no_harm() {
     let port = cluster.members[leader].peer_port;
     for bytes in [
         noise(64 << 10),
-        // Not quite HTTP, which the port serves for etcd's tools.
+        // Almost valid HTTP. The peer port also serves HTTP, for etcd's tools.
         b"get / HTTP/1.1\r\n\r\n".to_vec(),
         // An empty frame, and an invalid one.
         vec![0; 4],
         [&[0, 0, 0, 200][..], &noise(200)].concat(),
-        // Closed in the middle, like a broken connection.
+        // A truncated frame, as on a broken connection.
         [&[0, 0, 0, 200][..], &noise(10)].concat(),
     ] {
         assert_eq!(send(port, &bytes).await, b"", "nothing is said to an unknown peer");
@@ -136,7 +139,7 @@ async fn a_frame_that_claims_four_gibibytes_is_refused_before_it_is_read() {
     }
     let after = resident_bytes(cluster.members[0].process().id());
     assert!(after < before + (64 << 20), "memory grew from {before} to {after} bytes");
-    // The log says what was claimed.
+    // The log contains the claimed length.
     cluster.members[0].await_log("4294967295").await;
     assert_unharmed(&cluster, term).await;
 }
@@ -159,11 +162,12 @@ async fn unknown_peers_at_the_peer_port_are_told_why_they_are_refused() {
     let with = |hello| Handshake { hello, ..good.clone() };
     for (handshake, expected) in [
         (speaking(98, 99), "no common peer protocol version (98 to 99"),
-        // A later release gets past that check.
+        // A later release with an overlapping range passes the version check, and fails the next
+        // one.
         (speaking(tenure_peer::VERSIONS.newest, 99), "another data directory"),
         (with(Hello { cluster_id: 1, ..good.hello.clone() }), "cluster ID mismatch"),
         (with(Hello { to: node(1), ..good.hello.clone() }), "this is member"),
-        // A process that claims to be a member whose data directory is pinned differently.
+        // A process that claims to be a member, but has a directory id other than the pinned one.
         (good.clone(), "another data directory"),
     ] {
         let mut bytes = BytesMut::new();
@@ -193,7 +197,7 @@ async fn a_silent_connection_is_closed() {
 
 #[tokio::test]
 async fn silent_unknown_peers_do_not_block_members() {
-    /// More than twice as many as are accepted at a time.
+    /// The number of silent connections: more than twice the limit on concurrent handshakes.
     const UNKNOWN_PEERS: usize = 600;
     let cluster = Cluster::of_three().await;
     let term = term(&cluster).await;

@@ -22,7 +22,7 @@ async fn begin(port: u16, method: &str, path: &str, headers: &str, body: &str) -
     stream
 }
 
-/// Returns the status and the body of the response.
+/// Sends an HTTP/1.1 request, and returns the status and the body of the response.
 pub(crate) async fn send(
     port: u16,
     method: &str,
@@ -64,7 +64,8 @@ pub(crate) async fn post(port: u16, path: &str, body: &Value) -> (u16, Value) {
     (status, serde_json::from_str(&body).unwrap_or_else(|error| panic!("{path}: {error}: {body}")))
 }
 
-/// `k` and `v` are `aw==` and `dg==`.
+/// In the JSON of this test, `aw==` and `dg==` are the base64 encodings of the key `k` and the
+/// value `v`.
 #[tokio::test]
 async fn json_responses_match_grpc_responses() {
     let cluster = Cluster::with_flags(1, &[]).await;
@@ -113,7 +114,7 @@ async fn large_values_round_trip_and_oversized_requests_are_refused() {
 #[tokio::test]
 async fn cors_and_host_whitelist_are_enforced() {
     let flags = ["--cors", "http://a.org:8080", "--host-whitelist", "localhost,a.org"];
-    // That it is healthy shows that gRPC is not concerned.
+    // The readiness check uses gRPC, so its success shows that the flags do not affect gRPC.
     let cluster = Cluster::with_flags(1, &flags).await;
     let port = cluster.members[0].client_port;
     let ask = async |method: &str, path: &str, host: &str, origin: &str| {
@@ -262,13 +263,14 @@ async fn a_range_of_any_size_is_converted_in_bounded_memory() {
     assert!(resident_bytes(member.process().id()) - before_bytes < 40 << 20);
 }
 
-/// curl 7 reports a reset as an error, even after a complete response.
+/// The member must not reset a stream whose request is still open when the response is complete:
+/// curl 7 reports that as an error.
 #[tokio::test]
 async fn a_request_of_http2_may_end_after_its_response() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let mut connection =
         crate::grpc::connect(cluster.members[0].client_port).await.ready().await.expect("a stream");
-    // The member waits only a moment, which a stalled test may miss.
+    // The member delays the reset only briefly, so a stalled test may see it. Hence the retries.
     crate::eventually("a stream is not reset", async || {
         let request =
             http::Request::post("http://localhost/v3/kv/put").body(()).expect("a request");

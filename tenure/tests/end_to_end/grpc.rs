@@ -1,5 +1,5 @@
-//! gRPC below the messages, with the behaviour of servers written in Go: unknown methods,
-//! compression, time limits.
+//! The gRPC protocol layer, which must behave like grpc-go's: unknown methods, compression and
+//! deadlines.
 
 use std::time::Duration;
 
@@ -20,30 +20,31 @@ use crate::client::stream_channel;
 use crate::cluster::Cluster;
 use crate::in_process::dial;
 
-/// A `RangeRequest` of the key `k`, and the same in gzip.
+/// An encoded `RangeRequest` for the key `k`.
 const RANGE: [u8; 3] = [0x0a, 0x01, b'k'];
+/// `RANGE`, compressed with gzip.
 const RANGE_IN_GZIP: [u8; 23] = [
     0x1f, 0x8b, 0x08, 0x00, 0x00, 0x00, 0x00, 0x00, 0x02, 0x03, 0xe3, 0x62, 0xcc, 0x06, 0x00, 0x55,
     0xd5, 0xad, 0x31, 0x03, 0x00, 0x00, 0x00,
 ];
 
-/// The result of a call.
+/// The complete response to a gRPC call, as received by the client.
 struct ClientResponse {
     headers: HeaderMap,
     body: BytesMut,
     status: Status,
 }
 
-/// An HTTP/2 connection that does nothing automatically.
+/// Opens a raw HTTP/2 connection, without a gRPC layer, retries or reconnection.
 pub(crate) async fn connect(port: u16) -> SendRequest<Bytes> {
     let stream = dial(port).await.expect("the member listens");
     let (sender, connection) = h2::client::handshake(stream).await.expect("it speaks HTTP/2");
-    // It is dropped with the test.
+    // The task ends with the test's runtime.
     tokio::spawn(async move { drop(connection.await) });
     sender
 }
 
-/// A request as gRPC sends it.
+/// Encodes a message in gRPC's length-prefixed framing, uncompressed.
 pub(crate) fn framed(message: &impl Message) -> Bytes {
     let length = u32::try_from(message.encoded_len()).expect("it is short").to_be_bytes();
     [&[0], &length[..], &message.encode_to_vec()].concat().into()
@@ -55,7 +56,7 @@ async fn call(port: u16, path: &str, headers: &[(&str, &str)], message: &[u8]) -
     finish(response).await
 }
 
-/// Calls a method with one message. Nothing of the response's body is read yet.
+/// Calls a method with one message, and returns the response as soon as its headers arrive.
 async fn begin(
     port: u16,
     path: &str,
@@ -75,12 +76,12 @@ async fn begin(
     data.put_u8(u8::from(is_compressed));
     data.put_u32(message.len() as u32);
     data.put_slice(message);
-    // A request that is refused at once may be answered before everything is sent.
+    // The member may reject the request before all of it is sent.
     let _ = body.send_data(data.freeze(), true);
     tokio::time::timeout(TIME_LIMIT, response).await.expect("in time").expect("a response")
 }
 
-/// Reads the rest of a response.
+/// Reads a response's body and trailers.
 async fn finish(response: Response<RecvStream>) -> ClientResponse {
     let (head, mut incoming) = response.into_parts();
     let mut body = BytesMut::new();
@@ -109,7 +110,8 @@ async fn an_unknown_method_or_service_is_named_in_the_error() {
     }
 }
 
-/// Any page can have a browser send this, with the certificate of the person before it.
+/// Any web page can make a browser send such requests, authenticated with its user's client
+/// certificate.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn grpc_requires_its_content_type_and_http2() {
     let cluster = Cluster::in_process(1, |_| ()).await;
@@ -154,7 +156,7 @@ async fn a_compressed_request_gets_a_compressed_response() {
     let text = "grpc: Decompressor is not installed for grpc-encoding \"snappy\"";
     assert_eq!((unknown.code(), unknown.message()), (Code::Unimplemented, text));
 
-    // A message that is short on the wire and too long in memory.
+    // A message that is small on the wire, but too large once decompressed.
     let too_long =
         PutRequest { key: "k".into(), value: vec![0; 3 << 20].into(), ..PutRequest::default() };
     let status = kv.put(too_long).await.expect_err("too long");
@@ -165,7 +167,7 @@ async fn a_compressed_request_gets_a_compressed_response() {
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn a_request_ends_at_the_clients_deadline() {
     let mut cluster = Cluster::of_tasks(3, |_| ());
-    // Alone it cannot serve linearizable requests.
+    // Without a quorum the member cannot serve linearizable reads, so the request waits.
     cluster.launch(0);
     let port = cluster.members[0].client_port;
     crate::eventually("it listens", async || dial(port).await.ok()).await;
@@ -187,7 +189,8 @@ async fn a_slowly_read_response_ends_at_its_deadline() {
     let whole = call(port, "/etcdserverpb.KV/Range", &[("grpc-timeout", "30S")], &RANGE).await;
     assert_eq!(whole.status.code(), Code::Ok);
     assert!(whole.body.len() > VALUE_BYTES);
-    // Of the other one only as much is read as the stream's window allows, until it times out.
+    // The second response is not read until its deadline has passed, so only one flow-control
+    // window of it is sent.
     let response = begin(port, "/etcdserverpb.KV/Range", &[("grpc-timeout", "300m")], &RANGE).await;
     tokio::time::sleep(Duration::from_millis(400)).await;
     let mut body = response.into_body();
@@ -209,7 +212,7 @@ async fn a_slowly_read_response_ends_at_its_deadline() {
     assert!(bytes < VALUE_BYTES, "the rest is not made any more");
 }
 
-/// What etcd 3.7.3 answers after the same commands.
+/// The expected hashes are those that etcd 3.7.3 returns after the same commands.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn the_hash_of_a_compaction_is_remembered_until_the_member_stops() {
     let mut cluster = Cluster::in_process(1, |_| ()).await;
@@ -228,7 +231,7 @@ async fn the_hash_of_a_compaction_is_remembered_until_the_member_stops() {
     assert_ne!(hash, remembered.0);
 }
 
-/// The status of a call with an empty message and without metadata.
+/// Calls the method at `path` with an empty message and no metadata, and returns the status.
 pub(crate) async fn refusal(port: u16, path: &str) -> Status {
     call(port, path, &[], &[]).await.status
 }

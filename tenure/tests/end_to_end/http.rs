@@ -6,7 +6,7 @@ use crate::cluster::Cluster;
 use crate::eventually;
 use crate::in_process::dial;
 
-/// Requests a path; returns the status and the body of the response.
+/// Sends `GET path`, and returns the status and the body of the response.
 pub(crate) async fn get(port: u16, path: &str) -> (u16, String) {
     let mut stream = dial(port).await.expect("the member listens");
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");

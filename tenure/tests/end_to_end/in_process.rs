@@ -1,10 +1,10 @@
-//! Servers as tasks of the test, on [simulated machines](tenure_runtime::simulation) and tokio's
-//! paused clock.
+//! Servers that run as tasks of the test, on [simulated machines](tenure_runtime::simulation) and
+//! tokio's paused clock.
 //!
-//! Waiting costs nothing there, and no busy machine causes an election. A test asks for that with
-//! [`Cluster::in_process`](crate::cluster::Cluster::in_process) and
-//! `#[tokio::test(flavor = "local", start_paused = true)]`. Its clients name a member by its port,
-//! as for a process: those below [`FIRST_REAL_PORT`] are simulated.
+//! Waiting then takes no real time, and a busy machine cannot cause an election. A test opts in
+//! with [`Cluster::in_process`](crate::cluster::Cluster::in_process) and
+//! `#[tokio::test(flavor = "local", start_paused = true)]`. Clients identify a member by its port,
+//! as for a process; ports below [`FIRST_REAL_PORT`] are simulated.
 
 use std::cell::OnceCell;
 use std::io;
@@ -21,19 +21,21 @@ use tonic::transport::{Channel, Endpoint};
 use tracing::subscriber::DefaultGuard;
 
 const FIRST_REAL_PORT: u16 = 1024;
-/// The ports of the machine 10.0.0.n begin at n times this.
+/// The size of a simulated machine's port range: the ports of the machine 10.0.0.n begin at n times
+/// this number.
 const PORTS_PER_MACHINE: u16 = 10;
 
-/// The network of a test.
+/// The simulated network of one test.
 struct World {
     simulation: Simulation,
-    /// Where its clients run.
+    /// The simulated host from which the test's clients connect.
     clients: Host,
-    /// The servers log into the output of the test.
+    /// The guard of the subscriber that sends the servers' logs to the test's output.
     _log: DefaultGuard,
 }
 
-/// Each test has a thread of its own.
+/// Calls `work` with the current test's `World`, which is created on first use. The world is
+/// thread-local, since each test has its own thread.
 fn with_world<T>(work: impl FnOnce(&World) -> T) -> T {
     thread_local!(static WORLD: OnceCell<World> = const { OnceCell::new() });
     let new = || {
@@ -49,7 +51,7 @@ fn with_world<T>(work: impl FnOnce(&World) -> T) -> T {
     WORLD.with(|world| work(world.get_or_init(new)))
 }
 
-/// The URL of a real or a simulated port.
+/// Returns the URL of a real or a simulated port.
 pub(crate) fn url(port: u16) -> String {
     format!("http://{}:{port}", address(port))
 }
@@ -72,7 +74,7 @@ pub(crate) async fn dial(port: u16) -> io::Result<Socket> {
     host.connect(&url(port).parse().expect("a URL")).await
 }
 
-/// A channel that connects to such a port whenever it has to.
+/// Returns a gRPC channel to a real or a simulated port. It connects on demand.
 pub(crate) fn channel(endpoint: &Endpoint, port: u16) -> Channel {
     if port >= FIRST_REAL_PORT {
         return endpoint.connect_lazy();
@@ -82,13 +84,13 @@ pub(crate) fn channel(endpoint: &Endpoint, port: u16) -> Channel {
     }))
 }
 
-/// A machine, and the settings of its server.
+/// A simulated machine, and the function that adjusts the configuration of its server.
 pub(crate) struct Simulated {
     machine: Machine,
     configure: fn(&mut Config),
 }
 
-/// A server that was started. Dropping it is `kill -9`.
+/// A running in-process server. Dropping it simulates `kill -9`.
 pub(crate) struct Task {
     machine: Machine,
     terminate: Option<oneshot::Sender<()>>,
@@ -96,7 +98,7 @@ pub(crate) struct Task {
 }
 
 impl Simulated {
-    /// The machine of a number, and the first of its ports.
+    /// Creates the machine of member `number`, and returns it with the first of its ports.
     pub(crate) fn new(number: u16, configure: fn(&mut Config)) -> (Simulated, u16) {
         let port = number * PORTS_PER_MACHINE;
         (
@@ -108,7 +110,7 @@ impl Simulated {
         )
     }
 
-    /// Starts the server. `ports` are those for clients and for peers.
+    /// Starts the server on this machine. `ports` holds the client port and the peer port.
     pub(crate) fn start(
         &self,
         name: &str,
@@ -143,7 +145,7 @@ impl Task {
         self.result.is_finished()
     }
 
-    /// As SIGTERM does. Returns whether the server has stopped without an error.
+    /// Stops the server gracefully, as SIGTERM does. Returns whether it stopped without an error.
     pub(crate) async fn terminate(mut self) -> bool {
         drop(self.terminate.take());
         (&mut self.result).await.expect("no panic").is_ok()

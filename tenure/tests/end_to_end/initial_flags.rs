@@ -1,5 +1,5 @@
-//! The `--initial-…` flags apply only to the first start of a member: at a restart the data
-//! directory decides, whatever the flags say.
+//! The `--initial-…` flags apply only to the first start of a member. On a restart, the data
+//! directory overrides them.
 
 use std::net::TcpStream;
 
@@ -8,12 +8,12 @@ use crate::eventually;
 use crate::http::get;
 use crate::process::tenure;
 
-/// The log line for a flag that differs.
+/// Returns the warning that a member logs if `flag` differs from its value at bootstrap.
 fn ignored(flag: &str) -> String {
     format!("--{flag} is ignored: the member was bootstrapped with another value")
 }
 
-/// Starts a member with its own addresses, and no other flags than `flags`.
+/// Starts a member with only its name, addresses and data directory, and `flags`.
 fn launch(member: &mut Member, flags: &[String]) {
     let mut command = tenure();
     let client_url = format!("http://127.0.0.1:{}", member.client_port);
@@ -38,7 +38,7 @@ async fn changed_initial_flags_are_ignored_with_a_warning() {
     let token = "initial-cluster-token";
     let advertised = "initial-advertise-peer-urls";
     let advertise = format!("--{advertised}={url}");
-    // The flags, and those that the log reports as different.
+    // Each case has the flags to pass, and the flags that the log must report as ignored.
     let combinations: [(&[&str], &[&str]); 16] = [
         (&[], &[]),
         (&[&advertise], &[]),
@@ -113,7 +113,7 @@ async fn members_that_never_met_use_the_peer_urls_of_their_first_start() {
         cluster.launch(position);
         let port = cluster.members[position].client_port;
         eventually("it listens", async || TcpStream::connect(("127.0.0.1", port)).ok()).await;
-        // Only a member that has begun responds.
+        // A member responds only once it has been bootstrapped.
         assert_eq!(get(port, "/version").await.0, 200);
         cluster.members[position].kill();
     }

@@ -4,10 +4,10 @@ use crate::cluster::Cluster;
 use crate::eventually;
 use crate::load::Load;
 
-/// How much is written between two kills.
+/// The number of acknowledged writes between two kills.
 const WRITES: u64 = 100;
 
-/// Ends the load, and checks every member.
+/// Stops the load, and asserts that every member has all acknowledged writes and the same state.
 async fn assert_nothing_lost(cluster: &mut Cluster, load: Load) {
     let written = load.finish().await;
     cluster.healthy().await;
@@ -72,7 +72,7 @@ async fn without_a_quorum_nothing_is_acknowledged() {
         member.kill();
     }
     let client = cluster.members[leader].client();
-    // The old leader does not know for a moment that it was deposed: the request gets into its log.
+    // The leader has not yet noticed the loss of its quorum, so it appends the request to its log.
     let status = client.put_once("alone", "v").await.expect_err("no quorum");
     assert!(status.message().starts_with("etcdserver: request timed out"), "{status}");
     let status = client.status().await.expect("a status");
@@ -84,7 +84,8 @@ async fn without_a_quorum_nothing_is_acknowledged() {
 
 #[tokio::test]
 async fn a_leader_that_falls_silent_is_suspected_before_the_election_timeout() {
-    // A follower that is late itself suspects nobody, so a busy machine may need another try.
+    // A follower that was stalled itself does not suspect the leader, so a busy machine may need
+    // another try.
     eventually("a follower suspects it", async || {
         let mut cluster = Cluster::with_flags(3, &["--election-timeout=3000"]).await;
         let leader = cluster.leader().await;

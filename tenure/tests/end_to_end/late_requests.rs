@@ -1,5 +1,5 @@
-//! A client decides when its request ends. Its permissions count at that time, not when it sent the
-//! headers.
+//! A client controls when its request is complete. Its permissions must be checked at that time,
+//! not when it sent the headers.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use crate::cluster::Cluster;
 use crate::grpc::{connect, framed};
 use crate::users::{auth, enable, get, put, sign_in, with};
 
-/// Valid requests for the methods that return or change anything, except those of the users
-/// themselves.
+/// Returns valid requests for a range of methods that read or change the cluster's state, each with
+/// the name of its method.
 fn requests() -> Vec<(&'static str, Bytes)> {
     fn of(path: &'static str, message: &impl Message) -> (&'static str, Bytes) {
         (path, framed(message))
@@ -51,7 +51,7 @@ fn requests() -> Vec<(&'static str, Bytes)> {
     ]
 }
 
-/// A call that has sent its message, and has not ended its request.
+/// A call that has sent its message, but has not yet closed its request stream.
 struct Unfinished {
     method: &'static str,
     request: SendStream<Bytes>,
@@ -76,7 +76,7 @@ async fn begin(
     Unfinished { method, request, response }
 }
 
-/// Begins all calls, and waits until the member has seen their headers.
+/// Begins a call for each of the `requests`, and waits until the member has seen their headers.
 async fn begin_all(port: u16, token: &str) -> Vec<Unfinished> {
     let connection = connect(port).await;
     let mut calls = Vec::new();
@@ -87,9 +87,9 @@ async fn begin_all(port: u16, token: &str) -> Vec<Unfinished> {
     calls
 }
 
-/// Ends the request. Returns the error, if the call was refused.
+/// Closes the call's request stream. Returns the error, if the call was rejected.
 async fn finish(mut call: Unfinished) -> Option<ApiError> {
-    // It fails if the call has been answered already.
+    // Sending fails if the member has already responded.
     let _ = call.request.send_data(Bytes::new(), true);
     let response = call.response.await.expect("a response");
     ApiError::from_message(Status::from_header_map(response.headers())?.message())
@@ -147,7 +147,7 @@ async fn a_token_that_expires_between_the_headers_and_the_message_is_refused() {
                 .expect("it is sent"),
         ));
     }
-    // Any request with the token would renew it, so this cannot wait for a condition.
+    // Any request with the token would renew it, so the test cannot poll for its expiry.
     tokio::time::sleep(Duration::from_secs(5)).await;
     for (message, (response, mut request)) in calls {
         request.send_data(message, true).expect("it is open");

@@ -17,7 +17,7 @@ use crate::client::{Client, retried, stream_channel};
 use crate::cluster::Cluster;
 use crate::{TIME_LIMIT, eventually};
 
-/// Grants a lease.
+/// Grants a lease of `ttl` seconds, and returns its id. If `id` is 0, the server chooses it.
 pub(crate) async fn grant(client: &Client, id: i64, ttl: i64) -> Result<i64, Status> {
     Ok(retried(|| async { client.lease.clone().lease_grant(LeaseGrantRequest { id, ttl }).await })
         .await?
@@ -31,7 +31,7 @@ pub(crate) async fn attach(client: &Client, key: &str, lease: i64) {
     retried(|| async { client.kv.clone().put(request.clone()).await }).await.expect("a put");
 }
 
-/// A stream of renewals.
+/// A `LeaseKeepAlive` stream to one member.
 struct KeepAlive {
     requests: mpsc::UnboundedSender<LeaseKeepAliveRequest>,
     responses: Streaming<LeaseKeepAliveResponse>,
@@ -46,9 +46,9 @@ impl KeepAlive {
         Ok(KeepAlive { requests, responses })
     }
 
-    /// Renews a lease; returns its new TTL, 0 if it is gone.
+    /// Renews a lease, and returns its new TTL in seconds, or 0 if the lease no longer exists.
     async fn renew(&mut self, id: i64) -> Result<i64, Status> {
-        // If the member has stopped, the next response says so.
+        // If the member has stopped, reading the response reports the error.
         let _ = self.requests.send(LeaseKeepAliveRequest { id });
         let response =
             tokio::time::timeout(TIME_LIMIT, self.responses.message()).await.expect("in time")?;
@@ -83,9 +83,10 @@ async fn a_lease_expires_on_time_despite_leader_and_cluster_crashes() {
     assert_eq!(response.await.expect("a list").into_inner().leases, []);
 }
 
-/// Renews a lease on one member after another, without end. A member that is stopping may not
-/// answer: its disk can keep its process for seconds after it has closed everything, so nobody
-/// waits for it longer than the lease allows.
+/// Renews a lease on each member in turn, forever.
+///
+/// Each renewal has a timeout well below the TTL, because a stopping member may not respond: disk
+/// I/O can keep its process alive for seconds after it has closed everything.
 async fn renew_everywhere(ports: &[u16], lease: i64, ttl_s: i64) {
     const TIME_LIMIT: Duration = Duration::from_secs(1);
     for port in ports.iter().cycle() {

@@ -1,4 +1,4 @@
-//! Clients that write all the time, and remember the responses.
+//! A background write load that records the outcome of every write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,34 +12,34 @@ use crate::client::{Client, was_not_executed};
 use crate::eventually;
 
 const WRITERS: usize = 8;
-/// How long a writer waits after a failure before it tries another member.
+/// A writer's backoff after a failure, before it tries the next member.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// The outcome of one write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Outcome {
-    /// Done at this revision.
+    /// The write was acknowledged, with this revision.
     Acknowledged(i64),
-    /// Certainly not executed.
+    /// The write was certainly not executed.
     Refused,
-    /// Unknown.
+    /// The write failed in such a way that it may or may not have been executed.
     Unknown,
 }
 
-/// The running writers.
+/// A set of tasks that write continuously until `Load::finish` is called.
 pub(crate) struct Load {
     is_over: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
     writers: JoinSet<BTreeMap<String, Outcome>>,
 }
 
-/// Their writes. Every key is written once.
+/// The outcomes of all writes of a finished load, by key. Every key is written once.
 pub(crate) struct Written {
     outcomes: BTreeMap<String, Outcome>,
 }
 
 impl Load {
-    /// Begins to write to all members.
+    /// Starts the writers, spread over `clients`.
     pub(crate) fn start(clients: &[Client]) -> Load {
         let is_over = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::new(AtomicU64::new(0));
@@ -61,7 +61,7 @@ impl Load {
         .await;
     }
 
-    /// Ends it.
+    /// Stops the writers, and returns the outcomes of their writes.
     pub(crate) async fn finish(self) -> Written {
         self.is_over.store(true, Ordering::Relaxed);
         let outcomes = self.writers.join_all().await.into_iter().flatten().collect();
@@ -104,7 +104,8 @@ fn outcome_of(status: &Status) -> Outcome {
 }
 
 impl Written {
-    /// Asserts that a member has all acknowledged writes, none that was refused, and none twice.
+    /// Asserts that a member has every acknowledged write, no rejected write, and no write applied
+    /// twice.
     pub(crate) async fn assert_kept(&self, client: &Client) {
         let pairs =
             eventually("the member reads", async || client.range("load/", "load0").await.ok())

@@ -1,4 +1,4 @@
-//! Locks and elections: one holder at a time, whatever process dies.
+//! Locks and elections: there is at most one holder at a time, even when processes die.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
@@ -34,7 +34,7 @@ fn elections(port: u16) -> ElectionClient<Channel> {
     ElectionClient::new(stream_channel(port))
 }
 
-/// Takes the lock; returns its key, and the revision at which it was acquired.
+/// Acquires the lock `name`. Returns its key, and the revision at which it was acquired.
 async fn lock(port: u16, name: &'static str, lease: i64) -> Result<(String, i64), Status> {
     let response = locks(port).lock(LockRequest { name: name.into(), lease }).await?.into_inner();
     let key = String::from_utf8(response.key.to_vec()).expect("text");
@@ -47,13 +47,13 @@ async fn unlock(port: u16, key: &str) -> Result<i64, Status> {
     Ok(response.header.expect("a header").revision)
 }
 
-/// The number of claims to a name.
+/// Returns the number of clients that hold or wait for the lock or election `name`.
 async fn claims(client: &Client, name: &str) -> usize {
     client.range(&format!("{name}/"), &format!("{name}0")).await.expect("a range").len()
 }
 
-/// Increments a counter repeatedly, each time under the lock, by a read and a write, which is not
-/// safe without it. Returns how often.
+/// Increments a counter repeatedly, and returns the number of increments. Each is a read followed
+/// by a write, which is safe only because the lock is held.
 async fn count(
     clients: Vec<Client>,
     ports: Vec<u16>,
@@ -61,7 +61,7 @@ async fn count(
     latest_token: Arc<AtomicI64>,
 ) -> u64 {
     const TIMES: usize = 8;
-    // Each request is sent to another member.
+    // Requests rotate over the members.
     let turn = AtomicUsize::new(first);
     let next = || turn.fetch_add(1, Ordering::Relaxed) % ports.len();
     for _ in 0..TIMES {
@@ -75,8 +75,8 @@ async fn count(
         assert!(before < token, "a fencing token of {token} after one of {before}");
         let value = eventually("a read", async || clients[next()].get("count").await.ok()).await;
         let value = value.map_or(0, |value| value.parse::<u64>().expect("a number")) + 1;
-        // Whatever the outcome of an attempt, the next one writes the same value; and an attempt
-        // that is late, when another client has the lock, writes nothing.
+        // Retrying is safe: every attempt writes the same value, and a delayed attempt that arrives
+        // when another client has the lock writes nothing.
         let write = fenced_put(&key, token, "count", &value.to_string());
         let attempt = async || clients[next()].kv.clone().txn(write.clone()).await.ok();
         assert!(eventually("a write", attempt).await.into_inner().succeeded, "the lock is held");
@@ -85,7 +85,8 @@ async fn count(
     TIMES as u64
 }
 
-/// Puts a key if the lock still has this fencing token.
+/// Returns a transaction that puts `key` only if the lock key `lock` still has the fencing token
+/// `token` as its create revision.
 fn fenced_put(lock: &str, token: i64, key: &str, value: &str) -> TxnRequest {
     let compare = Compare {
         key: lock.to_owned().into(),
@@ -152,11 +153,11 @@ async fn a_lock_is_answered_as_by_etcd_or_sooner() {
     }
     let (key, revision) = lock(ports[0], "l", first).await.expect("nobody has it");
     assert_eq!(key, "l/11");
-    // A request that is repeated writes the claim again: see `claims.rs`.
+    // A repeated request rewrites the claim: see `tenure_kv::lock`.
     let (again, later) = lock(ports[1], "l", first).await.expect("it is the same one's");
     assert_eq!((again, later), (key.clone(), revision + 1));
 
-    // One client that waits, and one that gets an error at once because its lease is gone.
+    // The second client waits. The third gets an error as soon as its lease is revoked.
     let waiting = tokio::spawn(lock(ports[1], "l", second));
     eventually("it waits", async || (claims(&client, "l").await == 2).then_some(())).await;
     let expiring = tokio::spawn(lock(ports[2], "l", third));
@@ -170,7 +171,7 @@ async fn a_lock_is_answered_as_by_etcd_or_sooner() {
     let expired = expiring.await.expect("no panic").expect_err("its lease is gone");
     assert_eq!(refused(expired), (Code::Unknown, "mutex: session is expired".into()));
 
-    // A client that gives up leaves nothing behind.
+    // A request that times out leaves no claim behind.
     let mut hasty = tonic::Request::new(LockRequest { name: "l".into(), lease: 0 });
     hasty.set_timeout(Duration::from_millis(300));
     let status = locks(ports[2]).lock(hasty).await.expect_err("it takes longer");
@@ -183,9 +184,9 @@ async fn a_lock_is_answered_as_by_etcd_or_sooner() {
     assert_eq!(unlock(ports[0], "l/11").await.expect("nothing is there any more"), released);
 }
 
-/// Each client asks for the lock with its lease again and again, at two members at a time, and
-/// gives each request up soon. A request that is given up must not take away what another one was
-/// given.
+/// Each client repeatedly requests the lock with one lease, from two members at a time, and cancels
+/// each request after a short timeout. A cancelled request must not release the lock that another
+/// request was granted.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn cancelled_lock_requests_do_not_break_mutual_exclusion() {
     const TIMES: usize = 15;
@@ -216,7 +217,7 @@ async fn cancelled_lock_requests_do_not_break_mutual_exclusion() {
                     }
                 };
                 assert_eq!(holders.fetch_add(1, Ordering::SeqCst), 0, "one holder at a time");
-                // Long enough for what is in flight to arrive.
+                // Long enough for the cancellations in flight to arrive.
                 tokio::time::sleep(Duration::from_millis(10)).await;
                 let is_there = client.range(&key, "").await.expect("a read").len() == 1;
                 assert!(is_there, "the claim is still there");
@@ -287,7 +288,7 @@ async fn when_a_leaders_lease_expires_the_next_candidate_leads() {
     let leader = elections(ports[0]).leader(name.clone()).await.expect("a leader").into_inner();
     assert_eq!(leader.kv.expect("a pair").key, second.key);
 
-    // If the client does not lead, resigning has no effect.
+    // Resigning has no effect for `first`, which no longer leads.
     for resigning in [first, second] {
         let request = ResignRequest { leader: Some(resigning) };
         elections(ports[0]).resign(request).await.expect("nothing is said");

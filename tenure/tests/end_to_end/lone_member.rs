@@ -1,5 +1,5 @@
-//! A member that starts without a quorum has only its last checkpoint, and must not pass that off
-//! as its data.
+//! A member that starts without a quorum has only the state of its last checkpoint, and must not
+//! serve that stale state.
 
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -12,7 +12,8 @@ use crate::cluster::{Cluster, Member};
 use crate::eventually;
 use crate::users::get;
 
-/// The errors of all calls that a member answers from its own state.
+/// Makes the calls that a member serves from its local state, and returns the error of each, if
+/// any.
 async fn local_reads(member: &Member) -> Vec<Option<Status>> {
     let mut maintenance = MaintenanceClient::new(stream_channel(member.client_port));
     let mut watch = WatchClient::new(stream_channel(member.client_port));
@@ -43,7 +44,7 @@ async fn a_lone_member_refuses_reads_backups_and_watches_until_caught_up() {
     }
     cluster.launch(1);
     cluster.healthy().await;
-    // What it has shown once, it shows without a quorum too.
+    // Once the member has caught up, it keeps serving local reads without a quorum.
     cluster.members[1].kill();
     assert!(local_reads(&cluster.members[0]).await.iter().all(Option::is_none));
     assert_eq!(
@@ -52,8 +53,8 @@ async fn a_lone_member_refuses_reads_backups_and_watches_until_caught_up() {
     );
 }
 
-/// Its checkpoint covers its whole log, so nothing tells it that the others have enabled
-/// authentication.
+/// The member's checkpoint covers its whole log, but it still cannot know whether the other members
+/// have enabled authentication since.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn a_lone_member_serves_no_keys_with_possibly_stale_auth_state() {
     let mut cluster = Cluster::in_process(3, |config| config.snapshot_count = 1).await;

@@ -17,7 +17,8 @@ use crate::eventually;
 use crate::members::{add, await_voter};
 use crate::values::{KEYS, SMALL_BUDGET, assert_filled, files, fill, flip_a_bit, key, swap, value};
 
-/// A transaction that compares the value of the first key, and writes another key.
+/// Returns a transaction that compares the value of the first key with `operand`, and on success
+/// writes another key.
 fn comparison(result: CompareResult, operand: String) -> TxnRequest {
     let compare = Compare {
         key: key(0).into(),
@@ -61,17 +62,17 @@ async fn a_write_that_needs_a_lost_value_is_refused_and_apply_continues() {
     let cluster = Cluster::with_flags(3, SMALL_BUDGET).await;
     fill(&cluster, 0).await;
     let client = cluster.members[0].client();
-    // The cache must not hide the damage.
+    // Read the value into the cache first: the cache must not hide the damage.
     assert!(client.get(&key(0)).await.expect("a read") == Some(value(0)));
     cluster.members.iter().for_each(|member| drop(flip_a_bit(member)));
 
-    // The record is enough to tell that these differ.
+    // The value's record in memory is enough to tell that it differs from these operands.
     assert!(
         !txn(&client, comparison(CompareResult::Equal, "short".into())).await.expect("a result")
     );
     assert!(txn(&client, comparison(CompareResult::NotEqual, value(1))).await.expect("a result"));
 
-    // Another write could make this branch the one that is taken.
+    // A branch that would not be taken now counts too: a concurrent write could change the choice.
     let nested = Request::RequestTxn(comparison(CompareResult::Less, "z".into()));
     let nested =
         TxnRequest { failure: vec![RequestOp { request: Some(nested) }], ..TxnRequest::default() };
@@ -137,7 +138,7 @@ async fn salvage_saves_all_other_keys_of_a_member_that_cannot_replay_its_log() {
     let mut cluster = Cluster::with_flags(1, SMALL_BUDGET).await;
     fill(&cluster, 0).await;
     let client = cluster.members[0].client();
-    // The comparison is of a copy of the lost value.
+    // The comparison in `swap` then needs a copy of the value that is lost below.
     touch(&client, 0).await.expect("a put");
     assert!(swap(&client, value(0)).await);
     touch(&client, 1).await.expect("a put");

@@ -1,8 +1,8 @@
-//! End-to-end tests: servers, seen only from outside, as a user sees them.
+//! End-to-end tests, which observe servers only from the outside, as a user does.
 //!
 //! A test runs its servers [`in_process`], unless its subject is a real process, socket or disk, a
-//! flag, a command of the binary, or a race between threads. These rules keep them independent of
-//! the machine's speed:
+//! flag, a command of the binary, or a race between threads. These rules keep the tests independent
+//! of the machine's speed:
 //!
 //! - Wait for a condition with [`eventually`], never for a fixed time.
 //! - Observe a member through its responses, status and metrics. Read its log only if a message is
@@ -13,7 +13,7 @@
 //!   the test: such failures have found real bugs.
 //!
 //! A test that takes more than a few seconds is marked `#[ignore = "slow"]`, and `.ci/run` runs it.
-//! One that loads the machine belongs in [`overload`].
+//! A test that saturates the machine belongs in [`overload`].
 
 #![forbid(unsafe_code)]
 
@@ -78,11 +78,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long a test waits before it gives up: far more than anything takes on a loaded machine.
+/// The timeout for any wait in a test. It is far longer than anything takes on a loaded machine.
 const TIME_LIMIT: Duration = Duration::from_mins(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Tries again and again until there is a response.
+/// Polls `ask` until it returns `Some`, and returns that value. Panics with `what` after
+/// `TIME_LIMIT`.
 async fn eventually<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     let started = Instant::now();
     loop {

@@ -7,13 +7,13 @@ use crate::eventually;
 use crate::load::Load;
 use crate::process::tenure;
 
-/// How much is written between two changes.
+/// The number of acknowledged writes between two membership changes.
 const WRITES: u64 = 50;
-/// The log line of a removed member.
+/// The message that a member logs when it has been removed.
 pub(crate) const REMOVED: &str = "the member has been permanently removed from the cluster";
 
-/// Runs a client command without blocking the other tasks; returns its output, and whether it
-/// succeeded.
+/// Runs a client command against `endpoint`, without blocking other tasks. Returns its standard
+/// output, or its standard error if it fails.
 pub(crate) async fn ask(endpoint: &str, words: &[&str]) -> Result<String, String> {
     let mut command = tenure();
     command.args(words).args(["--endpoints", endpoint, "--command-timeout", "20s"]);
@@ -27,14 +27,14 @@ pub(crate) fn endpoint(cluster: &Cluster, position: usize) -> String {
     format!("127.0.0.1:{}", cluster.members[position].client_port)
 }
 
-/// A member's id, in the format of the commands.
+/// Returns a member's id in hexadecimal, as the client commands take it.
 pub(crate) async fn id_of(cluster: &Cluster, position: usize) -> String {
     let status = cluster.members[position].client().status().await.expect("a status");
     format!("{:x}", status.header.expect("a header").member_id)
 }
 
-/// Adds a member at the next free addresses, with a request to the one at `at`; returns its
-/// position and its id.
+/// Adds a new member with free ports by running `member add` against the member at position `at`,
+/// without starting it. Returns its position and its id.
 pub(crate) async fn add(cluster: &mut Cluster, at: usize, flags: &[&str]) -> (usize, String) {
     let position = cluster.push_member();
     let member = &cluster.members[position];
@@ -56,7 +56,8 @@ pub(crate) async fn await_voter(cluster: &Cluster, position: usize) {
         .await;
 }
 
-/// Ends the load, and checks all running members.
+/// Stops the load, and asserts that every running member has all acknowledged writes and the same
+/// state.
 async fn assert_nothing_lost(cluster: &mut Cluster, load: Load) {
     let written = load.finish().await;
     cluster.healthy().await;
@@ -83,7 +84,7 @@ async fn a_fourth_member_joins_and_catches_up_under_load() {
     let listed = ask(&endpoint(&cluster, position), &["member", "list"]).await.expect("a list");
     assert_eq!(listed.lines().filter(|line| line.ends_with(", false")).count(), 4, "{listed}");
     load.progress(WRITES).await;
-    // It restarts from its data directory, whatever the flags say.
+    // The member restarts from its data directory, regardless of the flags.
     cluster.members[position].kill();
     cluster.launch_joining(position);
     assert_nothing_lost(&mut cluster, load).await;
@@ -103,7 +104,7 @@ async fn the_leader_is_removed_under_load_and_stops() {
     assert!(cluster.members[leader].ended().await.success(), "as etcd, it stops in good order");
     assert!(cluster.members[leader].log().contains(REMOVED), "{}", cluster.members[leader].log());
     load.progress(WRITES).await;
-    // It remembers the removal.
+    // The member remembers its removal, and stops again.
     cluster.launch(leader);
     assert!(cluster.members[leader].ended().await.success());
     assert_nothing_lost(&mut cluster, load).await;
@@ -240,8 +241,8 @@ async fn a_change_that_would_lose_quorum_is_refused_with_member_counts() {
     let ids = [id_of(&cluster, dead).await, id_of(&cluster, alive).await];
     cluster.members[dead].kill();
     let at = endpoint(&cluster, leader);
-    // As long as the member seems alive, the change would be accepted; no request shows when it no
-    // longer would.
+    // The change would be accepted while the dead member still seems alive, and no request shows
+    // when that ends. Hence the fixed wait.
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     let refused = ask(&at, &["member", "remove", &ids[1]]).await.expect_err("one of two alive");
     assert!(refused.contains("would need 2 of 2 votes, 1 are reachable"), "{refused}");

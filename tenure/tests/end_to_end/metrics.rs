@@ -1,4 +1,4 @@
-//! Reads a member's metrics: tests observe these, not the wording of its log.
+//! Reads a member's metrics. Tests rely on metrics rather than on the wording of log messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use h2::client::SendRequest;
 use crate::eventually;
 use crate::http::get;
 
-/// One response of `/metrics`.
+/// The body of one response from `/metrics`, in the Prometheus text format.
 pub(crate) struct Scrape(String);
 
 impl Scrape {
@@ -16,7 +16,7 @@ impl Scrape {
         Scrape(get(port, "/metrics").await.1)
     }
 
-    /// Scrapes over an existing connection, for a member that accepts no more.
+    /// Scrapes over an existing connection, for a member that has reached its connection limit.
     pub(crate) async fn over(connection: &SendRequest<Bytes>) -> Scrape {
         let request = http::Request::get("http://localhost/metrics").body(()).expect("a request");
         let mut sender = connection.clone().ready().await.expect("the connection is open");
@@ -31,7 +31,7 @@ impl Scrape {
         Scrape(String::from_utf8(text).expect("text"))
     }
 
-    /// The sum of a metric's samples that have this among their labels.
+    /// Returns the sum of the samples of metric `name` whose labels contain the string `labels`.
     pub(crate) fn sum(&self, name: &str, labels: &str) -> u64 {
         let samples = self.0.lines().filter_map(|line| line.strip_prefix(name)?.rsplit_once(' '));
         let samples =
@@ -39,7 +39,8 @@ impl Scrape {
         samples.map(|(_, value)| value.parse::<u64>().expect("a number")).sum()
     }
 
-    /// The type, the labels and the help of each metric that has a sample.
+    /// Returns the type, the label names and the help text of each metric that has a sample, by
+    /// metric name.
     pub(crate) fn families(&self) -> BTreeMap<&str, (&str, String, &str)> {
         let families = self.0.split("# HELP ").filter_map(|family| {
             let mut lines = family.lines();
@@ -54,7 +55,8 @@ impl Scrape {
     }
 }
 
-/// Waits until a sum is at least so large.
+/// Waits until the `Scrape::sum` of `name` and `labels` on the member at `port` is at least
+/// `least`.
 pub(crate) async fn reaches(port: u16, name: &str, labels: &str, least: u64) {
     eventually(name, async || (Scrape::of(port).await.sum(name, labels) >= least).then_some(()))
         .await;

@@ -1,4 +1,4 @@
-//! Clusters that are copied while they serve.
+//! `make-mirror`: copying keys from one running cluster to another.
 
 use tempfile::TempDir;
 use tenure_api::pb::etcdserverpb::WatchCreateRequest;
@@ -74,7 +74,7 @@ async fn a_mirror_of_a_quiet_prefix_continues_after_a_compaction_and_a_restart()
     source.put("b", "v").await.expect("a put");
     let last = source.put("b", "v").await.expect("a put");
     source.compact(last).await.expect("a compaction");
-    // The mirror's watch is notified together with this one.
+    // The mirror's watch gets its progress notifications at the same time as this watch.
     let mut watcher = Watcher::open(from.members[0].client_port).await.expect("a stream");
     watcher.create(WatchCreateRequest { progress_notify: true, ..prefix("a", 0) });
     for _ in 0..3 {

@@ -1,4 +1,4 @@
-//! What an operator sees of a member: its metrics, its log and its variables.
+//! A member's observability: its metrics, its log and `/debug/vars`.
 
 use std::fmt::Write;
 use std::io::{BufRead, BufReader};
@@ -21,7 +21,7 @@ const OF_ETCD: &str = include_str!("../etcd_3_7_3_metrics.tsv");
 const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");
 const TABLE_HEAD: &str = "| metric | type | labels | |\n|---|---|---|---|\n";
 
-/// Waits until the metrics of the member that leads are as expected.
+/// Scrapes the current leader until its metrics satisfy `is_expected`, and returns that scrape.
 async fn at_leader(cluster: &Cluster, what: &str, is_expected: impl Fn(&Scrape) -> bool) -> Scrape {
     eventually(what, async || {
         let leader = &cluster.members[cluster.leader().await];
@@ -31,7 +31,8 @@ async fn at_leader(cluster: &Cluster, what: &str, is_expected: impl Fn(&Scrape) 
     .await
 }
 
-/// `UPDATE_GOLDENFILES=1` writes the table in the document.
+/// Compares the exported metrics with etcd's, and with the table in docs/reference/metrics.md.
+/// `UPDATE_GOLDENFILES=1` rewrites that table.
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "some metrics are read from /proc")]
 async fn every_etcd_metric_is_exported_or_omitted_with_a_reason() {
@@ -175,7 +176,7 @@ async fn debug_vars_show_the_command_line_and_member_status() {
     assert!(!text.contains("sesame"), "{text}");
 }
 
-/// The values are those of etcd 3.7.3 after the same requests.
+/// The expected counts are those of etcd 3.7.3 after the same requests.
 #[tokio::test]
 async fn every_member_counts_the_operations_that_it_applies() {
     let cluster = Cluster::of_three().await;
@@ -209,7 +210,7 @@ async fn a_blocked_log_delays_neither_requests_nor_the_exit_and_dropped_lines_ar
     let member = &cluster.members[0];
     let overflow = async || {
         eventually("a put", async || member.client().put("k", "v").await.ok()).await;
-        // Each probe is logged. Together they are more than the pipe and the queue hold.
+        // Each probe is logged. Together the lines overflow both the pipe and the log queue.
         for _ in 0..5_000 {
             let mut stream =
                 TcpStream::connect(("127.0.0.1", member.peer_port)).await.expect("it listens");
