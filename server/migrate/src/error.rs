@@ -16,9 +16,10 @@ pub enum MigrateError {
     },
     /// One of etcd's files is missing or damaged.
     #[error(
-        "{path}: {why}. etcd's files are unchanged. If the cluster has a quorum without this member, remove it with `member \
-         remove`, empty its data directory and add it again. Otherwise try etcd on a copy, since it can \
-         rebuild a database from a complete WAL, or restore a snapshot"
+        "{path}: {why}. etcd's files are unchanged. If the cluster has a quorum without this \
+         member, remove it with `member remove`, empty its data directory and add it again. \
+         Otherwise try etcd on a copy, since it can rebuild a database from a complete WAL, or \
+         restore a snapshot"
     )]
     Damaged {
         /// The file, or its directory.
@@ -34,8 +35,8 @@ pub enum MigrateError {
     },
     /// The disk has too little free space for the conversion.
     #[error(
-        "the conversion needs {} MiB of free space in {path}, which has {} MiB. etcd's files are unchanged: free some space, or \
-         compact and defragment etcd",
+        "the conversion needs {} MiB of free space in {path}, which has {} MiB. etcd's files are \
+         unchanged: free some space, or compact and defragment etcd",
         needed_bytes >> 20,
         free_bytes >> 20
     )]

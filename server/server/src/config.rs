@@ -186,8 +186,8 @@ pub enum ConfigError {
     NothingAdvertised,
     /// More than one bootstrap or discovery flag is set.
     #[error(
-        "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery-endpoints\" or \
-         \"discovery-srv\""
+        "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \
+         \"discovery-endpoints\" or \"discovery-srv\""
     )]
     TwoClusters,
     /// Only one of `--discovery-token` and `--discovery-endpoints` is set.
@@ -195,7 +195,8 @@ pub enum ConfigError {
     DiscoveryIncomplete,
     /// A listen URL uses TLS, but no certificate is configured for it.
     #[error(
-        "{url} needs a certificate and a key: --{flag}cert-file and --{flag}key-file, or --{flag}auto-tls"
+        "{url} needs a certificate and a key: --{flag}cert-file and --{flag}key-file, or \
+         --{flag}auto-tls"
     )]
     NoCertificate {
         /// The listen URL that needs a certificate.
@@ -221,7 +222,8 @@ pub enum ConfigError {
     SessionTimeouts,
     /// ZooKeeper clients are required to authenticate with this scheme, but it is not configured.
     #[error(
-        "--zookeeper-require-auth {0} cannot be met: sasl needs --zookeeper-jaas-file, and x509 a tls:// address with --trusted-ca-file"
+        "--zookeeper-require-auth {0} cannot be met: sasl needs --zookeeper-jaas-file, and x509 a \
+         tls:// address with --trusted-ca-file"
     )]
     UnavailableScheme(&'static str),
     /// The ZooKeeper super user's digest has the wrong length for the digest algorithm, so no
@@ -536,8 +538,10 @@ impl Config {
 /// Returns the feature level in `TENURE_TEST_FEATURE_LEVEL`, with which upgrade tests make a member
 /// behave like an older version. Release builds ignore the variable.
 fn pretended_level() -> Option<u8> {
-    let level =
-        std::env::var("TENURE_TEST_FEATURE_LEVEL").ok().filter(|_| cfg!(debug_assertions))?;
+    if !cfg!(debug_assertions) {
+        return None;
+    }
+    let level = std::env::var("TENURE_TEST_FEATURE_LEVEL").ok()?;
     Some(level.parse().expect("a test names a level"))
 }
 

@@ -28,8 +28,8 @@ pub enum ServeError {
     FdBudget(#[from] TooFewDescriptors),
     /// A Tenure data directory contains a WAL segment of etcd.
     #[error(
-        "{path} is an etcd file in a Tenure data directory. etcd's files from before a migration lack all writes made \
-         since, and cannot be used again: remove them"
+        "{path} is an etcd file in a Tenure data directory. etcd's files from before a migration \
+         lack all writes made since, and cannot be used again: remove them"
     )]
     EtcdData {
         /// The path of etcd's WAL segment.

@@ -85,7 +85,8 @@ pub(crate) fn warn_of_plain_text<'a>(listeners: impl Iterator<Item = &'a Listene
     if !open.is_empty() {
         tracing::warn!(
             addresses = open.join(","),
-            "NOT ENCRYPTED: serving without TLS on a non-loopback address; data and passwords can be read and changed in transit (set --cert-file and --peer-cert-file)"
+            "NOT ENCRYPTED: serving without TLS on a non-loopback address; data and passwords can \
+             be read and changed in transit (set --cert-file and --peer-cert-file)"
         );
     }
 }

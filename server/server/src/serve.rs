@@ -57,14 +57,14 @@ async fn run(
 ) -> Result<(), ServeError> {
     config.check()?;
     while Box::pin(run_once(&config, &mut shutdown, &on_phase, &on_log_level)).await?
-        == Then::Restart
+        == AfterStop::Restart
     {}
     Ok(())
 }
 
 /// The action to take after a member has stopped without an error.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Then {
+enum AfterStop {
     Exit,
     /// Start the member again, because a snapshot replaces the state that it inherited from etcd.
     Restart,
@@ -75,7 +75,7 @@ async fn run_once(
     shutdown: impl Future<Output = ()>,
     on_phase: &OnPhase,
     on_log_level: &OnLogLevel,
-) -> Result<Then, ServeError> {
+) -> Result<AfterStop, ServeError> {
     let mut options = config.member_options();
     // etcd's files and processes are not simulated.
     let layout = (!config.host.is_simulated()).then(|| config.layout());
@@ -232,12 +232,12 @@ async fn stop(
     mut clients: JoinSet<()>,
     backup: Option<&BackupConfig>,
     on_phase: &OnPhase,
-) -> Result<Then, ServeError> {
+) -> Result<AfterStop, ServeError> {
     let member = running.service().member();
     let is_graceful = matches!(cause, Cause::Shutdown);
-    let then = if matches!(cause, Cause::Restart) { Then::Restart } else { Then::Exit };
+    let then = if matches!(cause, Cause::Restart) { AfterStop::Restart } else { AfterStop::Exit };
     let error = if let Cause::Fault(why) = cause { Some(why) } else { None };
-    if then == Then::Exit {
+    if then == AfterStop::Exit {
         on_phase(Phase::Stopping);
     }
     if is_graceful {
@@ -298,7 +298,9 @@ pub fn check_restorable(config: &Config) -> Result<(), ServeError> {
         if !config.layout().is_empty() {
             return Err(StartError::NotEmpty { data_dir: config.data_dir.clone() }.into());
         }
-        if let Some(wal_dir) = config.wal_dir.clone().filter(|_| config.layout().is_etcds()) {
+        if let Some(wal_dir) = config.wal_dir.clone()
+            && config.layout().is_etcds()
+        {
             return Err(StartError::NotEmpty { data_dir: wal_dir }.into());
         }
     }

@@ -24,7 +24,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The server has rejected the request with this ZooKeeper error code.
-    #[error("{}", Code::from_number(*.0).map_or_else(|| format!("error {}", .0), |code| format!("{code:?}")))]
+    #[error(
+        "{}",
+        Code::from_number(*.0).map_or_else(|| format!("error {}", .0), |code| format!("{code:?}"))
+    )]
     Refused(i32),
     /// The connection has failed or timed out, or the response is malformed. The request may have
     /// been executed.

@@ -38,7 +38,10 @@ impl FromStr for Permission {
                 id: id.to_owned(),
             })
         };
-        parse().ok_or("expected SCHEME:ID:PERMISSIONS, with the letters c (create), d (delete), r (read), w (write) and a (admin)")
+        parse().ok_or(
+            "expected SCHEME:ID:PERMISSIONS, with the letters c (create), d (delete), r (read), \
+             w (write) and a (admin)",
+        )
     }
 }
 

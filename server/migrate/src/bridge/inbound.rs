@@ -150,8 +150,10 @@ impl Bridge {
     fn sender_of(&self, replica: &Replica, message: &raftpb::Message) -> Option<NodeId> {
         let is_for_us = message.to == replica.node().id().as_u64()
             && (1..Term::FENCE.0).contains(&message.term);
+        if !is_for_us || !replica.node().follows_predecessor() || self.is_installing {
+            return None;
+        }
         NodeId::new(message.from)
-            .filter(|_| is_for_us && replica.node().follows_predecessor() && !self.is_installing)
     }
 
     /// Translates the entries of an append. Returns `Ok(None)` if they are not contiguous.

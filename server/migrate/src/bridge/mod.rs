@@ -182,7 +182,9 @@ impl Bridge {
         transport: Transport<'_>,
     ) {
         let node = replica.node();
-        if let Some(leader) = node.leader_id().filter(|_| node.follows_predecessor()) {
+        if let Some(leader) = node.leader_id()
+            && node.follows_predecessor()
+        {
             let request = translate::login(node.id(), user, prefix);
             transport(outbound::proposal(node.id(), leader, node.current_term(), vec![request]));
         }

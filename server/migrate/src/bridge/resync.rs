@@ -90,9 +90,10 @@ impl Resync {
         let log = replica.node().log();
         let own = node.id();
         let term = node.current_term();
-        let Some(leader) = node.leader_id().filter(|_| term == self.acknowledged_in) else {
+        let Some(leader) = node.leader_id() else { return };
+        if term != self.acknowledged_in {
             return;
-        };
+        }
         if log.commit_index() < self.fill_to {
             self.not_before = now.after(PAUSE_US);
             let count = self.fill_to.0.saturating_sub(log.last_index().0).min(FILL_ENTRIES);

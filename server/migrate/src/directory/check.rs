@@ -91,7 +91,8 @@ pub(super) fn load(
     let warnings = [
         (
             is_read_only(&layout.snap_dir()) || is_read_only(layout.log_dir()),
-            "this process cannot write to the directory (a read-only mount, or another owner); the take-over needs write access",
+            "this process cannot write to the directory (a read-only mount, or another owner); the \
+             take-over needs write access",
         ),
         (source.has_v2_keys, "keys of the v2 API are not taken over; they stay in etcd's files"),
         (
@@ -100,8 +101,9 @@ pub(super) fn load(
         ),
         (
             matches!(source.end, End::Gap(_)),
-            "the WAL has a gap, and the entries after it are ignored, as in etcd. Unless a power loss has interrupted a write, the disk \
-             has lost entries that may have been acknowledged: replace this member if the cluster has a quorum without it",
+            "the WAL has a gap, and the entries after it are ignored, as in etcd. Unless a power \
+             loss has interrupted a write, the disk has lost entries that may have been \
+             acknowledged: replace this member if the cluster has a quorum without it",
         ),
         (
             source.database.is_old(),
@@ -142,7 +144,8 @@ pub(super) fn load_database(
     let needed_bytes = memory_bytes(machine.store());
     if let Some(budget_bytes) = memory_budget_bytes.filter(|&bytes| bytes < needed_bytes) {
         let why = format!(
-            "the keys need a memory budget of {} MiB, and this member has {} MiB: raise it, or compact etcd",
+            "the keys need a memory budget of {} MiB, and this member has {} MiB: raise it, or \
+             compact etcd",
             needed_bytes.div_ceil(1 << 20),
             budget_bytes >> 20
         );
@@ -203,7 +206,8 @@ impl fmt::Display for Report {
         let memory = self.memory_bytes.div_ceil(1 << 20);
         writeln!(
             f,
-            "needs: at most {disk} MiB of free disk space, and a memory budget of {memory} MiB for these keys"
+            "needs: at most {disk} MiB of free disk space, and a memory budget of {memory} MiB for \
+             these keys"
         )?;
         self.warnings.iter().try_for_each(|warning| writeln!(f, "warning: {warning}"))
     }

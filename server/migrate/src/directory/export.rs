@@ -77,8 +77,8 @@ pub fn export(
         read_stopped(&options, Kv::default())?;
     if follows_predecessor {
         // The exported term would depose the leader of the remaining etcd members.
-        let why = "this member has not switched to Tenure's protocol. If etcd still leads, remove the member and add an etcd in its \
-                   place; otherwise let it catch up first";
+        let why = "this member has not switched to Tenure's protocol. If etcd still leads, remove \
+            the member and add an etcd in its place; otherwise let it catch up first";
         return refused(why.to_owned());
     }
     if configuration.is_joint() {
@@ -225,7 +225,7 @@ fn own_pairs(
 
 impl fmt::Display for Exported {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Exported { output, name, member_id, cluster_id, revision, applied_index, term, znodes } =
+        let Self { output, name, member_id, cluster_id, revision, applied_index, term, znodes } =
             self;
         writeln!(
             f,
@@ -237,12 +237,14 @@ impl fmt::Display for Exported {
         if *znodes > 0 {
             writeln!(
                 f,
-                "Warning: the znodes are not exported ({znodes}), since etcd cannot serve them. Keep a snapshot if you need them."
+                "Warning: the znodes are not exported ({znodes}), since etcd cannot serve them. \
+                 Keep a snapshot if you need them."
             )?;
         }
         writeln!(
             f,
-            "All members must have the same state. If they differ, export all with --member from the one with the highest applied index."
+            "All members must have the same state. If they differ, export all with --member from \
+             the one with the highest applied index."
         )
     }
 }

@@ -18,8 +18,9 @@ use crate::format::wal;
 /// etcd treats a directory without a `*.wal` file as empty: it replaces the log, and serves an
 /// empty store under the same cluster id. If it finds such a file and cannot read it, it exits.
 const WAL_GUARD: &str = "tenure.wal";
-const WAL_GUARD_TEXT: &str = "This directory holds the data of Tenure, which etcd cannot read. This file keeps etcd from \
-    starting here and replacing it.\nTo move to etcd, use `tenure migrate export`.\n";
+const WAL_GUARD_TEXT: &str = "This directory holds the data of Tenure, which etcd cannot read. \
+    This file keeps etcd from starting here and replacing it.\nTo move to etcd, use `tenure \
+    migrate export`.\n";
 /// The name of a guard directory next to `member`. If etcd finds both, it exits before it writes
 /// anything.
 const PROXY_GUARD: &str = "proxy";
@@ -251,8 +252,8 @@ impl Layout {
             .find(|it| (it.cluster_id, it.member_id) != (own.cluster_id, own.member_id.as_u64()))
         {
             Some(other) => Err(MigrateError::Refused(format!(
-                "{} has the WAL of member {:x} of cluster {:x}, and the data directory is that of member {:x} of cluster {:x}: check \
-                 --wal-dir. Nothing is removed",
+                "{} has the WAL of member {:x} of cluster {:x}, and the data directory is that of \
+                 member {:x} of cluster {:x}: check --wal-dir. Nothing is removed",
                 self.log_dir.display(),
                 other.member_id,
                 other.cluster_id,

@@ -92,8 +92,8 @@ impl Database {
             let known = minor_version(&version)
                 .filter(|minor| (OLDEST_MINOR..=NEWEST_MINOR).contains(minor));
             let why = format!(
-                "{} was written by etcd {version}, but this Tenure supports only 3.{OLDEST_MINOR} to 3.{NEWEST_MINOR}: upgrade the older \
-                 program, or migrate with a snapshot",
+                "{} was written by etcd {version}, but this Tenure supports only 3.{OLDEST_MINOR} \
+                 to 3.{NEWEST_MINOR}: upgrade the older program, or migrate with a snapshot",
                 path.display()
             );
             minor = minor.max(Some(known.ok_or(MigrateError::Unsupported { why })?));
@@ -303,8 +303,8 @@ impl Source {
             // ever get past it.
             if let Meaning::Unknown(what) = meaning {
                 let why = format!(
-                    "entry {} of etcd's log has {what}, and its database lacks that entry: start etcd, put a key as root, and stop it \
-                     with SIGTERM",
+                    "entry {} of etcd's log has {what}, and its database lacks that entry: start \
+                     etcd, put a key as root, and stop it with SIGTERM",
                     entry.index
                 );
                 return Err(MigrateError::Unsupported { why });
@@ -353,7 +353,8 @@ impl Source {
             ));
         }
         if self.removed.contains(&self.member_id) {
-            let why = "the member has been permanently removed from the cluster, and its data directory cannot be used again";
+            let why = "the member has been permanently removed from the cluster, and its data \
+                directory cannot be used again";
             return Err(MigrateError::Unsupported { why: why.to_owned() });
         }
         let ids =
@@ -382,8 +383,8 @@ pub(crate) fn segments(layout: &Layout) -> Result<Vec<PathBuf>, MigrateError> {
     let segments: Vec<_> =
         files.filter_map(|(name, path)| Some((wal::sequence_of(&name)?, path))).collect();
     if segments.is_empty() {
-        let why = "no etcd WAL found: pass the --wal-dir that etcd used. A database alone may lack acknowledged writes; \
-                   `tenure snapshot restore --skip-hash-check` reads it";
+        let why = "no etcd WAL found: pass the --wal-dir that etcd used. A database alone may lack \
+            acknowledged writes; `tenure snapshot restore --skip-hash-check` reads it";
         return Err(MigrateError::Unsupported {
             why: format!("{}: {why}", layout.log_dir().display()),
         });
@@ -447,12 +448,13 @@ fn base(layout: &Layout, outline: &Outline) -> Result<(EntryId, Database, V2Stor
         database = Database::open(received)?;
     }
     let Some((last, snapshot)) = snapshot else {
-        let Some(term) = database.term.filter(|_| !outline.follows(0) || outline.run.is_none())
-        else {
-            return Ok((EntryId::ZERO, database, V2Store::default()));
-        };
-        let store = V2Store { members: database.members.clone(), has_keys: false };
-        return Ok((EntryId::new(Index(database.index), Term(term)), database, store));
+        if let Some(term) = database.term
+            && (!outline.follows(0) || outline.run.is_none())
+        {
+            let store = V2Store { members: database.members.clone(), has_keys: false };
+            return Ok((EntryId::new(Index(database.index), Term(term)), database, store));
+        }
+        return Ok((EntryId::ZERO, database, V2Store::default()));
     };
     if database.index < last.index.0 {
         return Err(damaged(&database.path, "the database is older than the newest snapshot"));

@@ -60,7 +60,10 @@ impl EtcdLock {
 
 /// Reads etcd's WAL and metadata. This is the first half of a take-over, and writes nothing.
 pub(crate) fn read(options: &Options) -> Result<Source, MigrateError> {
-    tracing::info!(data_dir = %options.data_dir.display(), "taking over the data directory of etcd");
+    tracing::info!(
+        data_dir = %options.data_dir.display(),
+        "taking over the data directory of etcd"
+    );
     with_progress("reading etcd's WAL", None, || {
         Source::read(&Layout::of(options), Rules::of(options))
     })

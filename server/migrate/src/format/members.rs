@@ -47,7 +47,13 @@ impl Member {
     /// Returns etcd's JSON record of this member.
     pub fn to_json(&self, id: NodeId) -> Value {
         let MemberInfo { name, peer_urls, client_urls, .. } = &self.info;
-        json!({"id": id.as_u64(), "peerURLs": peer_urls, "isLearner": self.is_learner, "name": name, "clientURLs": client_urls})
+        json!({
+            "id": id.as_u64(),
+            "peerURLs": peer_urls,
+            "isLearner": self.is_learner,
+            "name": name,
+            "clientURLs": client_urls,
+        })
     }
 }
 
@@ -115,7 +121,16 @@ impl Members {
 
     /// Encodes a v2 store that contains only these members, for the data of a snapshot.
     pub fn to_v2_store(&self) -> Vec<u8> {
-        let node = |path: String, value: String, children: Option<Map<String, Value>>| json!({"Path": path, "CreatedIndex": 1, "ModifiedIndex": 1, "ExpireTime": "0001-01-01T00:00:00Z", "Value": value, "Children": children});
+        let node = |path: String, value: String, children: Option<Map<String, Value>>| {
+            json!({
+                "Path": path,
+                "CreatedIndex": 1,
+                "ModifiedIndex": 1,
+                "ExpireTime": "0001-01-01T00:00:00Z",
+                "Value": value,
+                "Children": children,
+            })
+        };
         let directory = |path: String, children: Vec<Value>| {
             let name = |child: &Value| {
                 child["Path"].as_str().and_then(|path| path.rsplit('/').next()).map(str::to_owned)

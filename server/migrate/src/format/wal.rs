@@ -304,7 +304,9 @@ mod tests {
             let (records, _) = read(&segment);
             // The checksum does not cover the type of a record, so an entry may turn into another
             // kind of record.
-            let is_written = |record: &Record| !matches!(record, Record::Entry(_)) || entries().contains(record);
+            let is_written = |record: &Record| {
+                !matches!(record, Record::Entry(_)) || entries().contains(record)
+            };
             prop_assert!(records.iter().all(is_written));
         }
     }

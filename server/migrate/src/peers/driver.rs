@@ -22,7 +22,7 @@ use crate::translate::Rules;
 
 /// The number of election timeouts for which the etcd members may fail to elect a leader before the
 /// switch is allowed. One election takes up to two timeouts.
-const PATIENCE: u32 = 10;
+const MAX_LEADERLESS_TIMEOUTS: u32 = 10;
 
 /// Runs the bridge in the member's event loop, and owns the tasks that connect to the peers.
 pub(super) struct Driver {
@@ -48,7 +48,7 @@ impl Driver {
         options: &Options,
         recovered: &Recovered<Kv>,
     ) -> Driver {
-        let patience_us = (PATIENCE * options.election_timeout).as_micros() as u64;
+        let patience_us = (MAX_LEADERLESS_TIMEOUTS * options.election_timeout).as_micros() as u64;
         let bridge = Bridge::new(
             bridge::Options { rules: Rules::of(options), patience_us },
             recovered.replica(),

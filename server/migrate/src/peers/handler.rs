@@ -42,7 +42,8 @@ const WRITE_BYTES: usize = 1 << 20;
 /// sent.
 const RESPONSE_TIME: Duration = Duration::from_millis(100);
 
-const SWITCHED: &str = "this member runs Tenure and does not follow etcd any more: stop this etcd, and start Tenure on its data directory";
+const SWITCHED: &str = "this member runs Tenure and does not follow etcd any more: stop this etcd, \
+    and start Tenure on its data directory";
 
 pub(super) fn new(shared: Arc<Shared>) -> HttpHandler {
     Arc::new(move |first_bytes, stream| {
@@ -171,7 +172,8 @@ async fn raft(
             tracing::warn!(
                 peer,
                 times,
-                "an etcd member is running but can no longer participate: start Tenure on its data directory"
+                "an etcd member is running but can no longer participate: start Tenure on its data \
+                 directory"
             );
         }
         return refused(SWITCHED);

@@ -28,7 +28,7 @@ use crate::format::{NEWEST_MINOR, OLDEST_FOLLOWED_MINOR, minor_version};
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for which a joining server polls the members until one lists it. A member may learn of
 /// a newly added server with a delay.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn client(options: &Options) -> Result<Client, MigrateError> {
     let tls = Tls::for_urls(&options.tls, &options.tls_protocol, &[]).map_err(StartError::from)?;
@@ -40,9 +40,10 @@ async fn get(client: &Client, url: &Url, path: &str) -> Option<(hyper::HeaderMap
         .call(url, client::request(Method::GET, path, Body::empty()), RESPONSE_TIMEOUT)
         .await
         .ok()?;
-    let value = serde_json::from_slice(response.body())
-        .ok()
-        .filter(|_| response.status() == StatusCode::OK)?;
+    if response.status() != StatusCode::OK {
+        return None;
+    }
+    let value = serde_json::from_slice(response.body()).ok()?;
     Some((response.into_parts().0.headers, value))
 }
 
@@ -57,8 +58,9 @@ async fn check_versions(client: &Client, urls: &[Url]) -> Result<(), MigrateErro
                 .is_some_and(|minor| (OLDEST_FOLLOWED_MINOR..=NEWEST_MINOR).contains(&minor))
         {
             let why = format!(
-                "an etcd {version} runs at {url}, and Tenure follows only 3.{OLDEST_FOLLOWED_MINOR} to 3.{NEWEST_MINOR}: stop all \
-                 members first, or upgrade them"
+                "an etcd {version} runs at {url}, and Tenure follows only \
+                 3.{OLDEST_FOLLOWED_MINOR} to 3.{NEWEST_MINOR}: stop all members first, or upgrade \
+                 them"
             );
             return Err(MigrateError::Unsupported { why });
         }
@@ -94,7 +96,8 @@ fn check_name(options: &Options, source: &Source) -> Result<(), MigrateError> {
             if *own != options.name && members.values().any(|it| it.info.name == options.name) =>
         {
             let why = format!(
-                "the WAL in {} belongs to member {own}, not to {}: check --name, --data-dir and --wal-dir",
+                "the WAL in {} belongs to member {own}, not to {}: check --name, --data-dir and \
+                 --wal-dir",
                 Layout::of(options).log_dir().display(),
                 options.name
             );
@@ -127,8 +130,8 @@ async fn check_peers(options: &Options, source: &Source) -> Result<(), MigrateEr
         Some((url, other)) if clusters.iter().all(|(_, cluster)| *cluster != own) => {
             Err(MigrateError::Unsupported {
                 why: format!(
-                    "this data directory belongs to cluster {own}, but the member at {url} to cluster {other}: check that both were \
-                 started on the right directories"
+                    "this data directory belongs to cluster {own}, but the member at {url} to \
+                     cluster {other}: check that both were started on the right directories"
                 ),
             })
         }
@@ -149,7 +152,7 @@ async fn check_peers(options: &Options, source: &Source) -> Result<(), MigrateEr
 pub async fn join(options: &Options) -> Result<(), MigrateError> {
     let (own, others) = options.initial_peer_urls().map_err(StartError::from)?;
     let client = client(options)?;
-    let give_up = Instant::now() + ASK_TIMEOUT;
+    let deadline = Instant::now() + JOIN_TIMEOUT;
     let mut own: Vec<String> = own.iter().map(Url::to_string).collect();
     own.sort();
     loop {
@@ -179,8 +182,8 @@ pub async fn join(options: &Options) -> Result<(), MigrateError> {
             };
             if !member.info.client_urls.is_empty() {
                 return Err(MigrateError::Refused(format!(
-                    "member {} has already been bootstrapped, and its data directory is empty: remove it from the etcd cluster, and \
-                     add it again",
+                    "member {} has already been bootstrapped, and its data directory is empty: \
+                     remove it from the etcd cluster, and add it again",
                     hex(member_id)
                 )));
             }
@@ -200,10 +203,10 @@ pub async fn join(options: &Options) -> Result<(), MigrateError> {
             inherit::claim::<Kv>(options, inherited)?;
             return Layout::of(options).keep_etcd_out();
         }
-        if Instant::now() >= give_up {
+        if Instant::now() >= deadline {
             return Err(MigrateError::Refused(format!(
-                "no member of the etcd cluster {first_cluster:x} has the peer URLs {}: add it with `member add`, or check \
-                 --initial-advertise-peer-urls",
+                "no member of the etcd cluster {first_cluster:x} has the peer URLs {}: add it with \
+                 `member add`, or check --initial-advertise-peer-urls",
                 own.join(",")
             )));
         }

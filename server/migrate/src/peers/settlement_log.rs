@@ -52,20 +52,24 @@ fn log_change(settlement: Settlement) {
             );
         }
         Settlement::Rejected(Rejection::DiffersFromPredecessor) => tracing::warn!(
-            "this member's keys, or the order of a role's permissions, differ from those of etcd's leader; requesting a snapshot"
+            "this member's keys, or the order of a role's permissions, \
+             differ from those of etcd's leader; requesting a snapshot"
         ),
         Settlement::Rejected(Rejection::DataDiffers) => tracing::error!(
-            "this member's keys differ from those of a quorum; requesting a snapshot. etcd's files are kept until `tenure migrate cleanup`"
+            "this member's keys differ from those of a quorum; requesting a snapshot. etcd's files \
+             are kept until `tenure migrate cleanup`"
         ),
         Settlement::Rejected(Rejection::RestDiffers) => tracing::warn!(
-            "this member's leases, users, roles or alarms differ from those that the cluster has chosen; requesting a snapshot"
+            "this member's leases, users, roles or alarms differ from those that the cluster has \
+             chosen; requesting a snapshot"
         ),
         Settlement::Replaced => {
             tracing::info!("replaced this member's state by the leader's snapshot; restarting");
         }
         Settlement::Disputed => tracing::error!(
-            "this member's keys differ from the leader's, and no quorum confirms either; raising the CORRUPT alarm. Find out which keys \
-             are right, stop all members, restart the right one with --force-new-cluster, and run `alarm disarm`"
+            "this member's keys differ from the leader's, and no quorum confirms either; raising \
+             the CORRUPT alarm. Find out which keys are right, stop all members, restart the right \
+             one with --force-new-cluster, and run `alarm disarm`"
         ),
     }
 }
@@ -84,13 +88,14 @@ fn log_wait(replica: &Replica) {
             let reports: Vec<String> = replica.state_reports().iter().map(describe).collect();
             tracing::warn!(
                 reports = (!reports.is_empty()).then(|| reports.join(", ")),
-                "waiting for a quorum of members with the same keys. Start the remaining members; if they are lost, restart the one \
-                 with the right keys with --force-new-cluster"
+                "waiting for a quorum of members with the same keys. Start the remaining members; \
+                 if they are lost, restart the one with the right keys with --force-new-cluster"
             );
         }
         Settlement::Rejected(_) => tracing::warn!(
-            "waiting for a snapshot from a member with the right state. Start the stopped members (etcd ones as etcd); if they are lost, \
-             --force-new-cluster continues with this member's state, without the entries that only etcd can execute"
+            "waiting for a snapshot from a member with the right state. Start the stopped members \
+             (etcd ones as etcd); if they are lost, --force-new-cluster continues with this \
+             member's state, without the entries that only etcd can execute"
         ),
         Settlement::Replaced | Settlement::Disputed | Settlement::Settled => {}
     }

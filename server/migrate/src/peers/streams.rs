@@ -142,7 +142,11 @@ pub(super) async fn dial(shared: Arc<Shared>, peer: NodeId, urls: Vec<Url>) {
                 );
                 let (error, ()) =
                     tokio::join!(receive(&shared, peer, reader), learn_version(&shared, url));
-                tracing::info!(peer = hex(peer), %error, "lost TCP streaming connection with remote peer");
+                tracing::info!(
+                    peer = hex(peer),
+                    %error,
+                    "lost TCP streaming connection with remote peer"
+                );
                 logged.clear();
                 Presence::Down
             }
@@ -150,7 +154,12 @@ pub(super) async fn dial(shared: Arc<Shared>, peer: NodeId, urls: Vec<Url>) {
             Err(error) => {
                 let text = tenure_tls::in_words(error).to_string();
                 if !logged.contains(&text) && logged.len() < MAX_LOGGED_ERRORS {
-                    tracing::info!(peer = hex(peer), %url, error = text, "cannot follow a peer; retrying");
+                    tracing::info!(
+                        peer = hex(peer),
+                        %url,
+                        error = text,
+                        "cannot follow a peer; retrying"
+                    );
                     logged.push(text);
                 }
                 Presence::Down
@@ -178,7 +187,8 @@ async fn open(shared: &Shared, peer: NodeId, url: &Url) -> io::Result<Option<Rea
     let headers = response.headers();
     if let Some(other) = text(headers, CLUSTER_ID).filter(|&other| other != cluster_id) {
         return Err(io::Error::other(format!(
-            "cluster ID mismatch: it belongs to cluster {other}, and this member to {cluster_id}; check the data directories"
+            "cluster ID mismatch: it belongs to cluster {other}, and this member to {cluster_id}; \
+             check the data directories"
         )));
     }
     let is_tenure = headers.contains_key(TENURE);

@@ -131,7 +131,8 @@ impl Verifier {
                     if leader_errors.again().is_some() {
                         tracing::error!(
                             leader,
-                            "the keys of etcd's leader differ from those of this member and of another etcd; replace the leader next"
+                            "the keys of etcd's leader differ from those of this member and of \
+                             another etcd; replace the leader next"
                         );
                     }
                 }
@@ -207,8 +208,8 @@ impl Verifier {
             }
         }
         Verdict::Unknown(
-            "they differ from those of etcd's leader, and no other member can break the tie. Continue the migration: at the \
-             switch a quorum decides",
+            "they differ from those of etcd's leader, and no other member can break the tie. \
+             Continue the migration: at the switch a quorum decides",
         )
     }
 

@@ -23,7 +23,7 @@ use crate::format::request::{Method, Request, V2Request};
 
 /// The proposal id for requests that an etcd member has proposed. Attempts are numbered from 1, so
 /// no Tenure member waits for this id.
-const OF_ETCD: ProposalId =
+const ETCD_PROPOSAL_ID: ProposalId =
     ProposalId { member: NodeId(std::num::NonZeroU64::MAX), boot: 0, attempt: 0 };
 
 /// The settings that determine the effect of an entry. In etcd they come from flags, which may
@@ -117,7 +117,8 @@ impl Meaning {
 /// so it cannot even be stored in the log.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "entry {index} of etcd's log has a type that this version does not support: use a newer Tenure, or an etcd from 3.5 to 3.7"
+    "entry {index} of etcd's log has a type that this version does not support: use a newer \
+     Tenure, or an etcd from 3.5 to 3.7"
 )]
 pub struct UnknownEntry {
     /// The index of the entry.
@@ -136,16 +137,16 @@ const PLAIN_PASSWORD: &str = "a password that each member of etcd 3.4 hashes its
 pub fn meaning(entry: &raftpb::Entry, rules: Rules) -> Result<Meaning, UnknownEntry> {
     let unknown = UnknownEntry { index: entry.index };
     match entry.kind {
-        CONF_CHANGE_ENTRY => {
-            MemberEvent::decode(&entry.data).map(|(id, event)| of_member(id, event)).ok_or(unknown)
-        }
+        CONF_CHANGE_ENTRY => MemberEvent::decode(&entry.data)
+            .map(|(id, event)| member_meaning(id, event))
+            .ok_or(unknown),
         NORMAL_ENTRY if entry.data.is_empty() => Ok(Meaning::Nothing),
         NORMAL_ENTRY => Ok(request_meaning(&entry.data, rules).unwrap_or_else(Meaning::Unknown)),
         _ => Err(unknown),
     }
 }
 
-fn of_member(id: u64, event: MemberEvent) -> Meaning {
+fn member_meaning(id: u64, event: MemberEvent) -> Meaning {
     NodeId::new(id).map_or(Meaning::Nothing, |id| Meaning::Member(id, event))
 }
 
@@ -159,7 +160,7 @@ fn request_meaning(data: &Bytes, rules: Rules) -> Result<Meaning, &'static str> 
     let mut request = Request::decode(data.clone()).map_err(undecodable)?;
     if let Some(set) = request.member_attributes_set {
         let attributes = set.attributes.unwrap_or_default();
-        return Ok(of_member(
+        return Ok(member_meaning(
             set.member_id,
             MemberEvent::Publish(attributes.name, attributes.client_urls),
         ));
@@ -180,7 +181,7 @@ fn request_meaning(data: &Bytes, rules: Rules) -> Result<Meaning, &'static str> 
     let Some(command) = command(request, rules)? else { return Ok(Meaning::Nothing) };
     let caller = Caller::Etcd { name: header.username, auth_revision: header.auth_revision };
     Ok(Meaning::Command(
-        id.unwrap_or(OF_ETCD),
+        id.unwrap_or(ETCD_PROPOSAL_ID),
         Command::AsUser(CallerCommand { caller, command: Box::new(command) }),
     ))
 }
@@ -302,7 +303,7 @@ pub fn translate(
     }
     let payload = match meaning {
         Meaning::Nothing | Meaning::V2Write | Meaning::Login { .. } => Payload::Empty,
-        Meaning::Unknown(_) => Payload::Command(encode_unknown(OF_ETCD)),
+        Meaning::Unknown(_) => Payload::Command(encode_unknown(ETCD_PROPOSAL_ID)),
         Meaning::Command(id, command) => Payload::Command(
             encode_command::<Kv>(id, &Proposal(command)).unwrap_or_else(|| encode_unknown(id)),
         ),

@@ -160,9 +160,12 @@ fn user_request(command: UserCommand) -> Option<Request> {
             });
         }
         UserCommand::ChangePassword { name, password } => {
-            let (password, hashed_password) = (String::new(), STANDARD.encode(password));
-            out.user_change_password =
-                Some(pb::AuthUserChangePasswordRequest { name, password, hashed_password });
+            let hashed_password = STANDARD.encode(password);
+            out.user_change_password = Some(pb::AuthUserChangePasswordRequest {
+                name,
+                password: String::new(),
+                hashed_password,
+            });
         }
         UserCommand::DeleteUser { name } => {
             out.user_delete = Some(pb::AuthUserDeleteRequest { name })

@@ -70,10 +70,10 @@ fn play(seed: u64) -> World {
                 (1..=voters + 2).filter(|_| other > 2 && world.random.chance(400_000)).collect();
             world.partition(&side);
         }
-        if let Some(etcd) = world.etcd(one).filter(|_| transfers) {
+        if transfers && let Some(etcd) = world.etcd(one) {
             etcd.transfer(other);
         }
-        if let Some(current) = world.etcd(one).filter(|_| changes).map(|etcd| etcd.voters()) {
+        if changes && let Some(current) = world.etcd(one).map(|etcd| etcd.voters()) {
             if other <= voters && current.contains(&other) && current.len() > 2 {
                 world.change(one, change::REMOVE, other);
             } else if !spares.is_empty() && world.change(one, change::ADD, *spares.start()) {

@@ -204,7 +204,10 @@ impl Tenure {
     pub(crate) fn tick(&mut self, now: Time, random: &mut Random) {
         self.bridge.on_time(now, &mut self.replica, &mut transport(&mut self.outbox));
         self.replica.on_time(now);
-        if let Some(begun) = self.begun.take_if(|_| random.chance(600_000)) {
+        if self.begun.is_some()
+            && random.chance(600_000)
+            && let Some(begun) = self.begun.take()
+        {
             self.replica.on_log_done(now, self.log.finish(begun).expect("a sound disk"));
         }
         while let Some(job) = self.replica.poll_job() {

@@ -430,7 +430,10 @@ impl World {
     /// Checks that, once Tenure has had a leader, no etcd leader has a quorum that would
     /// acknowledge an entry.
     fn check_exclusion(&self) {
-        for machine in self.machines.values().filter(|_| self.switched_at.is_some()) {
+        if self.switched_at.is_none() {
+            return;
+        }
+        for machine in self.machines.values() {
             let Machine::Etcd(leader, true) = machine else { continue };
             let acknowledges = |number| match &self.machines[&number] {
                 Machine::Etcd(etcd, _) => etcd.term <= leader.term,

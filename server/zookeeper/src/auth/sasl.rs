@@ -30,9 +30,10 @@ pub(super) fn verify(
         && get("nc")? == "00000001"
         && get("qop").is_none_or(|qop| qop == "auth")
         && get("authzid").is_none_or(|other| other == user);
-    let secret = [user, get("realm").unwrap_or_default(), users.get(user).filter(|_| is_ours)?]
-        .map(latin1)
-        .join(&b':');
+    if !is_ours {
+        return None;
+    }
+    let secret = [user, get("realm").unwrap_or_default(), users.get(user)?].map(latin1).join(&b':');
     let authzid = get("authzid").map(|it| format!(":{it}")).unwrap_or_default();
     let key = Md5::new()
         .chain_update(Md5::digest(secret))
@@ -81,8 +82,14 @@ mod tests {
     /// Checks the verification against the example in RFC 2831 §4.
     #[test]
     fn the_right_password_is_accepted_for_its_own_nonce() {
-        let token = br#"charset=utf-8,username="chris",realm="elwood.innosoft.com",nonce="OA6MG9tEQGm2hh",nc=00000001,
-            cnonce="OA6MHXh6VqTrRk",digest-uri="imap/elwood.innosoft.com",response=d388dad90d4bbd760a152321f2143af7,qop=auth"#;
+        let token = concat!(
+            r#"charset=utf-8,username="chris",realm="elwood.innosoft.com","#,
+            r#"nonce="OA6MG9tEQGm2hh",nc=00000001,"#,
+            "\n            ",
+            r#"cnonce="OA6MHXh6VqTrRk",digest-uri="imap/elwood.innosoft.com","#,
+            "response=d388dad90d4bbd760a152321f2143af7,qop=auth",
+        )
+        .as_bytes();
         let users = |password: &str| BTreeMap::from([("chris".to_owned(), password.to_owned())]);
         let proof = b"rspauth=ea40f60335c427b5527b84dbabcdfffd".to_vec();
         assert_eq!(

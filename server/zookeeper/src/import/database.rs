@@ -165,8 +165,8 @@ impl Database {
             return Err(format!("{mismatch}: try another server's files"));
         }
         self.warnings.push(format!(
-            "{mismatch}. Some paths are not ASCII, so that is expected if its JVM had another charset than UTF-8, ASCII or \
-             ISO-8859-1; otherwise try another server's files"
+            "{mismatch}. Some paths are not ASCII, so that is expected if its JVM had another \
+             charset than UTF-8, ASCII or ISO-8859-1; otherwise try another server's files"
         ));
         Ok(())
     }

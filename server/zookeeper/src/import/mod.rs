@@ -125,7 +125,8 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
         let database = found.insert(Database::default());
         if first >> 32 > 1 {
             database.warnings.push(format!(
-                "there is no snapshot, and the log begins in epoch {}: if an earlier epoch had writes, znodes are missing",
+                "there is no snapshot, and the log begins in epoch {}: if an earlier epoch had \
+                 writes, znodes are missing",
                 first >> 32
             ));
         }
@@ -143,7 +144,8 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
         return Err(skipped.into_iter().next().map_or_else(none, |(_, error)| error));
     };
     if logs.is_empty() {
-        let why = "there is no log.ZXID, so writes after the snapshot are missing: if ZooKeeper has a dataLogDir, pass it as --log-dir";
+        let why = "there is no log.ZXID, so writes after the snapshot are missing: if ZooKeeper \
+            has a dataLogDir, pass it as --log-dir";
         database.warnings.push(error_at(log_dir, &why).to_string());
         database.end_with_snapshot();
     }
@@ -198,13 +200,16 @@ pub async fn load(database: &Database, client: &mut Client) -> Result<(), Import
                 "the cluster has znodes already; an import needs an empty tree".to_owned()
             }
             Some(Code::NodeExists) => {
-                "the cluster has other sessions: stop its ZooKeeper clients, and wait for their timeout"
+                "the cluster has other sessions: stop its ZooKeeper clients, and wait for their \
+                 timeout"
                     .to_owned()
             }
-            Some(Code::QuotaExceeded) => {
-                "the tree does not fit: raise --quota-backend-bytes or --memory-budget-bytes".to_owned()
+            Some(Code::QuotaExceeded) => "the tree does not fit: raise --quota-backend-bytes or \
+                 --memory-budget-bytes"
+                .to_owned(),
+            Some(Code::NoAuth) => {
+                "an import needs the permission ADMIN on / (see --digest)".to_owned()
             }
-            Some(Code::NoAuth) => "an import needs the permission ADMIN on / (see --digest)".to_owned(),
             Some(Code::Unimplemented) => "this server is not Tenure".to_owned(),
             _ => format!("the import failed: {error}"),
         })

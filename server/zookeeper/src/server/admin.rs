@@ -79,7 +79,9 @@ fn summary(server: &Server, clients: &str) -> String {
     let metrics = &server.service.metrics().zookeeper;
     let (min, average, max, outstanding) = load(server);
     format!(
-        "Zookeeper version: {VERSION}\n{clients}Latency min/avg/max: {min}/{average:.3}/{max}\nReceived: {}\nSent: {}\nConnections: {}\n\
+        "Zookeeper version: {VERSION}\n{clients}\
+         Latency min/avg/max: {min}/{average:.3}/{max}\n\
+         Received: {}\nSent: {}\nConnections: {}\n\
          Outstanding: {outstanding}\nZxid: {:#x}\nMode: {}\nNode count: {}\n",
         metrics.requests.get(),
         metrics.responses.get(),
@@ -96,7 +98,7 @@ fn connections(server: &Server, has_details: bool) -> String {
     for (&id, peer) in &state.peers {
         let queued = state.processor.usage(id).requests;
         let Peer { remote, received, sent, .. } = peer;
-        let session = state.processor.session(id).filter(|_| has_details);
+        let session = if has_details { state.processor.session(id) } else { None };
         let details = session.map(|session| details(peer, session)).unwrap_or_default();
         let _ =
             writeln!(text, " /{remote}[1](queued={queued},recved={received},sent={sent}{details})");
@@ -112,8 +114,8 @@ fn details(peer: &Peer, session: Session) -> String {
     let [last, min, average, max] =
         [latency_us, min_us, sum_us / count.max(1), max_us].map(|us| us / 1000);
     format!(
-        ",sid={:#x},lop={},est={},to={},lcxid={xid:#x},lzxid={zxid:#x},lresp={time_ms},llat={last},minlat={min},avglat={average},\
-         maxlat={max}",
+        ",sid={:#x},lop={},est={},to={},lcxid={xid:#x},lzxid={zxid:#x},lresp={time_ms},\
+         llat={last},minlat={min},avglat={average},maxlat={max}",
         session.id,
         opcode::abbreviation(opcode),
         peer.established_ms,
@@ -226,7 +228,8 @@ fn configuration(server: &Server) -> String {
     let max = server.options.max_session_timeout_ms;
     let membership = config_node::text(server.lock().processor.tree());
     format!(
-        "clientPort={}\ntickTime={}\nmaxClientCnxns=0\nminSessionTimeout={min}\nmaxSessionTimeout={max}\nserverId={}\n\
+        "clientPort={}\ntickTime={}\nmaxClientCnxns=0\n\
+         minSessionTimeout={min}\nmaxSessionTimeout={max}\nserverId={}\n\
          membership: \n{membership}",
         server.port,
         min / 2,

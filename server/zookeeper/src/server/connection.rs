@@ -276,7 +276,9 @@ impl Connection {
             let Connection { proposal, out, sent_bytes, input, ready, .. } = self;
             tokio::select! {
                 biased;
-                result = poll_fn(|context| proposal.as_mut().expect("there is one").as_mut().poll(context)), if proposal.is_some() => {
+                result = poll_fn(|context| {
+                    proposal.as_mut().expect("there is one").as_mut().poll(context)
+                }), if proposal.is_some() => {
                     self.proposal = None;
                     if let Err(error) = result {
                         tracing::debug!(address = %self.remote, %error, "ZooKeeper request failed");
@@ -291,7 +293,9 @@ impl Connection {
                 }
                 () = ready.notified() => {}
                 () = async { sleep(STALL).await }, if !is_idle => {}
-                () = async { sleep_until(deadline.expect("there is one")).await }, if deadline.is_some() => {
+                () = async {
+                    sleep_until(deadline.expect("there is one")).await
+                }, if deadline.is_some() => {
                     return Err(io::ErrorKind::TimedOut.into());
                 }
             }
@@ -357,7 +361,12 @@ impl Connection {
                 Err(error) => {
                     if let Some(times) = self.server.lock().refusals.again() {
                         let address = self.remote;
-                        tracing::warn!(%address, %error, times, "closed a ZooKeeper connection (see --zookeeper-max-request-bytes)");
+                        tracing::warn!(
+                            %address,
+                            %error,
+                            times,
+                            "closed a ZooKeeper connection (see --zookeeper-max-request-bytes)"
+                        );
                     }
                     None
                 }
@@ -447,11 +456,17 @@ impl Connection {
                 Output::Connected(Err(refusal)) => {
                     if let Some(times) = self.server.lock().refusals.again() {
                         let reason = if refusal == Refusal::Ahead {
-                            "the client has seen a zxid ahead of this cluster's and must be restarted"
+                            "the client has seen a zxid ahead of this cluster's and must be \
+                             restarted"
                         } else {
                             "an import is in progress, or there are too many sessions"
                         };
-                        tracing::warn!(address = %self.remote, reason, times, "refused a ZooKeeper client");
+                        tracing::warn!(
+                            address = %self.remote,
+                            reason,
+                            times,
+                            "refused a ZooKeeper client"
+                        );
                     }
                 }
                 Output::Event { zxid, event, path } => put_event(zxid, event, &path, &mut self.out),

@@ -66,14 +66,16 @@ async fn warn_of_auth(service: Service) {
         service.auth_readiness().clone().wait_for(|it| *it == AuthReadiness::Yes).await.is_ok();
     if knows_users && !service.is_auth_enabled() {
         tracing::warn!(
-            "etcd authentication is disabled: any client of the etcd port can save a snapshot, which has all znodes \
-             whatever their ACLs (enable authentication, or restrict access to that port)"
+            "etcd authentication is disabled: any client of the etcd port can save a snapshot, \
+             which has all znodes whatever their ACLs (enable authentication, or restrict access \
+             to that port)"
         );
     }
     if service.users().clone().wait_for(tenure_store::Users::is_enabled).await.is_ok() {
         tracing::warn!(
-            "etcd authentication does not cover the ZooKeeper port: znodes are protected only by their ACLs and by client \
-             certificates, and count towards the same quota (set an ACL on /)"
+            "etcd authentication does not cover the ZooKeeper port: znodes are protected only by \
+             their ACLs and by client certificates, and count towards the same quota (set an ACL \
+             on /)"
         );
     }
 }

@@ -200,7 +200,7 @@ impl Decoder<'_> {
         let is_container =
             if is_in_multi { flags == CONTAINER } else { opcode == opcode::CREATE_CONTAINER };
         let kind = match flags {
-            5 | 6 => Some(Kind::Ttl(ttl_ms)).filter(|_| (1..=MAX_TTL_MS).contains(&ttl_ms)),
+            5 | 6 => (1..=MAX_TTL_MS).contains(&ttl_ms).then_some(Kind::Ttl(ttl_ms)),
             0..=CONTAINER if opcode == opcode::CREATE_TTL => None,
             0..=CONTAINER if is_container => Some(Kind::Container),
             0 | 2 | CONTAINER => Some(Kind::Persistent),
@@ -208,12 +208,13 @@ impl Decoder<'_> {
             _ if is_in_multi => return None,
             _ => None,
         };
-        let op = match (kind.filter(|_| parent_path(&path).is_some() && !path.contains(&0)), acl) {
-            (None, _) => Op::Fail(Code::BadArguments),
-            (Some(_), Err(code)) => Op::Fail(code),
-            (Some(kind), Ok(acl)) => {
+        let is_path_accepted = parent_path(&path).is_some() && !path.contains(&0);
+        let op = match (kind, acl) {
+            (Some(kind), Ok(acl)) if is_path_accepted => {
                 Op::Create { path, data, acl, kind, is_sequential: [2, 3, 6].contains(&flags) }
             }
+            (Some(_), Err(code)) if is_path_accepted => Op::Fail(code),
+            _ => Op::Fail(Code::BadArguments),
         };
         Some((
             if opcode == opcode::CREATE && !is_container {

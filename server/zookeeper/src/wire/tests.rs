@@ -9,8 +9,8 @@ use super::request::Handshake;
 use crate::decode_for_fuzzing as decode;
 
 /// A request that creates the ephemeral, sequential znode `/q/n-`, with null data and the open ACL.
-const CREATE: &[u8] =
-    b"\0\0\0\x07\0\0\0\x01\0\0\0\x05/q/n-\xff\xff\xff\xff\0\0\0\x01\0\0\0\x1f\0\0\0\x05world\0\0\0\x06anyone\0\0\0\x03";
+const CREATE: &[u8] = b"\0\0\0\x07\0\0\0\x01\0\0\0\x05/q/n-\xff\xff\xff\xff\
+    \0\0\0\x01\0\0\0\x1f\0\0\0\x05world\0\0\0\x06anyone\0\0\0\x03";
 /// A multi request that checks `/a` at version 2, and deletes `/a` at any version.
 const MULTI: &[u8] = b"\0\0\0\x08\0\0\0\x0e\
     \0\0\0\x0d\0\xff\xff\xff\xff\0\0\0\x02/a\0\0\0\x02\
