@@ -1,4 +1,4 @@
-//! A bucket with the faults of real object stores.
+//! A simulated bucket that can have the faults of real object stores.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,27 +10,27 @@ use tenure_backup::{Archive, Bucket, Encryption, Pending};
 use tenure_workload::Random;
 use tokio::time::{Instant, sleep};
 
-/// The key of which the operator has a copy.
+/// The encryption key of which the operator has a copy.
 pub(crate) const SAVED_KEY: &str = "0123456789abcdef0123456789abcdef";
-/// A key that only one member has.
+/// An encryption key that only one member has.
 pub(crate) const OTHER_KEY: &str = "fedcba9876543210fedcba9876543210";
 
-/// How a bucket behaves for now.
+/// The current fault mode of a bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Health {
     Good,
     /// Requests fail or hang, and have no effect.
     Down,
-    /// Requests are slow, fail with or without their effect, take effect long after they have timed
-    /// out, and are listed late.
+    /// Requests are slow, and may fail with or without taking effect. Uploads may take effect long
+    /// after they have failed, and may appear late in listings.
     Flaky,
-    /// Like `Flaky`, and an upload may leave only a part of its object.
+    /// Like `Flaky`, and in addition an upload may store a truncated object.
     Tearing,
     /// One kind of request is denied, as by an access policy or an object lock.
     Denying(Request),
 }
 
-/// A kind of request.
+/// A kind of request to a bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Request {
     Put,
@@ -57,7 +57,7 @@ struct State {
     uploads: BTreeMap<usize, Instant>,
 }
 
-/// A handle of a bucket. Clones share the objects.
+/// A handle to a simulated bucket. Clones share the objects and the fault mode.
 #[derive(Clone, Debug)]
 pub(crate) struct FaultyBucket {
     state: Arc<Mutex<State>>,
@@ -100,7 +100,7 @@ impl FaultyBucket {
         self.state().health = health;
     }
 
-    /// A healthy copy of what exists now, for a checker.
+    /// Returns a fault-free copy of the objects that exist now, for a checker.
     pub(crate) fn frozen(&self) -> FaultyBucket {
         let copy = FaultyBucket::new(self.random().below(u64::MAX));
         let now = Instant::now();
@@ -119,24 +119,25 @@ impl FaultyBucket {
         self.state().objects.keys().cloned().collect()
     }
 
-    /// The server that has uploaded the first object whose name has this prefix.
+    /// The index of the server that uploaded the first object, in name order, at or after `prefix`.
     pub(crate) fn first_uploader(&self, prefix: &str) -> Option<usize> {
         self.state().objects.range(prefix.to_owned()..).next().map(|(_, stored)| stored.uploader)
     }
 
-    /// The time since a server's last upload.
+    /// The time since a server's last upload, or `None` if it has uploaded nothing.
     pub(crate) fn since_upload_by(&self, server: usize) -> Option<Duration> {
         self.state().uploads.get(&server).map(Instant::elapsed)
     }
 
-    /// Deletes each object with this chance.
+    /// Deletes each object with a probability of `percent` percent.
     pub(crate) fn delete_some(&self, percent: u64) {
         tracing::info!("bucket: loses {percent} % of its objects");
         let mut random = self.random();
         self.state().objects.retain(|_, _| !random.percent(percent));
     }
 
-    /// Deletes an object, cuts it short, changes a bit of it, or replaces it by another one.
+    /// Damages a random object: deletes it, truncates it, flips one bit, or replaces its content
+    /// with that of another object.
     pub(crate) fn damage(&self) {
         let mut random = self.random();
         let names = self.names();
@@ -154,7 +155,8 @@ impl FaultyBucket {
         objects.entry(name.clone()).and_modify(|stored| stored.object = object.into());
     }
 
-    /// Lets a request arrive. The result says whether the bucket is flaky.
+    /// Applies the current fault mode to a request: delays it, fails it, or lets it hang. On
+    /// success, returns whether the bucket is `Flaky` or `Tearing`.
     async fn arrive(&self, request: Request) -> io::Result<bool> {
         let mut random = self.random();
         let health = self.state().health;
@@ -196,7 +198,8 @@ impl Bucket for FaultyBucket {
             }
             tracing::info!("bucket: stores {name}");
             state.uploads.insert(self.user, Instant::now());
-            // A repeated upload does not harm an object that has arrived.
+            // A repeated upload never replaces an intact copy of the object that takes effect
+            // earlier.
             if state
                 .objects
                 .get(name)

@@ -1,4 +1,5 @@
-//! The servers of a run, and how clients and the operator reach them.
+//! The shared state of a run: its servers, and the helpers with which clients and the operator
+//! connect to them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -23,12 +24,12 @@ use crate::plan::{Feature, Plan};
 use crate::report::Report;
 use crate::server::{CLIENT_PORT, Server, url};
 
-/// How long a client waits for a response.
+/// The usual timeout of a client's request.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long anything may take when there are no faults.
+/// The maximum time that an operation may take when there are no faults.
 pub(crate) const LIVENESS_BOUND: Duration = Duration::from_mins(1);
 pub(crate) const RETRY: Duration = Duration::from_millis(200);
-/// For how long new connections use the same token.
+/// The time for which new connections reuse root's token instead of logging in again.
 pub(crate) const TOKEN_REUSE: Duration = Duration::from_secs(2);
 /// The name and the password of the administrator.
 pub(crate) const ROOT: &str = "root";
@@ -37,22 +38,26 @@ pub(crate) struct Cluster {
     pub(crate) plan: Rc<Plan>,
     pub(crate) simulation: Simulation,
     pub(crate) servers: Vec<Rc<Server>>,
-    /// A machine that is no member.
+    /// A spare machine that is not a member of the cluster.
     pub(crate) spare: Rc<Server>,
     /// The only member of an unrelated cluster.
     pub(crate) neighbour: Rc<Server>,
     pub(crate) bucket: FaultyBucket,
-    /// Held during a fault of the bucket, and by a check that needs a healthy bucket.
+    /// A lock that is held during a fault of the bucket, and by any check that needs a healthy
+    /// bucket.
     pub(crate) bucket_turn: tokio::sync::Mutex<()>,
-    /// Where the clients run.
+    /// The simulated machine on which the clients run.
     pub(crate) client_machine: Machine,
     pub(crate) dialer: Dialer,
     pub(crate) report: Report,
-    /// The number of the current epoch: a time between disasters, in which no write may be lost.
+    /// The number of the current epoch. An epoch is a period between disasters, in which no
+    /// acknowledged write may be lost.
     pub(crate) epoch: Cell<u32>,
-    /// Set when the faults of an epoch have ended. Its clients then make their last checks.
+    /// Whether the faults of the current epoch have ended. The epoch's clients then run their final
+    /// checks.
     pub(crate) is_epoch_over: Cell<bool>,
-    /// The end of the last disaster, or the start of the run. `None` during a disaster.
+    /// The time at which the last disaster ended, or else the start of the run. `None` during a
+    /// disaster.
     pub(crate) recovered_at: Cell<Option<Instant>>,
     /// The number of disasters that have ended.
     pub(crate) recoveries: Cell<u32>,
@@ -61,18 +66,18 @@ pub(crate) struct Cluster {
     /// The number of times that all members were rolled back.
     pub(crate) rollbacks: Cell<u32>,
     pub(crate) events: RefCell<BTreeSet<Event>>,
-    /// Set when the last epoch ends.
+    /// Whether the last epoch has ended.
     pub(crate) is_over: Cell<bool>,
     random: RefCell<Random>,
 }
 
-/// Makes the connections of clients.
+/// A factory for client connections from one simulated machine.
 #[derive(Clone)]
 pub(crate) struct Dialer {
     pub(crate) host: Host,
     has_auth: bool,
-    /// Root's latest token, and when it was requested. Checking a password for each connection
-    /// would take a fifth of a run.
+    /// Root's latest token, and the time at which it was requested. The token is cached because
+    /// checking a password for each connection would take a fifth of a run's CPU time.
     token: Arc<Mutex<Option<(String, Instant)>>>,
 }
 
@@ -89,12 +94,14 @@ impl Dialer {
         timeout(TIMEOUT / 2, self.host.connect(&url(member, port))).await.ok()?.ok()
     }
 
-    /// A client without a token. It buffers little, so the server notices when it stops reading.
+    /// Connects a client without a token. The client buffers little data, so the server gets
+    /// backpressure soon after the client stops reading.
     pub(crate) async fn anonymous(&self, member: usize, timeout: Duration) -> Option<Client> {
         Client::over(self.socket(member, CLIENT_PORT).await?, timeout, Some(16 << 10)).await
     }
 
-    /// A client that may do everything, until its token ends.
+    /// Connects a client with all permissions. If authentication is enabled, the client uses root's
+    /// token, and works until that token expires.
     pub(crate) async fn root(&self, member: usize, timeout: Duration) -> Option<Client> {
         let client = self.anonymous(member, timeout).await?;
         if !self.has_auth {
@@ -114,13 +121,13 @@ impl Dialer {
     }
 }
 
-/// The token for a password.
+/// Authenticates a user with a password, and returns the token.
 pub(crate) async fn log_in(client: &Client, name: &str, password: &str) -> Result<String, Status> {
     let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
     Ok(client.in_time(AuthClient::new(client.grpc()).authenticate(request)).await?.token)
 }
 
-/// The error of etcd's API in a status.
+/// Returns the etcd API error that a gRPC status carries, if any.
 pub(crate) fn error_of(status: &Status) -> Option<ApiError> {
     ApiError::from_message(status.message())
 }
@@ -137,7 +144,7 @@ pub(crate) fn get(key: &str) -> RangeRequest {
     RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() }
 }
 
-/// The keys in a directory.
+/// Returns a request for all keys with the prefix `directory/`.
 pub(crate) fn list(directory: &str) -> RangeRequest {
     RangeRequest { range_end: format!("{directory}0").into(), ..get(&format!("{directory}/")) }
 }
@@ -175,7 +182,7 @@ impl Cluster {
         }
     }
 
-    /// The true time.
+    /// The true wall-clock time, which clock faults do not affect.
     pub(crate) fn now(&self) -> Timestamp {
         Timestamp(self.dialer.host.unix_time().as_micros() as u64)
     }
@@ -190,7 +197,8 @@ impl Cluster {
         self.events.borrow().contains(&event)
     }
 
-    /// Whether the plan has a feature, which the caller then puts into effect.
+    /// Whether the plan has a feature. If so, records the feature for coverage, so the caller must
+    /// put it into effect.
     pub(crate) fn uses(&self, feature: Feature) -> bool {
         if self.plan.has(feature) {
             self.note(Event::Feature(feature));
@@ -200,7 +208,7 @@ impl Cluster {
 
     // ---- Random choices -------------------------------------------------------------------------
 
-    /// A generator for one task.
+    /// Returns an independent random number generator, for one task.
     pub(crate) fn split_random(&self) -> Random {
         self.random.borrow_mut().split()
     }
@@ -213,25 +221,25 @@ impl Cluster {
         self.random.borrow_mut().below(self.servers.len() as u64) as usize
     }
 
-    /// The servers, in random order.
+    /// Returns the servers in random order.
     pub(crate) fn shuffled(&self) -> Vec<Rc<Server>> {
         let order = self.random.borrow_mut().shuffled(self.servers.len());
         order.into_iter().map(|at| self.servers[at].clone()).collect()
     }
 
-    /// A time of up to so many milliseconds.
+    /// Returns a random duration between 1 and `max_ms` milliseconds.
     pub(crate) fn time_up_to(&self, max_ms: u64) -> Duration {
         Duration::from_millis(self.random.borrow_mut().between(1, max_ms))
     }
 
-    /// Sleeps for such a time.
+    /// Sleeps for a random duration between 1 and `max_ms` milliseconds.
     pub(crate) async fn pause(&self, max_ms: u64) {
         sleep(self.time_up_to(max_ms)).await;
     }
 
     // ---- Requests -------------------------------------------------------------------------------
 
-    /// The members, for the workload.
+    /// Returns the handle through which the workload connects to the members, as root.
     pub(crate) fn members(&self) -> Members {
         let dialer = self.dialer.clone();
         let connect = move |member, timeout| -> tenure_workload::Connecting {
@@ -241,7 +249,7 @@ impl Cluster {
         Members { count: self.servers.len(), connect: Arc::new(connect) }
     }
 
-    /// Connects to any member, as root.
+    /// Connects to a random member as root, retrying until a connection succeeds.
     pub(crate) async fn connect(&self) -> Client {
         loop {
             if let Some(client) = self.dialer.root(self.any_member(), TIMEOUT).await {
@@ -251,7 +259,8 @@ impl Cluster {
         }
     }
 
-    /// Repeats a request on new connections until it has a result.
+    /// Retries `request`, each time on a new connection to a random member, until it returns
+    /// `Some`.
     pub(crate) async fn insist<T>(&self, mut request: impl AsyncFnMut(Client) -> Option<T>) -> T {
         loop {
             if let Some(result) = request(self.connect().await).await {
@@ -267,9 +276,9 @@ impl Cluster {
         client.reads().await && client.weigh_down(1).await.is_ok()
     }
 
-    /// Waits until every healthy server that is started serves. There must be no faults.
+    /// Waits until every healthy, started server serves reads and writes. No faults may be active.
     pub(crate) async fn settle(&self) {
-        // A server that has just been told to stop still serves.
+        // Check twice, because a server that has just been sent a signal still serves for a moment.
         for _ in 0..2 {
             for server in
                 self.servers.iter().filter(|server| server.is_healthy.get() && server.is_started())

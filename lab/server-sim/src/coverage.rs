@@ -1,11 +1,13 @@
-//! The pairs of features and faults that have occurred in one run.
+//! Pairwise coverage: records which features, faults, mistakes and disasters have occurred in the
+//! same run.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::plan::{Bootstrap, Disaster, Fault, Feature, Mistake};
 
-/// Anything that a seed can draw. A run notes it when it takes effect, not when it is planned.
+/// A feature, fault or other choice that a seed can draw. A run records the event when it takes
+/// effect, not when it is planned.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Event {
     SingleMember,
@@ -16,11 +18,12 @@ pub(crate) enum Event {
     Fault(Fault),
 }
 
-/// The pairs that have occurred together in at least one of some runs.
+/// The pairs of events, such as features and faults, that have occurred together in at least one
+/// run.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Coverage(BTreeSet<(Event, Event)>);
 
-/// A pair that has occurred in no run.
+/// A pair of events that have not occurred together in any run.
 #[derive(Debug)]
 pub struct MissingPair {
     pair: (Event, Event),
@@ -34,12 +37,12 @@ impl Coverage {
         Coverage(events.iter().flat_map(pairs_from).collect())
     }
 
-    /// Adds the pairs of other runs.
+    /// Adds the pairs that other runs have covered.
     pub fn merge(&mut self, other: &Coverage) {
         self.0.extend(&other.0);
     }
 
-    /// The pairs that have not occurred.
+    /// Returns the pairs of events that have not occurred together.
     pub fn missing(&self) -> Vec<MissingPair> {
         let mut all = BTreeSet::from([Event::SingleMember]);
         all.extend(Bootstrap::ALL.iter().copied().map(Event::Bootstrap));

@@ -1,12 +1,13 @@
-//! Complete servers and their clients in one thread, with faults and an operator, all from one
-//! seed.
+//! A deterministic simulation of complete servers and their clients, with faults and an operator.
+//! Everything runs in one thread, and follows from one seed.
 //!
-//! The servers are [`tenure_server::serve`] on the [simulated machines](tenure_runtime::simulation)
-//! that embedders get too. Clients speak gRPC and ZooKeeper's protocol to them, and each checks the
-//! responses that it gets. See docs/internals/server-simulation.md.
+//! The servers run [`tenure_server::serve`] on [simulated machines](tenure_runtime::simulation),
+//! which embedders can use too. The clients speak gRPC and ZooKeeper's protocol, and each client
+//! checks the responses that it gets. See docs/internals/server-simulation.md.
 //!
-//! The modules, from the bottom up: `plan` (what a seed chooses), `server` (a supervised process),
-//! `cluster`, `faults`, `clients`, `backup` and `operator`, and `script`, which puts them in order.
+//! The modules, from the bottom up, are `plan` (the choices of a seed), `server` (a supervised
+//! process), `cluster`, `faults`, `clients`, `backup`, `operator`, and `script` (the sequence of a
+//! run).
 #![forbid(unsafe_code)]
 #![expect(
     clippy::same_functions_in_if_condition,

@@ -1,4 +1,4 @@
-//! Plays seeds of the whole-server simulation.
+//! The command that runs seeds of the whole-server simulation.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
@@ -94,7 +94,8 @@ fn main() -> ExitCode {
     if failed == 0 && played > 0 && is_covered { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Plays a seed, and prints why it fails. Returns whether it has passed.
+/// Runs a plan, and prints the reason if it fails. Returns the outcome, and whether the plan
+/// passed.
 fn check(plan: &Plan, arguments: &Arguments) -> (Outcome, bool) {
     tracing::info!("{plan:?}");
     let outcome = play(plan);

@@ -1,8 +1,8 @@
-//! The choices that a seed makes before its run begins.
+//! The plan of a run: the choices that are drawn from its seed before it begins.
 //!
 //! Every seed draws its own subset of all features, faults, mistakes and disasters, each
-//! independently of the others (Groce et al., "Swarm Testing", ISSTA 2012). A new kind joins one of
-//! the lists here, and then meets all other kinds.
+//! independently of the others (Groce et al., "Swarm Testing", ISSTA 2012). A new kind only has to
+//! be added to one of the lists here, and is then tested in combination with all other kinds.
 
 use std::time::Duration;
 
@@ -22,10 +22,10 @@ macro_rules! kinds {
     };
 }
 
-/// The plan of one run.
+/// The parameters of one run, drawn from its seed.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The seed, from which all further choices follow.
+    /// The seed, which also determines all random choices during the run.
     pub seed: u64,
     /// The number of members.
     pub members: usize,
@@ -35,7 +35,8 @@ pub struct Plan {
     pub(crate) features: Vec<Feature>,
     pub(crate) faults: Vec<Fault>,
     pub(crate) intensity: Intensity,
-    /// The chance after each fault that all faults end.
+    /// The probability, in percent, that a step of the fault injection heals all faults instead of
+    /// adding one.
     pub(crate) heal_percent: u64,
     pub(crate) snapshot_count: u64,
     pub(crate) catch_up_entries: u64,
@@ -46,7 +47,8 @@ pub struct Plan {
 pub(crate) enum Step {
     Mistake(Mistake),
     Disaster(Disaster),
-    /// Installs the new release, and restarts some members. The others follow at their next start.
+    /// Installs the new release, and restarts some members. The other members upgrade at their next
+    /// start.
     Upgrade,
 }
 
@@ -64,7 +66,7 @@ kinds! {
         LockHolders,
         /// A client that keeps its watch through disasters.
         Cache,
-        /// The workload goes on during disasters.
+        /// The workload keeps running during disasters.
         BusyDisasters,
         /// Faults are injected while the operator forces, restores and adds members.
         FaultyRecoveries,
@@ -77,35 +79,37 @@ kinds! {
         /// Members take checkpoints at different intervals, and keep different amounts of log.
         DifferingSnapshots,
         Backup,
-        /// Members keep very little log for the backup.
+        /// Members retain very little log that is not uploaded yet, so an outage of the bucket
+        /// causes a gap.
         ShortLogHold,
         BucketDown,
         BucketFlaky,
-        /// Failed uploads leave partial objects.
+        /// Uploads to the bucket may leave truncated objects.
         BucketTearing,
         /// The bucket denies one kind of request.
         BucketDenying,
-        /// Somebody deletes objects from the bucket.
+        /// Random objects are deleted from the bucket.
         DeletedObjects,
         /// One member encrypts with a key that the operator has not saved.
         DifferingKey,
-        /// One member has a shorter retention.
+        /// One member has a shorter backup retention than the others.
         DifferingRetention,
-        /// One member has another bucket.
+        /// One member uploads to a different bucket than the others.
         DifferingBucket,
-        /// An unrelated cluster has the same bucket and key.
+        /// An unrelated cluster uses the same bucket and encryption key.
         SharedBucket,
     }
 }
 
 kinds! {
-    /// The way in which a cluster begins.
+    /// The way in which the cluster is bootstrapped.
     Bootstrap {
-        /// All founders start.
+        /// All founders start at about the same time.
         Together,
         /// One founder is wiped, and tries to join a founder that has never run.
         WithLateFounder,
-        /// One founder is wiped, and meets a founder that has entries and has never met it.
+        /// One founder is wiped, and then contacts a founder that has log entries but has never
+        /// been connected to it.
         WithUnmetFounder,
         /// A wiped member and a founder that has never run bootstrap a second cluster.
         WithSecondCluster,
@@ -115,13 +119,15 @@ kinds! {
 kinds! {
     /// An operator's action that must not lose a write.
     Mistake {
-        /// Replaces a member that runs, as one should.
+        /// Replaces a running member by the recommended procedure.
         Replace,
-        /// Empties the directories of a minority.
+        /// Empties the data directories of a minority of the members.
         Wipe,
-        /// Puts back a copy that was made while the member was stopped.
+        /// Restores an older copy of a member's data directory, which was made while the member was
+        /// stopped.
         RollBackCold,
-        /// Puts back a copy that was made while the member ran.
+        /// Restores an older copy of a member's data directory, which was made while the member was
+        /// running.
         RollBackHot,
         /// Starts a member on a copy of another member's directory.
         CopyToMember,
@@ -139,20 +145,22 @@ kinds! {
     Disaster {
         /// All members but one are wiped.
         MajorityWiped,
-        /// One member is forced to go on alone, and the others return.
+        /// One member is started with `--force-new-cluster`, and then the other members return with
+        /// their old state.
         Forced,
         /// All members are started with `--force-new-cluster`.
         AllForced,
-        /// A snapshot is restored, maybe twice, and a member is forgotten.
+        /// The cluster is restored from a snapshot, possibly twice, but the operator forgets to
+        /// restore one member.
         Restored,
         /// Some members are restored from another snapshot, or not at all, or only in part.
         RestoredDifferently,
         /// All members are restored from the continuous backup.
         RestoredFromBucket,
-        /// All members get older copies of their directories.
+        /// All members are rolled back to older copies of their data directories.
         AllRolledBack,
-        /// A member that was rolled back forms a quorum with a member that has been down since
-        /// before the copy. Then the third member returns.
+        /// A member that was rolled back to a copy of its directory forms a quorum with a member
+        /// that has been down since before the copy was made. Then the third member returns.
         Split,
     }
 }
@@ -177,7 +185,8 @@ kinds! {
 }
 
 impl Feature {
-    /// The chance that a plan has the feature, in percent, if it has the prerequisite.
+    /// The probability, in percent, that a plan has this feature, provided that it has the
+    /// feature's prerequisite.
     fn percent(self) -> u64 {
         match self {
             Self::Backup => 60,
@@ -251,7 +260,7 @@ impl Fault {
 }
 
 impl Plan {
-    /// The plan of a seed.
+    /// Draws the plan for a seed.
     pub fn of(seed: u64) -> Plan {
         let mut random = Random::new(seed).split();
         let members = random.pick(&[1, 3, 3, 3, 3, 3, 4, 5]);
@@ -267,7 +276,8 @@ impl Plan {
         faults.push(if certain.fits(members) { certain } else { Fault::Crash });
 
         let paces_ms = if steps.is_empty() { [50, 150, 300] } else { [200, 400, 800] };
-        // A value gets into a file with a checkpoint.
+        // Values are moved to files only by checkpoints, so damaging them requires frequent
+        // checkpoints.
         let max_snapshot_count =
             if features.contains(&Feature::DamagedValues) { 30 } else { 10_000 };
         Plan {
@@ -311,7 +321,7 @@ fn draw_steps(members: usize, features: &[Feature], random: &mut Random) -> Vec<
         .extend(Disaster::ALL.iter().filter(|it| it.fits(members)).copied().map(Step::Disaster));
     let from_bucket = Step::Disaster(Disaster::RestoredFromBucket);
     if features.contains(&Feature::Backup) {
-        // Only some seeds have a backup, so they draw this twice as often.
+        // Only some seeds have a backup, so those seeds draw this disaster twice as often.
         possible.push(from_bucket);
     } else {
         possible.retain(|&step| step != from_bucket);

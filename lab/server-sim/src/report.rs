@@ -1,11 +1,11 @@
-//! Where checkers report violations. The first one ends the run.
+//! The channel through which checkers report violations. The first violation ends the run.
 
 use std::time::Duration;
 
 use tenure_workload::Violation;
 use tokio::sync::mpsc;
 
-/// The sender of violations.
+/// A handle with which checkers report violations.
 #[derive(Clone)]
 pub(crate) struct Report(pub(crate) mpsc::UnboundedSender<Violation>);
 
@@ -14,7 +14,7 @@ impl Report {
         self.verdict(Err(Violation::new(checker, what)));
     }
 
-    /// Reports a violation unless a rule holds.
+    /// Reports a violation of `checker`, described by `what`, unless `holds` is true.
     pub(crate) fn require(
         &self,
         holds: bool,
@@ -33,7 +33,8 @@ impl Report {
         }
     }
 
-    /// Waits for something that must happen within a time.
+    /// Awaits `happens`. If it does not complete within `limit`, reports a violation and never
+    /// returns.
     pub(crate) async fn within<T>(
         &self,
         limit: Duration,

@@ -1,4 +1,4 @@
-//! The runtime of one run, which ends at the first violation.
+//! Runs one plan on its own tokio runtime, until the plan ends or the first violation occurs.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -18,12 +18,13 @@ use crate::report::Report;
 use crate::script;
 
 thread_local! {
-    /// Where a panic in this thread's run is reported.
+    /// The report of this thread's run, to which panics and busy loops are sent.
     static REPORT: RefCell<Option<Report>> = const { RefCell::new(None) };
     static STARTED: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// The clock advances only when all tasks wait, so a task that never does would keep a run from
+/// Counts the task polls at the current instant, and reports a busy loop if there are too many. The
+/// clock advances only when all tasks wait, so a task that never waits would keep the run from
 /// ending.
 #[cfg(tokio_unstable)]
 fn count_poll() {
@@ -39,31 +40,31 @@ fn count_poll() {
     }
 }
 
-/// How a run has ended. Two runs of one plan have equal outcomes.
+/// The result of a run. Two runs of one plan have equal outcomes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Outcome {
-    /// The first one.
+    /// The first violation, or `None` if the run passed.
     pub violation: Option<Violation>,
-    /// In simulated time.
+    /// The duration of the run, in simulated time.
     pub duration: Duration,
-    /// Of all packets.
+    /// A hash of all network packets of the run.
     pub trace_hash: u64,
-    /// The pairs of features and faults that have occurred.
+    /// The pairs of features and faults that occurred in the run.
     pub coverage: Coverage,
 }
 
-/// The simulated time of this thread's run, for the log.
+/// The simulated time since this thread's run started, for the timestamps of the log.
 pub fn elapsed() -> Duration {
     STARTED.get().map_or(Duration::ZERO, |started| started.elapsed())
 }
 
-/// Plays a plan on the calling thread.
+/// Runs a plan on the calling thread, and returns its outcome.
 pub fn play(plan: &Plan) -> Outcome {
     report_panics();
     let mut builder = Builder::new_current_thread();
     builder.enable_time().start_paused(true);
-    // .cargo/config.toml sets it. Without it, a failure is as true, but the seed does not repeat
-    // it.
+    // .cargo/config.toml sets `tokio_unstable`. Without it, a failure is still real, but its seed
+    // does not reproduce it.
     #[cfg(tokio_unstable)]
     builder
         .rng_seed(tokio::runtime::RngSeed::from_bytes(&plan.seed.to_le_bytes()))
@@ -98,7 +99,8 @@ pub fn play(plan: &Plan) -> Outcome {
     outcome
 }
 
-/// A panic in any task is a violation, also where the server survives it.
+/// Installs a panic hook that reports a panic in any task as a violation, even if the server
+/// survives the panic.
 fn report_panics() {
     static INSTALL: Once = Once::new();
     INSTALL.call_once(|| {

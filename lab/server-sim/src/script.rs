@@ -1,8 +1,9 @@
-//! The course of a run, from the bootstrap to the last checks.
+//! The sequence of a run, from the bootstrap to the final checks.
 //!
-//! Disasters divide a run into epochs. No write may be lost within an epoch, so each has its own
-//! history, which must be linearizable. The workload, the backup's writer, the lock holders, the
-//! cache and the lasting faults go on through the disasters.
+//! Disasters divide a run into epochs. No write may be lost within an epoch, so each epoch has its
+//! own history, which must be linearizable. The backup's writer, the lock holders, the cache and
+//! the lasting faults continue through the disasters, and so does the workload if the plan has
+//! `BusyDisasters`.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -93,8 +94,8 @@ async fn bootstrap(cluster: &Rc<Cluster>, recovery: &Rc<Recovery>) -> Epoch {
     epoch
 }
 
-/// Plays a disaster, with the workload if the plan says so. Writes may be lost, so each response
-/// is checked by itself, and the history is not.
+/// Runs a disaster, concurrently with the workload if the plan has `BusyDisasters`. Writes may be
+/// lost, so each response is checked on its own, and the history as a whole is not checked.
 async fn during_disaster(cluster: &Cluster, disaster: impl Future<Output = ()>) {
     let load = cluster
         .uses(Feature::BusyDisasters)
@@ -124,7 +125,7 @@ async fn finish_load(cluster: &Cluster, load: Load) {
         .await;
 }
 
-/// The clients of one epoch.
+/// The workload and the other clients of one epoch, with the recorder of its history.
 struct Epoch {
     recorder: Arc<Recorder>,
     load: Load,
@@ -140,7 +141,8 @@ impl Epoch {
         Epoch { recorder, load, clients: clients::start(cluster, revision) }
     }
 
-    /// Deletes the keys of earlier workloads, which begin with a digit.
+    /// Starts a new epoch after a disaster. First deletes the keys of earlier workloads, which all
+    /// begin with a digit.
     async fn after_disaster(cluster: &Rc<Cluster>) -> Epoch {
         let delete = async |client: Client| {
             let request =
@@ -162,7 +164,8 @@ impl Epoch {
         finish_load(cluster, self.load).await;
         cluster.is_epoch_over.set(true);
         let events = self.clients.finish(cluster).await;
-        // The administrator may just have ended all tokens.
+        // The administrator may just have invalidated all tokens, so wait until the cached token is
+        // no longer used.
         tokio::time::sleep(TOKEN_REUSE).await;
         report.verdict(read_everything(&self.recorder, &cluster.members()).await);
         let operations = self.recorder.operations(|_| true);

@@ -1,5 +1,5 @@
-//! One machine with a server, and a supervisor that restarts it whenever it exits. It checks why
-//! the server has exited.
+//! A simulated machine with a server process, and a supervisor that restarts the process whenever
+//! it exits. The supervisor checks that each exit has a legitimate reason.
 
 use std::cell::{Cell, RefCell};
 use std::net::Ipv4Addr;
@@ -28,53 +28,56 @@ pub(crate) const CLIENT_PORT: u16 = 2379;
 pub(crate) const PEER_PORT: u16 = 2380;
 pub(crate) const METRICS_PORT: u16 = 2381;
 pub(crate) const ZOOKEEPER_PORT: u16 = 2181;
-/// The feature level of the release before an upgrade. It has no znodes.
+/// The feature level of the release before the simulated upgrade. That level does not support
+/// znodes.
 const OLD_FEATURE_LEVEL: u8 = 2;
-/// How long an unused token lasts.
+/// The time after which an unused authentication token expires.
 pub(crate) const TOKEN_TTL: Duration = Duration::from_secs(8);
 
 fn address(index: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 0, 0, index as u8 + 1)
 }
 
-/// The URL of a port of a server.
+/// Returns the HTTP URL of a port on the server with the given index.
 pub(crate) fn url(index: usize, port: u16) -> Url {
     format!("http://{}:{port}", address(index)).parse().expect("a URL")
 }
 
-/// What ends a process from outside.
+/// A way to end a server process from outside: SIGTERM, or a crash of the process or the machine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Signal {
     Terminate,
     Kill(Crash),
 }
 
-/// A signal, and the time until the next start, if there is to be one.
+/// A signal for the supervisor to deliver, and the downtime before the next start. `None` means no
+/// restart.
 type Interrupt = (Signal, Option<Duration>);
 
 pub(crate) struct Server {
     pub(crate) index: usize,
     pub(crate) machine: Machine,
-    /// `--initial-cluster-state=existing`.
+    /// Whether the next process starts with `--initial-cluster-state=existing`.
     pub(crate) joins: Cell<bool>,
-    /// `--force-new-cluster`.
+    /// Whether the next process starts with `--force-new-cluster`.
     pub(crate) forces: Cell<bool>,
-    /// `--keep-leases`.
+    /// Whether the next process starts with `--keep-leases`.
     pub(crate) keep_leases: Cell<bool>,
     /// Whether the next process runs the release from before the upgrade.
     pub(crate) has_old_release: Cell<bool>,
-    /// `--backup-url`.
+    /// The continuous backup of the next process, as `--backup-url` would configure it.
     pub(crate) backup: RefCell<Option<BackupConfig>>,
-    /// Whether it is a member with all of its data and the right flags, so that nothing may reject
-    /// it.
+    /// Whether the server is a member with all of its data and the right flags, and must therefore
+    /// never be rejected.
     pub(crate) is_healthy: Cell<bool>,
-    /// Whether its disk is stalled, full or about to fail.
+    /// Whether the server's disk is stalled, full or about to fail.
     pub(crate) has_disk_fault: Cell<bool>,
-    /// Whether it has exited because its directory or its flags were rejected.
+    /// Whether the server has exited because its data directory or its flags were rejected.
     pub(crate) was_rejected: Cell<bool>,
-    /// Counts the times that the operator has replaced its directory.
+    /// The number of times that the operator has replaced the server's data directory.
     pub(crate) directory: Cell<u32>,
-    /// Whether it has said that this directory will never start again.
+    /// Whether the server has exited with a permanent refusal, after which it must never start on
+    /// this data directory again.
     is_refused_for_good: Cell<bool>,
     supervisor: RefCell<Option<(JoinHandle<()>, mpsc::UnboundedSender<Interrupt>)>>,
     plan: Rc<Plan>,
@@ -114,7 +117,7 @@ impl Server {
         format!("n{}", self.index + 1)
     }
 
-    /// Starts the server, and restarts it until it is [stopped](Self::stop).
+    /// Starts the server under a supervisor, which restarts it until it is [stopped](Self::stop).
     pub(crate) fn start(self: &Rc<Self>) {
         self.supervisor.borrow_mut().get_or_insert_with(|| {
             let (interrupt, interrupts) = mpsc::unbounded_channel();
@@ -126,21 +129,22 @@ impl Server {
         self.supervisor.borrow().is_some()
     }
 
-    /// Ends the process. The supervisor starts another one after `downtime`.
+    /// Ends the current process with `signal`. The supervisor starts a new process after
+    /// `downtime`.
     pub(crate) fn interrupt(&self, signal: Signal, downtime: Duration) {
         if let Some((_, interrupt)) = &*self.supervisor.borrow() {
             let _ = interrupt.send((signal, Some(downtime)));
         }
     }
 
-    /// Ends the process, in any way, and its supervisor.
+    /// Ends the process with a random signal, and stops its supervisor.
     pub(crate) async fn stop(&self) {
         let signals = [Signal::Terminate, Signal::Kill(Crash::Process), Signal::Kill(Crash::Power)];
         let signal = self.random.borrow_mut().pick(&signals);
         self.stop_with(signal).await;
     }
 
-    /// Ends the process with SIGTERM, and its supervisor.
+    /// Ends the process with SIGTERM, and stops its supervisor.
     pub(crate) async fn terminate(&self) {
         self.stop_with(Signal::Terminate).await;
     }
@@ -156,7 +160,8 @@ impl Server {
         self.machine.copy_directory(DATA_DIR)
     }
 
-    /// Replaces its data directory with a copy, or empties it.
+    /// Replaces the server's data directory with `copy`, or empties it if `copy` is `None`. The
+    /// server must be stopped.
     pub(crate) fn replace_data(&self, copy: Option<&DirectoryCopy>) {
         assert!(!self.is_started(), "the operator stops a server first");
         tracing::info!(
@@ -183,7 +188,8 @@ impl Server {
         }
     }
 
-    /// Runs one process. Returns the time until the next one.
+    /// Runs one server process until it exits or gets a signal. Returns the downtime before the
+    /// next process, or `None` if the supervisor must stop.
     async fn run_process(
         &self,
         interrupts: &mut mpsc::UnboundedReceiver<Interrupt>,
@@ -192,10 +198,11 @@ impl Server {
         let (terminate, terminated) = oneshot::channel::<()>();
         let shutdown = Box::pin(async { _ = terminated.await });
         let mut process = pin!(serve(self.config(), shutdown, Arc::new(|_| ()), Arc::new(|_| ())));
-        // A member that has all its data can be forced although it was refused.
+        // A member that was refused can still be started with `--force-new-cluster`.
         self.is_refused_for_good.update(|is_refused| is_refused && !self.forces.get());
         let must_fail = self.is_refused_for_good.get();
-        // A server that joins first asks whether the cluster has a new member at its address.
+        // A joining server is not refused at once: it first checks whether the cluster has a new
+        // member at its address.
         let refusal_delay = if self.joins.get() { Duration::from_secs(30) } else { Duration::ZERO };
         let starts_again = || format!("{} was refused, and starts again", self.name());
         let (result, downtime) = tokio::select! {
@@ -251,8 +258,8 @@ impl Server {
             }
             // After a split, the states may be compared before the logs are.
             _ if is_split && !self.is_healthy.get() && what().contains(SPLIT_SYMPTOM) => {}
-            // It could not reach the cluster, or only members that have another one at its address.
-            // They may be behind.
+            // The server could not reach the cluster, or reached only members that list another
+            // member at its address. Those members may be out of date, so this is no violation.
             Start(StartError::Join(why)) => {
                 self.was_rejected.update(|was| {
                     was || !self.is_healthy.get() && why.contains("already been bootstrapped")
@@ -266,7 +273,7 @@ impl Server {
         }
     }
 
-    /// The settings of a new process.
+    /// Returns the configuration for the server's next process.
     pub(crate) fn config(&self) -> Config {
         let own = |port| vec![url(self.index, port)];
         let is_neighbour = self.index > self.plan.members;
@@ -308,7 +315,7 @@ impl Server {
     }
 }
 
-/// The settings of a new process on a simulated machine, without any URLs.
+/// Returns a server configuration for a simulated machine, without any URLs.
 pub fn base_config(machine: &Machine, name: String) -> Config {
     Config {
         host: Host::simulated(machine),

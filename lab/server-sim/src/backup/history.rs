@@ -1,8 +1,9 @@
 //! A client whose writes identify every state that the cluster has had.
 //!
-//! Each write replaces the number in the key `archived/head` by its own, if the key has the number
-//! that the client expects. So the writes form a tree, which branches where a disaster has lost
-//! some of them, and the head of a restored state names the state's place in that tree.
+//! Each write has a number. It stores that number in the key `archived/head`, provided that the key
+//! still has the number that the client expects. The writes thus form a tree, which branches
+//! wherever a disaster has lost some of them. The value of `archived/head` in a restored state
+//! identifies the state's position in that tree.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -22,22 +23,22 @@ use crate::cluster::{Cluster, RETRY, list, put};
 const DIRECTORY: &str = "archived";
 const HEAD: &str = "archived/head";
 
-/// The keys of the directory, each with its value and its revision.
+/// The keys under `archived/`, each with its value and its modification revision.
 pub(super) type Pairs = Vec<(Bytes, Bytes, i64)>;
 
-/// The number of the last write in a state; `None` before the first.
+/// The number of the last write that a state contains, or `None` if it contains no write.
 pub(super) type Head = Option<usize>;
 
-/// One transaction.
+/// The record of one transaction that the client has sent.
 #[derive(Clone, Debug)]
 pub(super) struct Write {
     parent: Head,
     pub(super) sent_at: Timestamp,
-    /// `None` if the write was not executed, or its outcome is unknown.
+    /// The response, or `None` if the write was not executed or its outcome is unknown.
     pub(super) result: Option<Rc<Acknowledged>>,
 }
 
-/// The response to a write.
+/// The response to a successful write, and the time at which it arrived.
 #[derive(Debug)]
 pub(super) struct Acknowledged {
     pub(super) at: Timestamp,
@@ -45,7 +46,7 @@ pub(super) struct Acknowledged {
     pub(super) pairs: Pairs,
 }
 
-/// All writes, by their numbers.
+/// All writes that the client has sent, indexed by their numbers.
 #[derive(Default)]
 pub(super) struct History(RefCell<Vec<Write>>);
 
@@ -54,7 +55,7 @@ impl History {
         self.0.borrow()[number].clone()
     }
 
-    /// The writes that a state contains, newest first.
+    /// Returns the numbers of the writes that the state at `head` contains, newest first.
     pub(super) fn ancestors(&self, head: Head) -> impl Iterator<Item = usize> {
         std::iter::successors(head, |&number| self.get(number).parent)
     }
@@ -64,7 +65,7 @@ impl History {
         earlier.is_none_or(|earlier| self.ancestors(head).any(|number| number == earlier))
     }
 
-    /// Writes until the run is over.
+    /// Sends writes at random intervals until the run is over.
     pub(super) async fn keep_writing(&self, cluster: &Cluster) {
         let mut head = None;
         while !cluster.is_over.get() {
@@ -77,7 +78,7 @@ impl History {
         }
     }
 
-    /// Makes one write, and returns its number.
+    /// Retries until one write succeeds, and returns the number of that write.
     pub(super) async fn write_once(&self, cluster: &Cluster) -> usize {
         let mut head = None;
         let attempt = async |client: Client| {
@@ -87,7 +88,8 @@ impl History {
         cluster.insist(attempt).await
     }
 
-    /// Returns whether `head` was right, and updates it.
+    /// Sends one write that expects `head`, and sets `head` to the value in the response. Returns
+    /// whether the write succeeded, or `None` if the request failed.
     async fn write(&self, cluster: &Cluster, client: &Client, head: &mut Head) -> Option<bool> {
         let number = self.0.borrow().len();
         self.0.borrow_mut().push(Write { parent: *head, sent_at: cluster.now(), result: None });
@@ -146,7 +148,8 @@ pub(super) fn head_of(pairs: &Pairs) -> Head {
     Some(String::from_utf8_lossy(value).parse().expect("the head is a number"))
 }
 
-/// The directory in a restored state. A value that cannot be read is empty.
+/// Returns the keys under `archived/` in a restored state. An unreadable value is returned as
+/// empty.
 pub(super) fn pairs_of(state: &Snapshot) -> Pairs {
     let bounds = list(DIRECTORY);
     let request =

@@ -1,6 +1,7 @@
-//! The continuous backup: the members' settings, and the checks of what can be restored.
+//! Configures the members' continuous backup, and checks what can be restored from it.
 //!
-//! The checks see the bucket as an operator does, with the one key that the operator has saved.
+//! The checks read the bucket as an operator does, with only the encryption key that the operator
+//! has saved.
 
 mod history;
 mod restores;
@@ -24,21 +25,23 @@ use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY};
 use crate::coverage::Event;
 use crate::plan::{Bootstrap, Fault, Feature};
 
-/// The retention of the member whose retention differs.
+/// The retention of the one member that is configured differently, with
+/// `Feature::DifferingRetention`.
 const SHORT_RETENTION: Duration = Duration::from_secs(3);
 
-/// The checker of a run's backup.
+/// The checker of a run's continuous backup.
 pub(crate) struct Backup {
     cluster: Rc<Cluster>,
     settings: Settings,
-    /// The member whose settings differ, if the plan says so.
+    /// The index of the member that gets a different key, bucket or retention if the plan has such
+    /// a feature.
     odd_member: usize,
     history: History,
     promises: RefCell<Vec<Promise>>,
 }
 
 impl Backup {
-    /// Gives all servers their settings.
+    /// Draws the backup settings, configures all servers with them, and returns the checker.
     pub(crate) fn configure(cluster: &Rc<Cluster>) -> Rc<Backup> {
         let mut random = cluster.split_random();
         let mut settings = Settings::default();
@@ -81,7 +84,8 @@ impl Backup {
         })
     }
 
-    /// Writes and restores until the run is over.
+    /// Keeps writing, and periodically checks the backup's status and restores, until the run is
+    /// over.
     pub(crate) async fn run(self: Rc<Self>) {
         let check = async {
             while !self.cluster.is_over.get() {
@@ -101,12 +105,14 @@ impl Backup {
         features.iter().any(|&feature| self.cluster.has_occurred(Event::Feature(feature)))
     }
 
-    /// Whether one member uploads what the operator cannot find or read.
+    /// Whether one member uploads to a different bucket or with a different key, so that the
+    /// operator cannot find or read its objects.
     fn is_misconfigured(&self) -> bool {
         self.has_any(&[Feature::DifferingKey, Feature::DifferingBucket])
     }
 
-    /// The time that a server reports as verified is covered by a point that restores.
+    /// Checks that the restorable timestamp in a random member's metrics is not later than the end
+    /// of the newest range in the bucket.
     async fn check_status(&self) {
         let metrics = scrape(&self.cluster, self.cluster.any_member()).await.unwrap_or_default();
         let Some(&claimed_s) = metrics.get("tenure_backup_restorable_timestamp_seconds") else {
@@ -124,13 +130,15 @@ impl Backup {
         });
     }
 
-    /// The largest error of a clock that counts as right.
+    /// The maximum error of the wall clocks in this run, in microseconds, not counting
+    /// `Feature::WrongClocks`.
     fn skew_us(&self) -> u64 {
         if self.cluster.has_occurred(Event::Fault(Fault::JumpClock)) { 1_000_000 } else { 0 }
     }
 
-    /// Waits until a new write can be restored. Returns false if instead a server raises the alert
-    /// for settings that do differ. The cluster and the bucket must have no faults.
+    /// Makes a write, and waits until it can be restored from the backup. Returns false if instead
+    /// a member raises the alert, in a run whose members really are misconfigured. The cluster and
+    /// the bucket must be free of faults.
     pub(crate) async fn catch_up(&self) -> bool {
         let write = self.history.write_once(&self.cluster).await;
         let deadline = Instant::now() + 2 * LIVENESS_BOUND;
@@ -148,7 +156,7 @@ impl Backup {
         false
     }
 
-    /// Whether a metric is above zero on any member.
+    /// Whether any member has a metric above zero whose name begins with `metric`.
     async fn is_raised(&self, metric: &str) -> bool {
         for server in &self.cluster.servers {
             let metrics = scrape(&self.cluster, server.index).await.unwrap_or_default();
@@ -159,7 +167,8 @@ impl Backup {
         false
     }
 
-    /// The end of a range that contains a write.
+    /// Restores the end of each range, newest first, and returns the first state that contains the
+    /// write with the given number.
     async fn find(&self, write: usize) -> Option<Restored> {
         let view = self.view().await;
         for range in view.ranges().rev() {
@@ -172,13 +181,15 @@ impl Backup {
         None
     }
 
-    /// The newest state of some range, which may lack any writes.
+    /// Restores the end of the last listed range. That state may lack any number of acknowledged
+    /// writes.
     pub(crate) async fn any_state(&self) -> Option<Restored> {
         let view = self.view().await;
         view.restore(None, Target::Point(view.ranges().next_back()?.last.point)).await.ok()
     }
 
-    /// Stops all members with SIGTERM right after a write, which the backup must then have.
+    /// Stops all members with SIGTERM right after a write, and checks that the backup has the
+    /// write. Returns the restored state that contains it.
     pub(crate) async fn stop_cleanly(&self) -> Option<Restored> {
         let cluster = &self.cluster;
         let _turn = cluster.bucket_turn.lock().await;
@@ -195,7 +206,8 @@ impl Backup {
         restored
     }
 
-    /// A gap in the timeline of a new write is reported by the leader, also one of an earlier term.
+    /// Checks that the leader reports a gap in the current timeline, even if the gap is from an
+    /// earlier term. A new write identifies the current timeline.
     async fn check_gap_is_reported(&self) {
         let write = self.history.write_once(&self.cluster).await;
         let reported = async {
@@ -214,14 +226,15 @@ impl Backup {
             .await;
     }
 
-    /// The last checks, when all faults have ended.
+    /// Runs the final checks, after all faults have ended.
     pub(crate) async fn finish(&self) {
         if self.catch_up().await && !self.is_misconfigured() && self.view().await.has_any_gap() {
             self.check_gap_is_reported().await;
         }
         self.check_restores().await;
         let plan = &self.cluster.plan;
-        // Otherwise every member has the log that the bucket lacks, whichever is elected.
+        // Without any of these causes, every member retains the log that the bucket lacks, so no
+        // election can leave a gap.
         let may_have_gap = !plan.steps.is_empty()
             || plan.bootstrap != Bootstrap::Together
             || plan.faults.contains(&Fault::FillDisk)

@@ -1,5 +1,5 @@
-//! Two invariants of the backup: a point keeps its state until its retention ends, and a restore
-//! yields exactly the state at its target or fails.
+//! Checks two invariants of the backup: a point restores to the same state until its retention
+//! ends, and a restore either yields exactly the state at its target or fails.
 
 use tenure_backup::{ArchiveError, Moment, Point, Range, Target, Timeline, Timestamp};
 use tenure_server::revision_target;
@@ -11,21 +11,23 @@ use super::{Backup, SHORT_RETENTION};
 use crate::coverage::Event;
 use crate::plan::{Feature, Mistake};
 
-/// The error of a time that is derived from two clocks, each of which is read at another moment.
+/// The tolerance for the time of an entry, in microseconds. That time is derived from two clocks,
+/// which are not read at the same instant.
 const ROUNDING_US: u64 = 5000;
 
-/// A point that was listed as restorable.
+/// A point that was restored successfully, and must restore to the same state until its retention
+/// ends.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Promise {
     point: Point,
     state_hash: u64,
     head: Head,
-    /// The earliest end of its retention, by the true time.
+    /// The earliest true time at which the point's retention can end.
     until: Timestamp,
 }
 
 impl Backup {
-    /// Restores a few targets of one range.
+    /// Picks a random range of the backup, restores a few targets in it, and checks the results.
     pub(super) async fn check_restores(&self) {
         let view = self.view().await;
         self.check_promise(&view).await;
@@ -47,8 +49,8 @@ impl Backup {
         }
     }
 
-    /// A cluster that was rolled back leaves its old timeline alone, if it can see that timeline's
-    /// end.
+    /// Checks that a timeline has not forked. A cluster that was rolled back must not write to its
+    /// old timeline, provided that it can see the end of that timeline.
     fn check_fork(&self, view: &View<'_>, timeline: Timeline) {
         let may_fork = self.cluster.has_occurred(Event::Mistake(Mistake::CopyToSpare))
             || self.has_any(&[
@@ -63,7 +65,8 @@ impl Backup {
         );
     }
 
-    /// An upload may be torn, but then it does not count as verified.
+    /// Checks that the state that is listed as verified can be restored. An upload may be torn, but
+    /// must then not count as verified.
     async fn check_verified(&self, view: &View<'_>, timeline: Timeline) {
         if !self.has_any(&[Feature::DifferingKey, Feature::DeletedObjects])
             && let Some(verified) = view.verified(timeline)
@@ -75,7 +78,7 @@ impl Backup {
         }
     }
 
-    /// Whether the run's faults explain why a listed state does not restore.
+    /// Whether the run's faults explain why the restore of a listed state failed with `error`.
     fn is_excused(&self, error: &ArchiveError) -> bool {
         matches!(error, ArchiveError::Object { .. })
             && self.has_any(&[Feature::DifferingKey, Feature::BucketTearing])
@@ -93,7 +96,8 @@ impl Backup {
         result.ok()
     }
 
-    /// The keys are those that the client was shown with the state's last write.
+    /// Checks that a restored state has the keys that the client received in the response to the
+    /// state's last write.
     fn check_pairs(&self, restored: &Restored) {
         let known = restored.head.and_then(|head| self.history.get(head).result);
         let is_equal = known.is_none_or(|known| known.pairs == restored.pairs);
@@ -147,7 +151,8 @@ impl Backup {
         self.cluster.report.fail("point-is-stable", format!("{} {what}", promise.point));
     }
 
-    /// If `latest` restores, no point that could have been meant is on another branch.
+    /// Checks that the target `latest`, if it can be restored, contains the writes of every
+    /// promised point in the timelines to which it could refer.
     async fn check_latest(&self, view: &View<'_>, range: &Range) {
         let timeline = self.cluster.percent(70).then_some(range.last.point.timeline);
         let Ok(latest) = view.restore(timeline, Target::Latest).await else { return };
@@ -172,7 +177,8 @@ impl Backup {
         );
     }
 
-    /// With damaged objects, a point restores to the same state or not at all.
+    /// Damages a copy of the bucket, and checks that a point then restores to the same state or
+    /// fails.
     async fn check_damaged(&self, view: &View<'_>, end: &Restored) {
         let bucket = view.bucket.frozen();
         for _ in 0..3 {
@@ -215,8 +221,8 @@ impl Backup {
         self.cluster.report.fail("restore-equals-history", format!("revision {revision} {what}"));
     }
 
-    /// The state at a true time has all writes of its branch that were acknowledged before that
-    /// time, and none that were sent after it.
+    /// Restores to a random true time. Checks that the state has all writes of its branch that were
+    /// acknowledged before that time, and none that were sent after it.
     async fn check_time(&self, view: &View<'_>, range: &Range, end: &Restored) {
         let report = &self.cluster.report;
         let mut random = self.cluster.split_random();
@@ -256,7 +262,8 @@ impl Backup {
         });
     }
 
-    /// With right clocks, the earliest candidate for an ambiguous time has no later write.
+    /// Checks that the earliest candidate for an ambiguous time has no write that was sent after
+    /// that time. The check is skipped if clocks were wrong.
     async fn check_ambiguity(&self, view: &View<'_>, time: Timestamp, earliest: Point) {
         if self.has_any(&[Feature::WrongClocks]) {
             return;

@@ -1,4 +1,4 @@
-//! Restores from a copy of the bucket, as an operator would make them.
+//! Lists and restores a copy of the bucket, as an operator would.
 
 use tenure_backup::{Archive, ArchiveError, Catalog, Moment, Range, Target, Timeline};
 use tenure_kv::Kv;
@@ -10,7 +10,7 @@ use super::history::{Head, Pairs, head_of, pairs_of};
 use crate::bucket::{FaultyBucket, SAVED_KEY};
 use crate::cluster::Cluster;
 
-/// The bucket at one moment.
+/// A fault-free copy of the bucket at one moment, with its catalog.
 pub(super) struct View<'a> {
     cluster: &'a Cluster,
     pub(super) bucket: FaultyBucket,
@@ -35,7 +35,7 @@ impl View<'_> {
         View { cluster, bucket, archive, catalog }
     }
 
-    /// The ranges of the cluster under test.
+    /// The restorable ranges of the cluster under test, without those of the unrelated cluster.
     pub(super) fn ranges(&self) -> impl DoubleEndedIterator<Item = &Range> {
         self.catalog.ranges().filter(|range| !self.is_foreign(range.first.point.timeline))
     }
@@ -57,7 +57,7 @@ impl View<'_> {
         self.catalog.branches().iter().any(|branch| !branch.gaps().is_empty())
     }
 
-    /// Whether a timeline belongs to the unrelated cluster.
+    /// Whether a timeline belongs to the unrelated cluster that shares the bucket.
     pub(super) fn is_foreign(&self, timeline: Timeline) -> bool {
         self.bucket.first_uploader(&timeline.to_string()) == Some(self.cluster.neighbour.index)
     }

@@ -1,8 +1,9 @@
-//! An administrator who enables authentication, gives users a permission and takes it away again;
-//! and what those users get.
+//! An administrator client that enables authentication, grants users a permission and revokes it
+//! again. It checks which requests of those users are allowed.
 //!
-//! A change that has timed out may still be executed at any time. So every user is used once, and
-//! authentication is left as it is after a timeout: then the permissions are always known.
+//! A change that has timed out may still be executed at any later time. To keep the permissions
+//! known at all times, every user is used only once, and authentication is no longer enabled or
+//! disabled after such a change has timed out.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -25,11 +26,11 @@ use crate::plan::Feature;
 use crate::server::TOKEN_TTL;
 
 const CHECKER: &str = "permissions";
-/// The one role, and the one key that it may read and write.
+/// The name of the test users' role, and of the only key that this role may read and write.
 const SECRET: &str = "secret";
 const PASSWORD: &str = "first";
 
-/// A change of the users.
+/// A change to the users, the roles or the authentication setting.
 #[derive(Clone, Copy, Debug)]
 enum Change<'a> {
     AddRole(&'a str),
@@ -43,24 +44,26 @@ enum Change<'a> {
     Disable,
 }
 
-/// A request that needs a permission.
+/// A kind of request that is sent to test a permission.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Probe {
     Get,
     Put,
     SerializableGet,
     Watch,
-    /// Any user may have it, and a member has it before it has caught up.
+    /// A MemberList request. Any authenticated user may send it, and a member responds to it before
+    /// it has caught up.
     MemberList,
 }
 
 struct Administrator {
     cluster: Rc<Cluster>,
     random: Random,
-    /// The tokens that must get nothing, from the oldest on. The first one is none at all.
+    /// The tokens whose requests must be denied, oldest first. The first element is `None`, which
+    /// stands for no token.
     denied: Vec<Option<String>>,
-    /// For each member, for how many of them it has served a state that denies them. It must never
-    /// go back, also after a restart.
+    /// For each member, the number of leading elements of `denied` whose revocation it is known to
+    /// have applied. The member must never accept those tokens again, even after a restart.
     shown: Vec<usize>,
 }
 
@@ -166,7 +169,7 @@ async fn send(client: &Client, change: Change<'_>) -> Result<(), Status> {
     client.in_time(async { call.await.map(tonic::Response::new) }).await
 }
 
-/// Succeeds if the server grants the request.
+/// Sends a request of the given kind for `key`. Succeeds if the server allows the request.
 async fn probe(client: &Client, probe: Probe, key: &'static str) -> Result<(), Status> {
     match probe {
         Probe::Put => client.in_time(client.kv().put(put(key, ""))).await.map(drop),
@@ -192,7 +195,8 @@ async fn probe(client: &Client, probe: Probe, key: &'static str) -> Result<(), S
 }
 
 impl Administrator {
-    /// Repeats a change until it is made. Returns whether no attempt may still be on its way.
+    /// Retries a change until it takes effect. Returns true if no earlier attempt can still be
+    /// executed later.
     async fn make(&self, change: Change<'_>) -> bool {
         use ApiError::{
             LeaderChanged, NoLeader, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist,
@@ -214,8 +218,8 @@ impl Administrator {
         is_certain
     }
 
-    /// Adds a user with the permission, and logs in. Returns the token, and a time before it was
-    /// issued.
+    /// Adds a user with the role `SECRET`, and logs in as that user. Returns the token, and the
+    /// time at which it was requested.
     async fn add_user(&self, user: &str) -> Option<(String, Instant)> {
         let Administrator { cluster, .. } = self;
         if !self.make(Change::AddUser(user, PASSWORD)).await
@@ -246,7 +250,7 @@ impl Administrator {
             let client = client.with_token(Some(&token));
             let kind = self.random.pick(&[Probe::Get, Probe::Put]);
             let result = probe(&client, kind, SECRET).await;
-            // After an election, a member with a wrong clock takes a token for an old one.
+            // After an election, a member with a wrong clock may consider a token expired.
             let may_be_old =
                 issued_at.elapsed() > TOKEN_TTL / 2 || cluster.plan.has(Feature::WrongClocks);
             let holds = may_be_old || !result.as_ref().is_err_and(is_denial);
@@ -260,7 +264,7 @@ impl Administrator {
         }
         let client = cluster.dialer.anonymous(cluster.any_member(), TIMEOUT / 4).await;
         if let Some(client) = &client {
-            // The same contents with another signature.
+            // Forge a token with the same payload and a wrong signature.
             let forged = format!("{}.{}", token.split('.').next()?, "A".repeat(43));
             let is_denied =
                 probe(&client.with_token(Some(&forged)), Probe::Get, SECRET).await.is_err();
@@ -287,7 +291,8 @@ impl Administrator {
         Some(())
     }
 
-    /// Sends a request that must be denied.
+    /// Sends a random request with a revoked token or without a token, and checks that it is
+    /// denied.
     async fn probe_denied(&mut self) -> Option<()> {
         let cluster = self.cluster.clone();
         let server = &cluster.servers[cluster.any_member()];
@@ -298,7 +303,8 @@ impl Administrator {
         }
         let any = self.random.below(count as u64) as usize;
         let at = self.random.pick(&[0, any, count - 1]);
-        // A member may serve a stale state, but none that is older than one that it has served.
+        // A member may serve a stale state, but never an older one than it has served before. So
+        // requests that it serves locally are only tried once it has shown the revocation.
         let local = if at == 0 { Probe::MemberList } else { Probe::SerializableGet };
         let kinds = [Probe::Get, Probe::Put, Probe::SerializableGet, Probe::Watch, local, local];
         let kind = self.random.pick(&kinds[..if at < self.shown[server.index] { 6 } else { 2 }]);
@@ -319,8 +325,8 @@ impl Administrator {
         Some(())
     }
 
-    /// A token that is not used ends on every member, also for a call whose headers were sent while
-    /// it was valid.
+    /// Checks that an unused token expires on every member, even for a call whose headers were sent
+    /// while the token was still valid.
     async fn let_token_expire(&self, user: &str) {
         let Administrator { cluster, .. } = self;
         let Some((token, _)) = self.add_user(user).await else { return };

@@ -1,5 +1,5 @@
-//! A client that takes what it can get, and the checks that a server stays within its budgets and
-//! gets everything back.
+//! A greedy client that consumes as many server resources as it can, and the checks that a server
+//! stays within its budgets and releases all resources afterwards.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -13,13 +13,15 @@ use crate::cluster::{Cluster, Dialer, LIVENESS_BOUND, RETRY, TIMEOUT, list, put}
 use crate::server::{CLIENT_PORT, METRICS_PORT};
 
 const CHECKER: &str = "budgets";
-/// More than a simulated server has descriptors for.
+/// The number of idle connections that the greedy client opens. It exceeds the descriptor limit of
+/// a simulated server.
 const IDLE_CONNECTIONS: usize = 70;
-/// Together they are too large for a response that is sent at once.
+/// The number of large values. Together they are too large for a response that is encoded in one
+/// piece.
 const LARGE_VALUES: usize = 10;
 const LARGE_VALUE_BYTES: usize = 30_000;
 
-/// What a server holds for its clients.
+/// The metrics of the resources that a server holds for its clients.
 const HELD: [&str; 10] = [
     "tenure_clients",
     "tenure_queue_bytes{queue=\"writes\"}",
@@ -33,7 +35,8 @@ const HELD: [&str; 10] = [
     "etcd_server_proposals_pending",
 ];
 
-/// The samples of a member's metrics.
+/// Fetches a member's metrics, and returns the samples by name. Returns `None` if the request fails
+/// or the response is incomplete.
 pub(crate) async fn scrape(cluster: &Cluster, member: usize) -> Option<BTreeMap<String, f64>> {
     let mut socket = cluster.dialer.socket(member, METRICS_PORT).await?;
     socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.ok()?;
@@ -49,7 +52,8 @@ pub(crate) async fn scrape(cluster: &Cluster, member: usize) -> Option<BTreeMap<
         .then_some(samples)
 }
 
-/// Opens connections without using them, and asks for large responses without reading them.
+/// Runs the greedy client until the epoch ends. It opens connections without using them, and
+/// requests large responses without reading them.
 pub(super) async fn be_greedy(cluster: Rc<Cluster>) {
     let dialer = Dialer::new(&cluster.simulation.machine([10, 0, 1, 2]), &cluster.plan);
     for number in 0..LARGE_VALUES {
@@ -87,7 +91,7 @@ pub(super) async fn be_greedy(cluster: Rc<Cluster>) {
                 format!("{clients} clients, with a limit of {limit}")
             });
         }
-        // It reads one of the responses after all.
+        // Read one of the delayed responses after all, to check that it is intact.
         if let Some(call) = calls.pop()
             && let Ok(Ok(response)) = timeout(TIMEOUT, call).await
         {
@@ -103,7 +107,7 @@ pub(super) async fn be_greedy(cluster: Rc<Cluster>) {
     }
 }
 
-/// When all clients have left, no server holds anything for them.
+/// Checks that every server releases all client resources after the clients have disconnected.
 pub(crate) async fn check_released(cluster: &Cluster) {
     let give_up = Instant::now() + LIVENESS_BOUND;
     for server in &cluster.servers {

@@ -1,7 +1,8 @@
-//! A client that lists a directory once and then follows it with a watch, as kube-apiserver does.
+//! A client that lists a key prefix once and then keeps a cache of it up to date with a watch, as
+//! kube-apiserver does.
 //!
-//! The client is not restarted after a disaster. Its cache may then have writes that were lost, and
-//! only a cancelled watch makes it list the directory again.
+//! The client is not restarted after a disaster. Its cache may then contain writes that were lost,
+//! and only a cancelled watch makes it list the keys again.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -23,23 +24,23 @@ const KEYS: u64 = 8;
 /// The longest wait for an event before the next write.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The keys of the directory at one revision.
+/// The cached keys under `cached/`, as of one revision.
 struct Cache {
     pairs: BTreeMap<Bytes, KeyValue>,
     revision: i64,
-    /// The value of [`undetectable_losses`] when the directory was listed.
+    /// The value of [`undetectable_losses`] when the keys were listed.
     losses: u32,
 }
 
-/// The reason for which a watch stream is given up without an error.
+/// The reason why the client closes a watch stream that has not failed.
 enum End {
-    /// The cache must be listed again.
+    /// The cache is invalid, so the keys must be listed again.
     Invalid,
     /// The run is over, and the cache has the last write.
     Done,
 }
 
-/// Keeps a cache until the run is over.
+/// Maintains and checks a cache until the run is over.
 pub(crate) async fn run(cluster: Rc<Cluster>) {
     loop {
         let mut cache =
@@ -54,8 +55,11 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
     }
 }
 
-/// Counts the disasters that no client can notice, after which the operator restarts the clients.
-/// The revisions of a new timeline come from the wall clock, so with a wrong clock they may fall.
+/// Counts the disasters that no client can detect, after which the operator must restart the
+/// clients.
+///
+/// These are the rollbacks of all members and, with wrong clocks, all recoveries: the revisions of
+/// a new timeline come from the wall clock, so with a wrong clock they may decrease.
 fn undetectable_losses(cluster: &Cluster) -> u32 {
     let recoveries =
         if cluster.plan.has(Feature::WrongClocks) { cluster.recoveries.get() } else { 0 };
@@ -70,7 +74,8 @@ impl Cache {
         Some(Cache { pairs, revision: response.header?.revision, losses })
     }
 
-    /// Writes to the directory and applies its events. Returns `None` if the connection fails.
+    /// Opens a watch, and then alternates between writing a key, applying the events and checking
+    /// the cache. Returns `None` if a request or the stream fails.
     async fn follow(&mut self, cluster: &Cluster, client: &Client) -> Option<End> {
         let RangeRequest { key, range_end, .. } = list(DIRECTORY);
         let start_revision = self.revision + 1;
@@ -83,7 +88,7 @@ impl Cache {
             while let Ok(response) = timeout(WRITE_INTERVAL, responses.message()).await {
                 let response = response.ok()??;
                 if response.canceled {
-                    // Without a compaction, the cause is a token that has expired.
+                    // If no compaction has cancelled the watch, the cause is an expired token.
                     return (response.compact_revision > 0).then_some(End::Invalid);
                 }
                 response.events.into_iter().for_each(|event| self.apply(event));
@@ -109,8 +114,8 @@ impl Cache {
         }
     }
 
-    /// Compares the cache with the directory at the cache's revision, if the cluster still has
-    /// that.
+    /// Compares the cache with the cluster's keys at the cache's revision. Does nothing if that
+    /// revision cannot be read.
     async fn check(&self, cluster: &Cluster, client: &Client) {
         // During a disaster, the client may alternate between two clusters.
         let Some(recovered_at) = cluster.recovered_at.get() else { return };
@@ -124,7 +129,8 @@ impl Cache {
     }
 }
 
-/// Puts or deletes a key, and returns the cluster's revision. Only a put is sure to cause an event.
+/// Puts or deletes a random key, and returns the revision in the response. With `must_put` it
+/// always puts, since only a put is certain to cause an event.
 async fn write(cluster: &Cluster, client: &Client, must_put: bool) -> Option<i64> {
     let key = format!("{DIRECTORY}/{}", cluster.split_random().below(KEYS));
     let header = if must_put || cluster.percent(70) {

@@ -1,5 +1,5 @@
-//! Clients with leases: keep-alives, a lock, and writes that are repeated until they get a
-//! response.
+//! Clients that use leases: for keep-alives, for a lock, and for exactly-once writes that are
+//! retried until they get a response.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -20,12 +20,14 @@ use crate::cluster::{Cluster, RETRY, TIMEOUT, error_of, get, list, put};
 
 const TTL: Duration = Duration::from_secs(3);
 
-/// If a client believes that it holds the lock, the time until which its lease was promised.
+/// The time until which the lock holder's lease is guaranteed to last, or `None` if no client
+/// believes that it holds the lock.
 pub(super) type Holder = Cell<Option<Instant>>;
 
 pub(super) struct Lease {
     pub(super) id: i64,
-    /// Its TTL after the last grant or keep-alive that was acknowledged had been sent.
+    /// The earliest time at which the lease may expire: one TTL after the last acknowledged grant
+    /// or keep-alive was sent.
     promised_until: Instant,
 }
 
@@ -36,7 +38,8 @@ pub(super) async fn grant(client: &Client, ttl: Duration) -> Option<Lease> {
     Some(Lease { id, promised_until })
 }
 
-/// Uses one lease after another. At the end none may be left.
+/// Grants one lease after another until the epoch ends, and uses each for keep-alives or for the
+/// lock. Then waits until all leased keys have been deleted.
 pub(super) async fn run(cluster: Rc<Cluster>, holder: Rc<Holder>) {
     while !cluster.is_epoch_over.get() {
         let client = cluster.connect().await;
@@ -55,8 +58,8 @@ pub(super) async fn run(cluster: Rc<Cluster>, holder: Rc<Holder>) {
     cluster.insist(is_empty).await;
 }
 
-/// Attaches a key, renews the lease for a while on any member, and looks at the key until it is
-/// gone.
+/// Attaches a key to the lease, and renews the lease for a while, on any member. Checks that the
+/// key and the lease exist until the lease may expire.
 async fn keep_alive(cluster: &Cluster, mut client: Client, lease: &mut Lease) -> Option<()> {
     let key = format!("leased/{:x}", lease.id);
     client.in_time(client.kv().put(PutRequest { lease: lease.id, ..put(&key, "") })).await.ok()?;
@@ -89,7 +92,7 @@ async fn keep_alive(cluster: &Cluster, mut client: Client, lease: &mut Lease) ->
     Some(())
 }
 
-/// Whether the lease still existed.
+/// Sends one keep-alive. Returns whether the lease still exists, or `None` if the request fails.
 pub(super) async fn renew(client: &Client, id: i64) -> Option<bool> {
     let requests = tokio_stream::iter([LeaseKeepAliveRequest { id }]);
     let mut responses =
@@ -109,14 +112,14 @@ async fn lock(cluster: &Cluster, client: &Client, lease: &Lease, holder: &Holder
         cluster.pause(600).await;
         holder.set(holder.get().filter(|&until| until != lease.promised_until));
     }
-    // Otherwise it expires.
+    // If the revocation fails, the lease expires.
     let _ = client
         .in_time(LeaseClient::new(client.grpc()).lease_revoke(LeaseRevokeRequest { id: lease.id }))
         .await;
 }
 
-/// Repeats each put of a session on any member until it has a response. The key's version counts
-/// the executions.
+/// Checks exactly-once writes: retries each put of a session, on any member, until it gets a
+/// response. The key's version shows how many puts were executed.
 pub(super) async fn write_once(cluster: Rc<Cluster>) {
     let session = cluster
         .insist(async |client: Client| grant(&client, Duration::from_hours(1)).await)
@@ -139,8 +142,8 @@ pub(super) async fn write_once(cluster: Rc<Cluster>) {
                 cluster.report.require(version == serial, "executed-at-most-once", what);
                 serial += 1;
             }
-            // The session belongs to the user that it had before authentication was enabled, or has
-            // kept this refusal.
+            // Retrying cannot succeed: either the session belongs to the user from before
+            // authentication was enabled, or it has stored this error as the write's result.
             Err(status)
                 if status.code() == Code::PermissionDenied
                     || error_of(&status) == Some(ApiError::NoSpace) =>

@@ -1,7 +1,7 @@
 //! Clients that compete for a lock, and keep their leases and sessions through disasters.
 //!
-//! A disaster may lose the write that acquired the lock. Its holder must find that out within one
-//! TTL or session timeout, although it does nothing but renew.
+//! A disaster may lose the write that acquired the lock. The holder must detect that loss within
+//! one TTL or session timeout, although it sends nothing but renewals.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,29 +19,31 @@ use tokio::time::{Instant, sleep};
 use super::leases;
 use crate::cluster::{Cluster, RETRY, TIMEOUT, get, put};
 
-/// The TTL of a lease, and the timeout of a session. It outlasts the start of a cluster.
+/// The TTL of a lease, and the timeout of a session. It is longer than a cluster takes to start.
 pub(super) const TTL: Duration = Duration::from_secs(5);
 const KEY: &str = "leader";
 
-/// A lease or a session, with which a lock can be held. `None` is an unknown outcome.
+/// An etcd lease or a ZooKeeper session, with which a lock can be held. The methods return `None`
+/// if the outcome of a request is unknown.
 pub(super) trait Session: Sized {
     const PROTOCOL: &str;
 
     async fn open(cluster: &Cluster) -> Option<Self>;
 
-    /// Returns whether the session still exists.
+    /// Renews the session, and returns whether it still exists.
     async fn renew(&mut self, cluster: &Cluster) -> Option<bool>;
 
-    /// Returns whether the session holds the lock.
+    /// Tries to acquire the lock, and returns whether this session holds it.
     async fn try_lock(&mut self) -> Option<bool>;
 
     async fn unlock(&mut self) -> Option<()>;
 }
 
-/// For each client that believes that it holds the lock, the end of its session's promised time.
+/// For each client that believes that it holds the lock, the time until which its session is
+/// guaranteed to last.
 type Holders = RefCell<BTreeMap<usize, Instant>>;
 
-/// Runs two competing clients.
+/// Runs two clients that compete for the lock, until the run is over.
 pub(super) async fn run<S: Session>(cluster: Rc<Cluster>) {
     let holders = Holders::default();
     let compete = async |client| {
@@ -65,7 +67,8 @@ async fn use_session<S: Session>(
     let mut has_lost_contact = false;
     loop {
         cluster.pause(1500).await;
-        // No member can know that all were rolled back, so the operator restarts the clients.
+        // No member can detect that all members were rolled back, so the operator restarts the
+        // clients.
         if cluster.is_over.get() || cluster.rollbacks.get() != rollbacks {
             return None;
         }
@@ -97,7 +100,8 @@ async fn use_session<S: Session>(
                 )
             },
         );
-        // A holder whose lock may have been lost keeps it for long enough to be caught.
+        // A holder whose lock may have been lost keeps the lock long enough for the check above to
+        // detect a second holder.
         let may_release = !has_lost_contact || since_recovery > 2 * TTL;
         if may_release && cluster.percent(40) {
             is_holder = false;
@@ -107,14 +111,15 @@ async fn use_session<S: Session>(
     }
 }
 
-/// A lock as a key with a lease, which is how Patroni elects its primary.
+/// An etcd lease that holds the lock as a key, which is how Patroni elects its primary.
 pub(super) struct EtcdSession {
     lease: i64,
     client: Client,
 }
 
 impl EtcdSession {
-    /// Executes a request if the key has this lease, which is 0 for a key that does not exist.
+    /// Executes `request` if the lock's key is attached to `lease`, and returns whether it was
+    /// executed. A `lease` of 0 matches a key that does not exist.
     async fn if_lease_is(&self, lease: i64, request: Request) -> Option<bool> {
         let compare = Compare {
             key: KEY.into(),

@@ -1,5 +1,5 @@
-//! The clients besides the workload. Each checks its responses at once, and makes some last checks
-//! when the faults have ended.
+//! The clients that run in addition to the workload. Each checks its responses as they arrive, and
+//! runs final checks when the faults have ended.
 
 mod auth;
 mod budgets;
@@ -20,7 +20,7 @@ pub(crate) use self::cache::run as keep_cache;
 use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::plan::Feature;
 
-/// The clients of an epoch.
+/// The running client tasks of one epoch.
 pub(crate) struct Clients {
     tasks: Vec<(&'static str, JoinHandle<()>)>,
     events: Rc<watches::Events>,
@@ -86,7 +86,8 @@ pub(crate) fn start(cluster: &Rc<Cluster>, revision: i64) -> Clients {
 }
 
 impl Clients {
-    /// Waits for their last checks. Returns what the watchers have seen.
+    /// Waits until the clients have run their final checks. Returns the events that the watchers
+    /// have received.
     pub(crate) async fn finish(self, cluster: &Cluster) -> Rc<watches::Events> {
         for (what, task) in self.tasks {
             // A panic was reported where it happened.

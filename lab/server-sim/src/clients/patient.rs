@@ -1,5 +1,5 @@
-//! A client that waits until the server gives up. The others time out earlier, and never see what
-//! the server reports then.
+//! A client that waits until the server itself times a request out. The other clients have shorter
+//! timeouts, and never see the error that the server returns then.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -9,7 +9,9 @@ use tenure_workload::Client;
 
 use crate::cluster::{Cluster, LIVENESS_BOUND, error_of, get, put};
 
-/// Writes a new key on one member, and reads the one that was last acknowledged on any.
+/// Runs a client of one member until the epoch ends. The client writes new keys, and checks that it
+/// can read the key that any member acknowledged last. At the end it checks that no rejected write
+/// was executed.
 pub(super) async fn run(
     cluster: Rc<Cluster>,
     member: usize,

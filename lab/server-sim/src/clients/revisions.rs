@@ -1,12 +1,12 @@
-//! A client that reads one member's own state, across its restarts.
+//! A client that sends serializable reads to one member, across the member's restarts.
 
 use std::rc::Rc;
 
 use crate::cluster::{Cluster, RETRY, TIMEOUT, get};
 use crate::server::Server;
 
-/// A member never serves an older revision than it has served before, unless the operator has
-/// replaced its data.
+/// Checks until the epoch ends that a member never serves an older revision than it has served
+/// before, unless the operator has replaced its data directory.
 pub(super) async fn run(cluster: Rc<Cluster>, server: Rc<Server>) {
     let mut shown = (0, 0);
     while !cluster.is_epoch_over.get() {

@@ -1,7 +1,7 @@
 //! Watchers that resume on any member, and sometimes stop reading.
 //!
-//! Every revision changes a key. So a watch of all keys must show each revision exactly once, and
-//! is the reference for the others.
+//! Every revision changes a key, so a watch of all keys must show each revision exactly once. Such
+//! a watch is the reference against which the other watches are checked.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -25,11 +25,12 @@ use tonic::{Status, Streaming};
 use crate::cluster::{Cluster, RETRY, put};
 use crate::report::Report;
 
-/// What the watchers were told.
+/// The events and progress notifications that all watchers have received.
 #[derive(Default)]
 pub(crate) struct Events(RefCell<Vec<Claim>>);
 
-/// "In these revisions, the keys with this prefix had exactly these changes."
+/// The claim of one watch response: in these revisions, the keys with this prefix had exactly these
+/// changes.
 struct Claim {
     prefix: &'static str,
     revisions: RangeInclusive<i64>,
@@ -66,7 +67,8 @@ impl Events {
     }
 }
 
-/// Opens a stream, and sends the request for a watch. The stream ends when the sender is dropped.
+/// Opens a watch stream, and sends `request` on it. Returns the stream's request sender and its
+/// responses. The stream ends when the sender is dropped.
 pub(super) async fn open(
     client: &Client,
     request: WatchCreateRequest,
@@ -83,13 +85,15 @@ struct Watcher {
     cluster: Rc<Cluster>,
     events: Rc<Events>,
     prefix: &'static str,
-    /// The first revision that it has not been told of.
+    /// The first revision that the watcher has not received yet.
     next: i64,
-    /// The revision that it must reach, when the faults have ended.
+    /// The revision that the watcher must reach before it stops. Set when the epoch's faults have
+    /// ended.
     goal: Option<i64>,
 }
 
-/// Watches the keys with a prefix, which is empty or a digit, from the revision `next` on.
+/// Watches the keys from the revision `next` on, and checks their events. An empty `prefix` watches
+/// all keys, and a digit watches the keys from that digit through `9`.
 pub(super) async fn run(cluster: Rc<Cluster>, events: Rc<Events>, prefix: &'static str, next: i64) {
     let mut watcher = Watcher { cluster, events, prefix, next, goal: None };
     while !watcher.is_done() {
@@ -104,13 +108,15 @@ impl Watcher {
         self.goal.is_some_and(|goal| self.next > goal)
     }
 
-    /// Reads one stream until it fails, or the watcher moves on.
+    /// Opens one watch stream, and reads it until it fails, the watcher reaches its goal, or the
+    /// watcher randomly abandons it.
     async fn follow(&mut self, client: &Client) -> Option<()> {
         let cluster = self.cluster.clone();
         let write = async || {
             Some(client.in_time(client.kv().put(put("watched", ""))).await.ok()?.header?.revision)
         };
-        // A watch from now on must not show a write that the client has its response to.
+        // A watch that starts at the current revision must not show a write that was acknowledged
+        // before.
         let written = if cluster.percent(25) { Some(write().await?) } else { None };
         let (key, range_end) =
             if self.prefix.is_empty() { ("\0", "\0") } else { (self.prefix, ":") };
@@ -125,7 +131,7 @@ impl Watcher {
         let (requests, mut responses) = open(client, request).await.ok()?;
         while !self.is_done() {
             if cluster.is_epoch_over.get() {
-                // From here on it waits for this stream, so that a watch that hangs is noticed.
+                // From here on the watcher stays on this stream, so that a hung watch is detected.
                 self.goal = if self.goal.is_some() { self.goal } else { Some(write().await?) };
             } else if cluster.percent(1) {
                 cluster.pause(6000).await;
@@ -168,7 +174,7 @@ impl Watcher {
         Some(())
     }
 
-    /// Checks and records events, or a progress notification for `revision`.
+    /// Checks and records a response with events, or a progress notification for `revision`.
     fn take(&mut self, revision: i64, response: WatchResponse) {
         let report = &self.cluster.report;
         let next = self.next;

@@ -1,7 +1,8 @@
 //! A ZooKeeper client that pipelines its requests, moves its session between members, and sometimes
-//! falls silent.
+//! stops sending until the session expires.
 //!
-//! It has its own encoding of the protocol, so that it shares no mistake with the server.
+//! The client has its own encoding of the protocol, so that it cannot share an encoding bug with
+//! the server.
 
 pub(super) mod lock;
 
@@ -19,9 +20,9 @@ use crate::plan::Feature;
 use crate::server::ZOOKEEPER_PORT;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(4);
-/// Every client writes and watches it.
+/// The path of the znode that every client writes and watches.
 const SHARED: &str = "/shared";
-/// Nobody has the permission to read it.
+/// The path of a znode whose ACL allows no client to read it.
 const PROTECTED: &str = "/protected";
 
 const EVENT_XID: i32 = -1;
@@ -37,7 +38,8 @@ enum Request {
     GetOwn,
     SetShared,
     Sync,
-    /// With a watch. It must show this version at least.
+    /// Reads the shared znode, and sets a watch on it. The field is the lowest version that the
+    /// response may show.
     GetShared(i32),
     GetProtected,
     Exists(String),
@@ -47,22 +49,24 @@ enum Request {
 struct Session {
     id: i64,
     password: Bytes,
-    /// Its timeout after the last request that got a response had been sent.
+    /// The earliest time at which the session may expire: one timeout after the last successful
+    /// request was sent.
     promised_until: Instant,
-    /// The number of forced clusters before the session. The next one ends the session.
+    /// The number of times that a new cluster had been forced when the session began. The next
+    /// forced cluster ends the session.
     forced_clusters: u32,
     has_own_node: bool,
-    /// The number that was last written to its ephemeral znode.
+    /// The number that was last written to the session's ephemeral znode.
     written: u64,
 }
 
 struct Client {
     cluster: Rc<Cluster>,
-    /// The highest version of the shared znode that any client has been told of.
+    /// The highest version of the shared znode that any client has seen in a response.
     shared_version: Rc<Cell<i32>>,
     session: Option<Session>,
     last_zxid: i64,
-    /// The ephemeral znodes of its sessions.
+    /// The paths of the ephemeral znodes of all sessions that this client has had.
     own_nodes: Vec<String>,
     counter: u64,
 }
@@ -70,7 +74,8 @@ struct Client {
 struct Connection {
     socket: Socket,
     next_xid: i32,
-    /// The version of the shared znode at which a watch was set that has not fired.
+    /// The version of the shared znode when the pending watch was set, or `None` if no watch is
+    /// pending.
     watched: Option<i32>,
     /// Whether the last write to the ephemeral znode was made on this connection.
     has_written: bool,
@@ -86,7 +91,7 @@ fn get_bytes(frame: &mut Bytes) -> Bytes {
     frame.split_to(length)
 }
 
-/// The version in a Stat.
+/// Reads the `version` field of the Stat at the start of `frame`.
 fn get_version(frame: &mut Bytes) -> i32 {
     frame.advance(4 * 8);
     frame.get_i32()
@@ -112,7 +117,7 @@ impl Request {
         match opcode {
             1 => {
                 put_bytes(&mut out, &data);
-                // One entry, with all permissions.
+                // An ACL with one entry, which grants all permissions.
                 out.extend([1, 31].map(i32::to_be_bytes).concat());
                 let id = if path == PROTECTED { ["ip", "192.0.2.1"] } else { ["world", "anyone"] };
                 for text in id {
@@ -148,7 +153,8 @@ impl Connection {
     }
 }
 
-/// Uses one session after another. At the end all of their ephemeral znodes must go.
+/// Uses one session after another until the epoch ends. Then waits until the ephemeral znodes of
+/// all those sessions have been deleted.
 pub(super) async fn run(cluster: Rc<Cluster>, shared_version: Rc<Cell<i32>>) {
     let mut client = Client {
         cluster: cluster.clone(),
@@ -173,7 +179,8 @@ impl Client {
         self.cluster.report.require(holds, checker, || what.to_owned());
     }
 
-    /// Resumes the session on any member, or begins one.
+    /// Connects to a random member, and resumes the session or creates a new one. Sometimes sends a
+    /// wrong password instead, and checks that it is rejected.
     async fn connect(&mut self) -> Option<Connection> {
         let socket = self.cluster.dialer.socket(self.cluster.any_member(), ZOOKEEPER_PORT).await?;
         let mut connection = Connection { socket, next_xid: 1, watched: None, has_written: false };
@@ -221,7 +228,8 @@ impl Client {
         format!("/session-{:x}", self.session.as_ref().map_or(0, |session| session.id))
     }
 
-    /// Uses one connection until it fails.
+    /// Connects, and sends random batches of requests until the connection fails, the epoch ends,
+    /// or the client randomly disconnects.
     async fn work(&mut self) -> Option<()> {
         let mut connection = self.connect().await?;
         self.own_nodes.push(self.own_node());
@@ -271,7 +279,8 @@ impl Client {
         Some(())
     }
 
-    /// Sends requests at once, and checks their responses. Returns the error code of the last one.
+    /// Sends a batch of pipelined requests, and checks their responses. Returns the error code of
+    /// the last response, or `None` if the connection must be closed.
     async fn exchange(&mut self, connection: &mut Connection, batch: &[Request]) -> Option<i32> {
         let own = self.own_node();
         let first_xid = connection.next_xid;
@@ -309,7 +318,8 @@ impl Client {
         Some(error)
     }
 
-    /// Checks one response. None for an error after which the client gives up the connection.
+    /// Checks one response. Returns `None` for an error after which the client closes the
+    /// connection.
     fn check(
         &mut self,
         connection: &mut Connection,
@@ -367,7 +377,7 @@ impl Client {
             | (Request::Sync, 0)
             | (Request::GetProtected, NO_AUTH)
             | (Request::Exists(_), 0 | NO_NODE) => {}
-            // Its own znode goes with its session.
+            // The session may have expired, which deletes its ephemeral znode.
             (Request::GetOwn | Request::SetOwn(_), NO_NODE)
                 if Instant::now() >= session.promised_until =>
             {

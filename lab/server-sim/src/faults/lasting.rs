@@ -1,4 +1,4 @@
-//! Faults that come and go during the whole run, also during mistakes and disasters.
+//! Faults that recur throughout the run, including during the operator's mistakes and disasters.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,12 +18,14 @@ use crate::server::Server;
 
 /// The key whose values are damaged. No other client reads it, except for the watchers of all keys.
 const FRAGILE_KEY: &str = "fragile";
-/// Large enough to be stored in a file.
+/// The size of the values that are damaged. It is large enough for a value to be stored in a value
+/// file.
 const FRAGILE_BYTES: usize = 1500;
 /// The size of a value file's footer, which begins with the offset of the end of the values.
 const FOOTER_BYTES: usize = 20;
 
-/// Sets wall clocks wrong by an hour to some weeks, and right again.
+/// Repeatedly sets a server's wall clock ahead or behind by between an hour and five weeks, and
+/// usually corrects it later.
 pub(crate) async fn skew_clocks(cluster: Rc<Cluster>) {
     let mut random = cluster.split_random();
     while !cluster.is_over.get() {
@@ -50,7 +52,8 @@ pub(crate) async fn skew_clocks(cluster: Rc<Cluster>) {
     }
 }
 
-/// Changes the health of the bucket, and deletes objects.
+/// Repeatedly puts the bucket into one of the plan's fault modes for a while, or deletes objects
+/// from it.
 pub(crate) async fn disturb_bucket(cluster: Rc<Cluster>) {
     let mut random = cluster.split_random();
     let denied = random.pick(&[Request::Put, Request::Get, Request::List, Request::Delete]);
@@ -76,7 +79,8 @@ pub(crate) async fn disturb_bucket(cluster: Rc<Cluster>) {
     }
 }
 
-/// Damages a value on some or all members. Later it follows the advice for lost values.
+/// Repeatedly writes a value, corrupts it in the files of one or all members, and then follows the
+/// operator's advice for lost values.
 pub(crate) async fn damage_values(cluster: Rc<Cluster>) {
     let mut random = cluster.split_random();
     while !cluster.is_over.get() {
@@ -101,14 +105,16 @@ pub(crate) async fn damage_values(cluster: Rc<Cluster>) {
     }
 }
 
-/// Changes a byte of a value in a server's files. Returns whether any file had the value.
+/// Flips a bit of `value` in each of a server's value files that contains it. Returns whether any
+/// file had the value.
 fn damage(cluster: &Cluster, server: &Server, value: &[u8]) -> bool {
     let pattern = &value[FRAGILE_BYTES / 2..][..16];
     let mut is_damaged = false;
     for disk in server.machine.directories().values() {
         for name in disk.names().iter().filter(|name| name.contains(".data")) {
             let content = disk.content(name).unwrap_or_default();
-            // Damage in the dictionary, which follows the values, would cost the whole file.
+            // Search only the values. Damage to the dictionary, which follows them, would make the
+            // whole file unreadable.
             let footer =
                 content.last_chunk::<FOOTER_BYTES>().and_then(|footer| footer.first_chunk());
             let values = footer.and_then(|end| content.get(..u32::from_le_bytes(*end) as usize));
@@ -127,14 +133,14 @@ fn damage(cluster: &Cluster, server: &Server, value: &[u8]) -> bool {
     is_damaged
 }
 
-/// "Put or delete their keys, and compact."
+/// Follows the advice for lost values: "Put or delete their keys, and compact."
 async fn discard_damaged_values(cluster: &Cluster) {
     let discard = async |client: Client| {
         let request =
             DeleteRangeRequest { key: FRAGILE_KEY.into(), ..DeleteRangeRequest::default() };
         client.in_time(client.kv().delete_range(request)).await.ok()?;
-        // The event at the compact revision stays readable, and a watcher may ask for its old
-        // value.
+        // Compact at a later revision than the delete: the event at the compact revision stays
+        // readable, and a watcher may request its previous value.
         let response = client.in_time(client.kv().put(put("compacted", ""))).await.ok()?;
         match client.compact(response.header?.revision).await {
             Ok(()) => Some(()),

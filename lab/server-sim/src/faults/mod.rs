@@ -1,4 +1,5 @@
-//! Faults of processes, disks and the network. They overlap, and may take the quorum.
+//! Faults of processes, disks and the network. Faults may overlap, and may cause the loss of the
+//! quorum.
 
 pub(crate) mod lasting;
 
@@ -17,7 +18,7 @@ use crate::server::{Server, Signal};
 /// The longest time for which a fault keeps a server down.
 const MAX_DOWNTIME_MS: u64 = 4000;
 
-/// Injects the plan's faults for a time, and then ends all of them.
+/// Injects random faults from the plan for `duration`, and then heals all of them.
 pub(crate) async fn inject(cluster: &Cluster, duration: Duration) {
     let until = Instant::now() + duration;
     let mut random = cluster.split_random();
@@ -31,15 +32,15 @@ pub(crate) async fn inject(cluster: &Cluster, duration: Duration) {
         cluster.pause(1500).await;
     }
     heal(cluster);
-    // Until the servers that were terminated have exited, and the downtimes are over.
+    // Wait until the terminated servers have exited and all downtimes are over.
     sleep(Duration::from_millis(MAX_DOWNTIME_MS)).await;
     for server in &cluster.servers {
         server.has_disk_fault.set(false);
     }
 }
 
-/// Sometimes kills all members now, if the plan has that fault. The operator calls this at moments
-/// that are too short for [`inject`] to hit.
+/// Kills all members at once with a probability of 30 %, if the plan has that fault. The operator
+/// calls this in windows that are too short for [`inject`] to hit.
 pub(crate) async fn maybe_crash_all(cluster: &Cluster) {
     if cluster.plan.faults.contains(&Fault::CrashAll) && cluster.percent(30) {
         inject_one(cluster, Fault::CrashAll, &mut cluster.split_random()).await;
@@ -47,7 +48,8 @@ pub(crate) async fn maybe_crash_all(cluster: &Cluster) {
     }
 }
 
-/// The leader, if it says so at once.
+/// Returns a server that reports itself as the leader, or `None` if no server does so within a
+/// short timeout.
 pub(crate) async fn leader(cluster: &Cluster) -> Option<Rc<Server>> {
     for server in cluster.shuffled() {
         let Some(client) = cluster.dialer.root(server.index, RETRY).await else { continue };
@@ -115,7 +117,7 @@ async fn inject_one(cluster: &Cluster, fault: Fault, random: &mut Random) {
             if let Some((from, to)) = from.zip(to)
                 && let Some(header) = to.status().await.ok().and_then(|status| status.header)
             {
-                // It may fail, like any request.
+                // The transfer may fail, like any request.
                 let _ = from.move_leader(header.member_id).await;
             }
         }

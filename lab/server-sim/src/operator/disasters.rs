@@ -1,8 +1,8 @@
-//! The loss of a cluster, and the recovery with `--force-new-cluster` or from a backup.
+//! Disasters that destroy a cluster, and the recovery with `--force-new-cluster` or from a backup.
 //!
-//! Acknowledged writes may be lost here, so the history need not be linearizable. Instead the key
-//! `history` names each set of data, and a server must serve only the one that the operator has
-//! given it.
+//! A disaster may lose acknowledged writes, so linearizability is not checked. Instead, the value
+//! of the key `history` names each data set, and a server must serve only the data set that the
+//! operator has given it.
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
@@ -32,18 +32,22 @@ use crate::server::{DATA_DIR, Server};
 
 const KEY: &str = "history";
 const ORIGINAL: &str = "original";
-/// Long enough for empty members to give up waiting for the others, and to elect a leader.
+/// A wait that is long enough for empty members to stop waiting for the other founders, and to
+/// elect a leader.
 const BOOTSTRAP_TIME: Duration = Duration::from_secs(9);
 
-/// The operator during disasters, and the checks of what the servers serve meanwhile.
+/// The operator's actions during disasters, and the checks of the data that the servers serve
+/// meanwhile.
 pub(crate) struct Recovery {
     cluster: Rc<Cluster>,
     backup: Option<Rc<Backup>>,
-    /// For each server, the history that it must have if it serves at all; none for any.
+    /// For each server, the value of the key `history` that it must return if it serves at all.
+    /// `None` allows any value.
     expected: RefCell<Vec<Option<&'static str>>>,
     /// The highest revision and term that any server has shown.
     highest: Cell<(i64, u64)>,
-    /// For each server, what was the highest when it was last restored or forced.
+    /// For each server, the revision and term that it must exceed: the value of `floor` when the
+    /// server was last restored or forced.
     floors: RefCell<Vec<(i64, u64)>>,
 }
 
@@ -59,14 +63,15 @@ impl Recovery {
         })
     }
 
-    /// Plays a disaster in a healthy cluster, and recovers from it.
+    /// Causes a disaster in a healthy cluster, and recovers from it.
     pub(crate) async fn recover_from(self: &Rc<Self>, disaster: Disaster) {
         let cluster = &*self.cluster;
         let servers = cluster.shuffled();
         tracing::info!("operator: {disaster:?}, first {}", servers[0].name());
         let checkers = self.begin();
         self.name_history(ORIGINAL).await;
-        // Members that are no founders have other ids than their first flags give them.
+        // Replace some members, so that their ids differ from the ids that their initial flags
+        // imply.
         for server in cluster.shuffled() {
             if servers.len() > 1 && cluster.percent(15) {
                 replace(cluster, from_ref(&server)).await;
@@ -89,7 +94,8 @@ impl Recovery {
         self.end(checkers).await;
     }
 
-    /// Starts two of three founders, lets a second cluster come about, and recovers from that.
+    /// Starts two of three founders, causes a second cluster to be bootstrapped beside the first,
+    /// and recovers from that.
     pub(crate) async fn bootstrap_two_clusters(self: &Rc<Self>) {
         let servers = self.cluster.shuffled();
         let checkers = self.begin();
@@ -100,7 +106,8 @@ impl Recovery {
         self.end(checkers).await;
     }
 
-    /// Returns the tasks that check the servers during the disaster.
+    /// Marks the start of a disaster. Spawns and returns the tasks that check the servers during
+    /// it.
     fn begin(self: &Rc<Self>) -> JoinSet<()> {
         self.cluster.recovered_at.set(None);
         self.expect(&self.cluster.servers, None);
@@ -123,7 +130,8 @@ impl Recovery {
         cluster.settle().await;
         sleep(TIMEOUT).await;
         drop(checkers);
-        // The flag has no effect again until the member has started without it.
+        // `--force-new-cluster` only takes effect again after the member has started once without
+        // it.
         for server in cluster.servers.iter().filter(|server| server.forces.get()) {
             server.stop().await;
             server.forces.set(false);
@@ -132,8 +140,8 @@ impl Recovery {
         }
     }
 
-    /// The revision and the term that a new timeline must exceed. Both are taken from the wall
-    /// clock, so with a wrong clock they need not exceed those of an earlier restore.
+    /// The revision and the term that a new timeline must exceed. A new timeline derives both from
+    /// the wall clock, so with wrong clocks they need not exceed those of an earlier restore.
     fn floor(&self) -> (i64, u64) {
         let (revision, term) = self.highest.get();
         let is_from_clock = revision > i64::from(u32::MAX);
@@ -157,7 +165,8 @@ impl Recovery {
         }
     }
 
-    /// The value of the key, if the server serves it.
+    /// Reads the key `history` from a server, and checks the response's revision and term. Returns
+    /// `None` if the server does not serve, and `Some(None)` if the key does not exist.
     async fn history_at(&self, server: &Server) -> Option<Option<String>> {
         let client = self.cluster.dialer.root(server.index, TIMEOUT).await?;
         let floor = self.floors.borrow()[server.index];
@@ -166,7 +175,7 @@ impl Recovery {
         let header = response.header.unwrap_or_default();
         let shown = (header.revision, header.raft_term);
         self.highest.update(|highest| (highest.0.max(shown.0), highest.1.max(shown.1)));
-        // A directory that was wiped since may belong to an empty cluster.
+        // If the directory was wiped meanwhile, the response may come from a new, empty cluster.
         let is_judged =
             response.count > 0 && directory == server.directory.get() && server.is_healthy.get();
         let what =
@@ -182,7 +191,8 @@ impl Recovery {
         }
     }
 
-    /// Writes the key, when only one cluster runs.
+    /// Writes `name` to the key `history`, and expects it from all started servers from then on.
+    /// Only one cluster may be running.
     async fn name_history(&self, name: &'static str) {
         let Recovery { cluster, .. } = self;
         let running: Vec<_> =
@@ -197,7 +207,7 @@ impl Recovery {
         self.expect(&running, Some(name));
     }
 
-    /// A snapshot file with the state of a server.
+    /// Writes a snapshot file from a copy of a server's data directory.
     async fn back_up(&self, server: &Server) -> File {
         self.cluster.settle().await;
         let spare = &self.cluster.spare;
@@ -220,7 +230,8 @@ impl Recovery {
                 .await
                 .expect("an empty directory");
             server.is_healthy.set(true);
-            // One that is restored late catches up with the others.
+            // A member that is restored after the others have started catches up with them, so it
+            // has no floor of its own.
             let is_late = self.cluster.servers.iter().any(|other| other.is_started());
             self.floors.borrow_mut()[server.index] = if is_late { (0, 0) } else { self.floor() };
         }
@@ -233,7 +244,9 @@ impl Recovery {
         force(&self.cluster, survivor).await;
     }
 
-    /// "Add the others to it with empty directories." The flag stays in the survivor's unit file.
+    /// Follows the advice for a forced cluster: "Add the others to it with empty directories." The
+    /// survivor is `servers[0]`. It is restarted with `--force-new-cluster` still set, as if the
+    /// flag were left in its unit file.
     async fn grow(&self, servers: &[Rc<Server>]) {
         let Recovery { cluster, .. } = self;
         stop(&servers[1..]).await;
@@ -248,7 +261,8 @@ impl Recovery {
         let (holder, others) = servers.split_at(1);
         let is_holder_down = cluster.percent(60);
         if is_holder_down {
-            // Nobody can tell the others from the founders of a new cluster.
+            // While the holder of the data is down, the wiped members are indistinguishable from
+            // the founders of a new cluster.
             stop(holder).await;
             self.expect(others, None);
         }
@@ -263,7 +277,7 @@ impl Recovery {
         }
         await_rejection(cluster, others).await;
         if !holder[0].forces.get() {
-            // They stay out without the holder too.
+            // The rejected members must stay stopped even while the holder is down.
             stop(holder).await;
             sleep(BOOTSTRAP_TIME).await;
             self.force(&holder[0]).await;
@@ -280,8 +294,8 @@ impl Recovery {
         self.name_history("second").await;
         start(cluster, holder).await;
         await_rejection(cluster, &others[..1]).await;
-        // The holder and the late founder would be a quorum, and their logs have the same indexes
-        // and terms.
+        // Give the holder and the late founder time to make the mistake of joining: they would be a
+        // quorum, and their logs have the same indexes and terms.
         sleep(BOOTSTRAP_TIME).await;
         self.force(&holder[0]).await;
         self.grow(servers).await;
@@ -314,7 +328,8 @@ impl Recovery {
         start(cluster, witness).await;
         await_rejection(cluster, copied).await;
         sleep(2 * BOOTSTRAP_TIME).await;
-        // One of the other two is stopped, or has given up its entries before it applied them.
+        // One of the other two members must have stopped, or have discarded its entries before it
+        // applied them.
         let mut histories = Vec::new();
         for server in &servers[1..] {
             histories.extend(self.history_at(server).await);
@@ -334,14 +349,14 @@ impl Recovery {
         let (survivor, lost) = servers.split_at(1);
         stop(survivor).await;
         if cluster.percent(50) {
-            // The survivor knows neither this write nor the new member.
+            // The survivor, which is down, misses both this write and the new member.
             self.name_history("later").await;
             if lost.len() > 2 {
                 replace(cluster, &lost[..1]).await;
                 cluster.settle().await;
             }
         } else if cluster.percent(50) {
-            // The operator tries another member first, more than once, and then gives it up.
+            // The operator first forces another member, twice, and then abandons that member.
             for _ in 0..2 {
                 self.force(&lost[0]).await;
                 lost[0].stop().await;
@@ -360,7 +375,7 @@ impl Recovery {
             wipe(&lost[..1]).await;
             lost[0].joins.set(false);
         } else if cluster.percent(40) {
-            // The lost ones bootstrap an empty cluster while the survivor is down.
+            // The lost members bootstrap an empty cluster while the survivor is down.
             stop(survivor).await;
             wipe(lost).await;
             self.expect(lost, None);
@@ -393,7 +408,7 @@ impl Recovery {
             .report
             .require(serving.len() <= 1, "one-cluster", || format!("{serving:?} each go on alone"));
 
-        // "Start this member without it, and then with it."
+        // Follow the advice: "Start this member without it, and then with it."
         stop(servers).await;
         servers[0].forces.set(false);
         servers[0].start();
@@ -409,7 +424,8 @@ impl Recovery {
         }
         let copies: Vec<_> = servers.iter().map(|server| server.copy_data()).collect();
         start(cluster, servers).await;
-        // The backup may be behind the copy, or may have several newer snapshots.
+        // After a short pause the backup may be behind the copies. After a long one it may have
+        // several newer snapshots.
         cluster.pause(if cluster.percent(50) { 2000 } else { 15_000 }).await;
         stop(servers).await;
         for (server, copy) in servers.iter().zip(&copies) {
@@ -449,7 +465,8 @@ impl Recovery {
         stop(servers).await;
         forgotten[0].is_healthy.set(false);
         if cluster.percent(30) {
-            // A restored member cannot know that the old one is not wanted.
+            // A restored member cannot know that the forgotten member, which has the old data, is
+            // unwanted. So the restored members may be rejected too.
             self.restore(others, &backup, ORIGINAL).await;
             for server in others {
                 server.is_healthy.set(false);
@@ -479,8 +496,8 @@ impl Recovery {
         if cluster.percent(40) {
             self.restore(wrong, &older, ORIGINAL).await;
         } else if cluster.percent(50) {
-            // As many as the operator likes: empty members must not outvote one that has the
-            // backup.
+            // Wipe any number of members but one: empty members must not outvote a member that has
+            // the backup.
             wrong = &servers[..cluster.any_member().max(1)];
             wipe(wrong).await;
         } else {
@@ -498,7 +515,7 @@ impl Recovery {
         }
         despite_faults(cluster, start(cluster, &cluster.shuffled())).await;
         await_rejection(cluster, wrong).await;
-        // "Delete this data directory, and restore it again."
+        // Follow the advice: "Delete this data directory, and restore it again."
         self.restore(wrong, &backup, "later").await;
         start(cluster, wrong).await;
     }

@@ -1,4 +1,5 @@
-//! Mistakes that a cluster must survive without losing a write. The clients work meanwhile.
+//! Operator mistakes that a cluster must survive without losing a write. The clients keep running
+//! meanwhile.
 
 use std::rc::Rc;
 use std::slice::from_ref;
@@ -13,7 +14,8 @@ use crate::faults;
 use crate::plan::{Bootstrap, Mistake};
 use crate::server::Server;
 
-/// Starts the founders.
+/// Starts the founders in the way that `how` describes, and recovers from any mistake that this
+/// involves.
 pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
     let mut servers = cluster.shuffled();
     match how {
@@ -39,7 +41,8 @@ pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
     let_members_meet(cluster).await;
     stop(holder).await;
     wipe(wiped).await;
-    // Two empty founders would be a majority.
+    // With a late founder the wiped member must start as a joiner, since two empty founders would
+    // be a majority.
     wiped[0].joins.set(how == Bootstrap::WithLateFounder || cluster.percent(50));
     start(cluster, wiped).await;
     cluster.pause(8000).await;
@@ -51,20 +54,20 @@ pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
     if faults::leader(cluster).await.is_some() {
         return reject_and_replace(cluster, wiped).await;
     }
-    // The wiped member was stopped before it met the third, which cannot know then that the holder
-    // has all entries.
+    // There is no leader: the wiped member was stopped before it contacted the third founder, which
+    // therefore cannot know that the holder has all entries.
     holder[0].keep_leases.set(true);
     force(cluster, &holder[0]).await;
     holder[0].keep_leases.set(false);
     add_all(cluster, &servers[1..]).await;
-    // The flag has no effect again until the member has started without it.
+    // `--force-new-cluster` only takes effect again after the member has started once without it.
     stop(holder).await;
     holder[0].forces.set(false);
     start(cluster, holder).await;
     cluster.settle().await;
 }
 
-/// Makes a mistake in a cluster whose members all run and know each other.
+/// Makes a mistake, checks that it is detected, and repairs it. All members must be running.
 pub(crate) async fn make(cluster: &Cluster, mistake: Mistake) {
     let_members_meet(cluster).await;
     let servers = cluster.shuffled();
@@ -95,7 +98,7 @@ pub(crate) async fn make(cluster: &Cluster, mistake: Mistake) {
             }
             start(cluster, &servers[..2]).await;
             await_rejection(cluster, misplaced).await;
-            // "Start each member on its own directory."
+            // Follow the advice: "Start each member on its own directory."
             stop(misplaced).await;
             let own = if mistake == Mistake::Swap {
                 [second.copy_data(), first.copy_data()]
@@ -147,8 +150,8 @@ async fn roll_back(cluster: &Cluster, server: &Rc<Server>, is_hot: bool) {
     server.replace_data(Some(&copy));
     server.is_healthy.set(false);
     if is_hot {
-        // Only its log gives it away, and the others would forget how long that was if they all
-        // crashed now.
+        // Inject no faults: only the length of its log reveals the rollback, and the other members
+        // would forget that length if they all crashed now.
         server.start();
     } else {
         start_during_faults(cluster, from_ref(server)).await;
@@ -173,7 +176,8 @@ async fn reject_and_replace(cluster: &Cluster, servers: &[Rc<Server>]) {
 async fn replace_during_faults(cluster: &Cluster, servers: &[Rc<Server>]) {
     let steps = async {
         replace(cluster, servers).await;
-        // The new member then gets its id from members that have not applied their logs yet.
+        // After such a crash, the new member gets its id from members that have not applied their
+        // logs yet.
         faults::maybe_crash_all(cluster).await;
     };
     tokio::join!(faults::inject(cluster, cluster.time_up_to(6000)), steps);

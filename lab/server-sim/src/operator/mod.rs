@@ -1,10 +1,10 @@
-//! An operator who makes every mistake with data directories, and then does what the error messages
-//! say.
+//! A simulated operator who makes mistakes with data directories, and then follows the advice in
+//! the error messages.
 //!
-//! A server whose directory is not its own, or not all of it, must be rejected. A healthy one must
-//! never be (the supervisor checks that). Where the guarantees say that nobody can detect a
-//! mistake, the operator either lets the other members see the server first, or the mistake is a
-//! disaster, in which acknowledged writes may be lost.
+//! A server whose data directory is incomplete or belongs to another member must be rejected. A
+//! healthy server must never be rejected, which the supervisor checks. Where the guarantees say
+//! that a mistake cannot be detected, the operator either first lets the other members see the
+//! server, or the mistake counts as a disaster, in which acknowledged writes may be lost.
 
 mod disasters;
 mod mistakes;
@@ -28,7 +28,7 @@ use crate::server::{PEER_PORT, Server, url};
 
 /// Installs the new release on all machines, and restarts some or all members.
 pub(crate) async fn upgrade(cluster: &Cluster) {
-    // The founders of a cluster need one release.
+    // Wait for the bootstrap, because all founders of a cluster must run the same release.
     cluster.settle().await;
     tracing::info!("operator: upgrades");
     cluster.note(Event::Feature(Feature::Upgrade));
@@ -44,8 +44,7 @@ pub(crate) async fn upgrade(cluster: &Cluster) {
     }
 }
 
-/// Waits until all members that run are connected, and have been told how much of the log each of
-/// them has.
+/// Waits until all running members are connected, and know the length of each other's logs.
 async fn let_members_meet(cluster: &Cluster) {
     cluster.settle().await;
     sleep(Duration::from_secs(3)).await;
@@ -67,7 +66,7 @@ async fn start(cluster: &Cluster, servers: &[Rc<Server>]) {
     }
 }
 
-/// Empties the directories of members that have run.
+/// Stops the servers, empties their data directories, and marks them as unhealthy.
 async fn wipe(servers: &[Rc<Server>]) {
     for server in servers {
         server.stop().await;
@@ -76,8 +75,8 @@ async fn wipe(servers: &[Rc<Server>]) {
     }
 }
 
-/// Waits until the servers were rejected, and the supervisor has had time to start them again.
-/// There must be no faults.
+/// Waits until the servers have been rejected, and then pauses so that their supervisors can
+/// restart them. No faults may be active.
 async fn await_rejection(cluster: &Cluster, servers: &[Rc<Server>]) {
     for server in servers {
         let rejected = async {
@@ -111,7 +110,7 @@ async fn remove(cluster: &Cluster, server: &Server) {
     cluster.insist(remove).await;
 }
 
-/// Adds a member with a server's address to the cluster.
+/// Adds a member with a server's peer URL to the cluster's membership, without starting the server.
 async fn announce(cluster: &Cluster, server: &Server) {
     tracing::info!("operator: adds {}", server.name());
     let peer_url = url(server.index, PEER_PORT).to_string();
@@ -133,7 +132,8 @@ async fn add(cluster: &Cluster, server: &Rc<Server>) {
     server.start();
 }
 
-/// "Remove this member from the cluster, empty its data directory and add it again."
+/// Replaces members by following the advice: "Remove this member from the cluster, empty its data
+/// directory and add it again."
 async fn replace(cluster: &Cluster, servers: &[Rc<Server>]) {
     let steps = async {
         for server in servers {
@@ -146,7 +146,8 @@ async fn replace(cluster: &Cluster, servers: &[Rc<Server>]) {
     cluster.report.within(2 * LIVENESS_BOUND, "advice-works", "members are replaced", steps).await;
 }
 
-/// "Stop all members, and restart the one with the latest data with --force-new-cluster."
+/// Forces a new cluster by following the advice: "Stop all members, and restart the one with the
+/// latest data with --force-new-cluster."
 async fn force(cluster: &Cluster, survivor: &Rc<Server>) {
     stop(&cluster.servers).await;
     tracing::info!("operator: forces {}", survivor.name());
@@ -157,7 +158,7 @@ async fn force(cluster: &Cluster, survivor: &Rc<Server>) {
     cluster.settle().await;
 }
 
-/// Takes a step of a recovery, during faults if the plan says so.
+/// Runs one step of a recovery. If the plan has `FaultyRecoveries`, may inject faults meanwhile.
 async fn despite_faults(cluster: &Cluster, step: impl Future<Output = ()>) {
     if cluster.percent(60) && cluster.uses(Feature::FaultyRecoveries) {
         tokio::join!(step, faults::inject(cluster, cluster.time_up_to(6000)));
@@ -166,7 +167,8 @@ async fn despite_faults(cluster: &Cluster, step: impl Future<Output = ()>) {
     }
 }
 
-/// Adds servers to a cluster that was forced.
+/// Adds the servers as new members, one by one, to a cluster that was started with
+/// `--force-new-cluster`.
 async fn add_all(cluster: &Cluster, servers: &[Rc<Server>]) {
     let steps = async {
         for server in servers {

@@ -1,4 +1,4 @@
-//! A lock as an ephemeral znode, which is how Kafka elects its controller.
+//! A lock that is held as an ephemeral znode, which is how Kafka elects its controller.
 
 use bytes::{Buf, BufMut, Bytes};
 
@@ -18,8 +18,11 @@ pub(in crate::clients) struct ZooKeeperSession {
 }
 
 impl ZooKeeperSession {
-    /// Returns whether the session exists. The client does not send its last zxid, so the server
-    /// cannot rely on that.
+    /// Connects to a random member, and creates or resumes the session. Returns whether the session
+    /// exists.
+    ///
+    /// The client sends 0 as its last zxid, so the server cannot rely on that field to detect lost
+    /// writes.
     async fn connect(&mut self, cluster: &Cluster) -> Option<bool> {
         let socket = cluster.dialer.socket(cluster.any_member(), ZOOKEEPER_PORT).await?;
         let mut connection = Connection { socket, next_xid: 1, watched: None, has_written: false };
@@ -38,7 +41,8 @@ impl ZooKeeperSession {
         Some(timeout_ms > 0)
     }
 
-    /// Returns the response's error code and body. Without a response the connection is closed.
+    /// Sends one request, and returns the response's error code and body. Closes the connection if
+    /// no response arrives.
     async fn call(&mut self, request: Request) -> Option<(i32, Bytes)> {
         let mut connection = self.connection.take()?;
         connection.send([request.encode(connection.next_xid, PATH)].into_iter()).await?;
