@@ -1,4 +1,4 @@
-//! The interventions that the models of other protocols understand.
+//! Translates the simulator's interventions for the models of the protocols other than Raft.
 
 use tenure_disk::Crash;
 use tenure_lab_models::{Act, Id};
@@ -6,7 +6,8 @@ use tenure_sim::{Action, Intervention};
 
 use crate::script::{ScriptError, Step};
 
-/// Refuses what only Raft's members know.
+/// Checks that the models support all `steps`. Fails at the first step that only works with Raft,
+/// which includes any write of a named value.
 pub(crate) fn check(steps: &[Step]) -> Result<(), ScriptError> {
     match steps.iter().find(|step| act_of(&step.intervention).is_none() || step.named.is_some()) {
         Some(Step { text, .. }) => {
@@ -17,6 +18,8 @@ pub(crate) fn check(steps: &[Step]) -> Result<(), ScriptError> {
     }
 }
 
+/// Converts an intervention to the equivalent `Act`, or returns `None` if the models do not support
+/// it.
 pub(crate) fn act_of(intervention: &Intervention) -> Option<Act> {
     let ids =
         |links: &[(usize, usize)]| links.iter().map(|&(from, to)| (Id(from), Id(to))).collect();

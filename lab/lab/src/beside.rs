@@ -1,5 +1,6 @@
-//! Protocols beside Raft: the same scripts and settings, played by the models of
-//! `tenure-lab-models`, and recorded in the same form.
+//! Plays the scenes of protocols other than Raft, using the models in `tenure-lab-models`.
+//!
+//! These scenes have the same scripts, settings and recording format as the scenes of Raft.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -18,7 +19,7 @@ use crate::script::Step;
 use crate::state::{Health, Role, Seen, State};
 use crate::story;
 
-/// The interventions that only Raft's members know.
+/// The script verbs that the models do not support. The page is given this list.
 pub(crate) const UNKNOWN: [&str; 31] = [
     "stall", "peek", "transfer", "lease", "renew", "revoke", "claim", "look", "use", "release",
     "add", "remove", "delete", "swap", "all", "both", "raise", "send", "again", "lose", "delay",
@@ -26,8 +27,9 @@ pub(crate) const UNKNOWN: [&str; 31] = [
     "replace",
 ];
 
-/// Other scenes with the same script. If one is of Raft and one is not, they show what difference
-/// that makes.
+/// Returns the name and title of every other scene that has the same script as `scene`.
+///
+/// The page shows such scenes side by side, to compare two protocols under the same faults.
 pub(crate) fn same_faults(scene: &Scene) -> Vec<(&'static str, &'static str)> {
     let is_same = |other: &&Scene| {
         !scene.script.is_empty() && other.script == scene.script && other.name != scene.name
@@ -35,7 +37,7 @@ pub(crate) fn same_faults(scene: &Scene) -> Vec<(&'static str, &'static str)> {
     scenes().filter(is_same).map(|other| (other.name, other.title)).collect()
 }
 
-/// Plays an order with another protocol than Raft.
+/// Plays `order` with the model of `protocol`, and records the run.
 pub(crate) fn play(order: &Order, protocol: Protocol) -> Recording {
     let plan = plan_of(order, protocol);
     let mut recording = recording_of(protocol.play(&plan), &plan);
@@ -43,7 +45,7 @@ pub(crate) fn play(order: &Order, protocol: Protocol) -> Recording {
     recording
 }
 
-/// Whether a rule is broken if chance takes another course from `at_us` on.
+/// Whether the run violates a rule if its random numbers come from `seed` from `at_us` on.
 pub(crate) fn fails_from(order: &Order, protocol: Protocol, at_us: u64, seed: u64) -> bool {
     let mut plan = plan_of(order, protocol);
     plan.acts.push((at_us, Act::Reseed(seed)));
@@ -154,7 +156,8 @@ fn seen_of(seen: SeenServer) -> Seen {
     Seen { at_us: seen.at_us, machine: seen.machine, state }
 }
 
-/// What is cut and healed is known from the script.
+/// Adds the cuts and heals of links to `recording`. A model's trace does not contain them, so they
+/// are taken from the steps of `order`.
 fn record_links(recording: &mut Recording, order: &Order) {
     let mut steps: Vec<&Step> = order.steps().collect();
     steps.sort_by_key(|step| step.at_us);

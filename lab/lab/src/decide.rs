@@ -1,6 +1,7 @@
-//! The moment that decided it: from a run that breaks a rule, others branch off at many moments,
-//! and chance takes another course in each. Where the share of those that fail too rises, there it
-//! was decided.
+//! Finds the moment at which the failure of a run became inevitable.
+//!
+//! A run that violates a rule is branched at many moments, and each branch continues with different
+//! random numbers. The decisive moment is the one at which the fraction of failing branches rises.
 
 use serde::Serialize;
 use tenure_sim::Run;
@@ -9,32 +10,34 @@ use crate::beside;
 use crate::order::{Order, Source};
 use crate::play::{begin, play};
 
-/// From so many moments others branch off.
+/// The number of branch points, evenly spaced between the start of the run and its failure.
 const MOMENTS: u64 = 48;
-/// After the moment of the failure the branches go on for this part of the time before it, since
-/// theirs may come later.
+/// The divisor for a branch's extra time: a branch may fail later than the original run, so it runs
+/// `failed_us / LONGER` beyond the original failure.
 const LONGER: u64 = 4;
-/// All branches of a round together have so many events at most: a few seconds of work.
+/// The event budget for one round of branches of a Raft run: a few seconds of work.
 const MAX_EVENTS: u64 = 4_000_000;
-/// So much is played between two looks at the number of events.
+/// The simulated time between two checks of the event budget, in microseconds.
 const LOOK_US: u64 = 50_000;
 
-/// One branch from each moment.
+/// The result of one round of [`decide`]: the outcome of one branch from each branch point.
 #[derive(Debug, Serialize)]
 pub struct Branches {
-    /// When the run itself broke a rule.
+    /// The time at which the original run violated a rule, in microseconds.
     pub failed_us: u64,
-    /// When others branched off, and whether they broke a rule, too. Those for which there was no
-    /// time are missing.
+    /// For each branch, its start time in microseconds and whether it also violated a rule.
+    /// Branches that did not fit into the event budget are omitted.
     pub branches: Vec<(u64, bool)>,
 }
 
-/// Plays a round of branches: another number gives other branches. None if the run itself breaks no
-/// rule.
+/// Plays `order` and, if the run violates a rule, one round of branches from it. Returns `None` if
+/// the run violates no rule.
+///
+/// The seeds of the branches depend on `round`, so each round gives an independent sample.
 pub fn decide(order: &Order, round: u64) -> Option<Branches> {
     let failed_us = play(order).verdict?.at_us;
     let moments = (0..MOMENTS).map(|moment| failed_us * moment / MOMENTS);
-    // Neighbours must not share their luck.
+    // Each branch point has its own seed, so that neighbouring branches are not correlated.
     let seed = |at_us: u64| (round << 40) ^ at_us;
     let branches = match (order.source, order.settings.protocol) {
         (Source::Scene(_), Some(protocol)) => {
@@ -46,7 +49,8 @@ pub fn decide(order: &Order, round: u64) -> Option<Branches> {
     Some(Branches { failed_us, branches })
 }
 
-/// The run is played once, and copied at each moment.
+/// Plays the branches of a Raft run, and returns the start time of each and whether it failed. The
+/// original run is played only once, and cloned at each of `moments`.
 fn of_raft(
     order: &Order,
     failed_us: u64,
@@ -91,8 +95,8 @@ mod tests {
         Order::parse(fields.iter().copied()).expect("it can be played")
     }
 
-    /// Each member says yes, and may give up before it hears the decision: here it gets lost on its
-    /// way to one of them.
+    /// With the mistake `impatient`, a participant that has voted yes aborts if it does not receive
+    /// the decision. In this run the decision is lost on its way to one participant.
     #[test]
     fn late_branches_of_a_failing_run_all_fail() {
         let order = order(&[("scene", "two-phase"), ("set", "impatient:1,loss:10,seed:3")]);

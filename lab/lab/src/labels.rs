@@ -1,5 +1,7 @@
-//! Entries, requests and answers in a few letters. The writes of simulated clients have their own
-//! numbers as values; a person may have given such a value a name.
+//! Short labels for log entries, client requests and responses.
+//!
+//! The value that a simulated client writes is the number of its operation. A script may give the
+//! value a name, which is then shown instead.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +16,14 @@ use tenure_store::{
     RangeResponse, RequestOp, Response, Snapshot, TxnRequest,
 };
 
-/// Leases this long belong to sessions, in which clients can repeat a write.
+/// The TTL, in seconds, above which a lease is taken to be a client's session for retrying writes.
 pub(crate) const SESSION_S: i64 = 10_000;
 
-/// The names that a person has given to values, by the operation that wrote them.
+/// The names that a script has given to values, by the operation that wrote the value.
 #[derive(Default)]
 pub(crate) struct Names(BTreeMap<OperationId, String>);
 
-/// A configuration: the voters, those of the old one while both count, and the members without a
-/// vote.
+/// Formats a configuration: the voters, the old voters during joint consensus, and the learners.
 pub(crate) fn members(configuration: &Configuration) -> String {
     let old = configuration.old_voters.as_ref().map(|old| format!(", and the old {old}"));
     let learners: Vec<String> = configuration.learners.keys().map(ToString::to_string).collect();
@@ -32,7 +33,7 @@ pub(crate) fn members(configuration: &Configuration) -> String {
         .concat()
 }
 
-/// What a client with a lease asks.
+/// Returns the label of a lease or lock request.
 pub(crate) fn lease_request(action: LeaseAction) -> String {
     let client = action.id();
     match action {
@@ -48,7 +49,7 @@ pub(crate) fn lease_request(action: LeaseAction) -> String {
     }
 }
 
-/// What it learns.
+/// Returns the label of the response to a lease or lock request.
 pub(crate) fn lease_response(action: LeaseAction, reply: &Reply) -> String {
     let text = match reply {
         Reply::Write(Ok(written)) => match &written.result {
@@ -71,7 +72,8 @@ pub(crate) fn lease_response(action: LeaseAction, reply: &Reply) -> String {
     text.to_owned()
 }
 
-/// The client with the oldest claim, and its fencing token: the revision of the claim.
+/// Returns the lock holder, which is the client with the oldest claim, and its fencing token, which
+/// is the revision of that claim.
 fn lock_holder(state: &Snapshot) -> Option<(i64, i64)> {
     let all =
         RangeRequest { key: "lock/".into(), range_end: "lock0".into(), ..RangeRequest::default() };
@@ -80,7 +82,8 @@ fn lock_holder(state: &Snapshot) -> Option<(i64, i64)> {
     Some((oldest.lease, oldest.create_revision))
 }
 
-/// `key-00` is shown as `a`.
+/// Returns the label of a key: a letter for the simulator's numbered keys (`key-00` is `a`), and
+/// otherwise the escaped key.
 fn key_name(key: &Bytes) -> String {
     let number =
         std::str::from_utf8(key).ok().and_then(|key| key.strip_prefix("key-")?.parse().ok());
@@ -91,19 +94,19 @@ fn letter(key: u8) -> String {
     char::from(b'a' + key % 26).to_string()
 }
 
-/// The operation that wrote a value.
+/// Returns the operation that wrote `value`, whose id is in the value's first eight hex digits.
 fn writer_of(value: &Bytes) -> Option<OperationId> {
     let digits = std::str::from_utf8(value.get(..8)?).ok()?;
     u32::from_str_radix(digits, 16).ok().map(OperationId)
 }
 
 impl Names {
-    /// The value that this operation writes has a name.
+    /// Registers `name` for the value that the operation `writer` writes.
     pub(crate) fn add(&mut self, writer: OperationId, name: String) {
         self.0.insert(writer, name);
     }
 
-    /// What an entry contains.
+    /// Returns the label of a log entry with this payload.
     pub(crate) fn entry(&self, payload: &Payload) -> String {
         match payload {
             Payload::Empty => "no-op".to_owned(),
@@ -139,7 +142,8 @@ impl Names {
         text.to_owned()
     }
 
-    /// The steps of a lock are transactions, too.
+    /// Returns the label of a transaction. Recognises the shapes that scripts produce, including
+    /// the steps of a lock.
     fn of_transaction(&self, txn: &TxnRequest) -> String {
         let pair = |put: &PutRequest| format!("{}={}", key_name(&put.key), self.number(&put.value));
         let is_named =
@@ -160,7 +164,8 @@ impl Names {
         }
     }
 
-    /// The value's name, or the number of the operation that wrote it, counted from 1.
+    /// Returns the label of a value: its name, or else the number of the operation that wrote it,
+    /// counted from 1.
     fn number(&self, value: &Bytes) -> String {
         writer_of(value).map_or_else(|| "?".to_owned(), |writer| self.value_of(writer))
     }
@@ -170,7 +175,7 @@ impl Names {
         name.unwrap_or_else(|| (u64::from(writer.0) + 1).to_string())
     }
 
-    /// What a client asks.
+    /// Returns the label of a key-value request.
     pub(crate) fn request(&self, id: OperationId, action: Action) -> String {
         match action {
             Action::Put { key } => format!("put {}={}", letter(key), self.value_of(id)),
@@ -198,7 +203,7 @@ impl Names {
         }
     }
 
-    /// What a read of all keys shows.
+    /// Formats the result of a range read as `key=value` pairs.
     pub(crate) fn pairs(&self, range: &RangeResponse) -> String {
         let pairs = range.kvs.iter().map(|kv| {
             format!("{}={}", key_name(&kv.key), self.number(&kv.value.clone().into_bytes()))
@@ -207,7 +212,7 @@ impl Names {
         if pairs.is_empty() { "nothing".to_owned() } else { pairs.join(" ") }
     }
 
-    /// What a client learns.
+    /// Returns the label of the response to a key-value request.
     pub(crate) fn respond(
         &self,
         id: OperationId,
@@ -221,7 +226,7 @@ impl Names {
                     None => format!("there is no {}", letter(key)),
                 };
             }
-            // Counters have no names.
+            // A version comparison that writes an unnamed value is a counter increment (`raise`).
             (
                 ClientResponse::Done { pair, .. },
                 Action::CompareAndSwap { key, expected: Expected { side: Side::Version(_), .. } },

@@ -1,14 +1,16 @@
-//! The laboratory: runs of the simulator that can be looked at, and scenes that each show a rule of
-//! Raft.
+//! The laboratory: records runs of the simulator for display in a browser, and defines scenes that
+//! each demonstrate a rule of Raft.
 //!
-//! The members are the server's own code; nothing here is a model of it. Only what is shown beside
-//! Raft is: other protocols, from `tenure-lab-models`, under the same faults. A run is a pure
-//! function of an [`Order`]: a scene or a seed, settings, and a list of interventions. [`play`]
-//! returns a [`Recording`], which the page (`lab/lab/page`) draws at any moment. To intervene is to
-//! add to the list and play again: the past stays as it was.
+//! The Raft members run the server's own code, not a model of it. Only the other protocols, which
+//! are shown beside Raft under the same faults, are models (`tenure-lab-models`).
 //!
-//! What this crate does not know: sockets, threads, real time. `tenure lab` serves the page.
-//! `docs/internals/laboratory.md` says how to add a scene, and what a recording contains.
+//! A run is a pure function of an [`Order`]: a scene or a seed, settings, and a list of
+//! interventions. [`play`] returns a [`Recording`], from which the page (`lab/lab/page`) can draw
+//! any moment. When the user intervenes, the page extends the list and plays the run again;
+//! everything before the intervention stays the same.
+//!
+//! This crate uses no sockets, threads or real time; `tenure lab` serves the page.
+//! `docs/internals/laboratory.md` describes how to add a scene, and what a recording contains.
 //!
 //! ```
 //! use tenure_lab::{Order, play};

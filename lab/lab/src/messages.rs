@@ -1,16 +1,20 @@
-//! Messages in words. The kind of a response is that of the question with `yes` or `no`.
+//! Describes peer messages for display. The kind of a response is the kind of its request followed
+//! by `yes` or `no`.
 
 use tenure_raft::{AppendReply, EntryId, Envelope, LogSlice, Message, SnapshotReply};
 use tenure_replica::PeerMessage;
 
 use crate::labels::Names;
 
-/// More entries than this are only counted.
+/// The maximum number of entries that are listed for one message. Longer slices are shown as a
+/// range of indexes.
 const MAX_SHOWN_ENTRIES: usize = 3;
 
-/// The kind of a message, the sender's term (0 if it has none), and what it says. None for what
-/// members tell each other about their disks and states from time to time, which is not about
-/// consensus.
+/// Returns the kind of a message, the sender's term (0 if the message has none), and a description
+/// of its content.
+///
+/// Returns `None` for housekeeping messages that are not part of consensus, such as disk space
+/// reports and state hashes.
 pub(crate) fn of(message: &PeerMessage, names: &Names) -> Option<(&'static str, u64, String)> {
     let (kind, text) = match message {
         PeerMessage::Raft(Envelope { term, message, .. }) => {
@@ -48,7 +52,8 @@ pub(crate) fn of(message: &PeerMessage, names: &Names) -> Option<(&'static str, 
     Some((kind, 0, text))
 }
 
-/// The fields have the names of the paper's figures 2 and 13.
+/// Returns the kind and the description of a Raft message. Fields are named as in figures 2 and 13
+/// of the Raft paper.
 fn of_raft(message: &Message, names: &Names) -> (&'static str, String) {
     let last_log =
         |last: &EntryId| format!("lastLogIndex={} lastLogTerm={}", last.index, last.term);

@@ -1,5 +1,5 @@
-//! What is to be played. It comes from the address of the page, or from the command line: nothing
-//! in it is trusted.
+//! The specification of a run. It is parsed from the page's URL or from the command line, so all of
+//! it is untrusted input.
 
 use tenure_sim::Plan;
 
@@ -9,53 +9,60 @@ use crate::scenes::scenes;
 use crate::script::{self, ScriptError, Step};
 use crate::settings::{Settings, settings_of};
 
-/// Where a run comes from.
+/// The basis of a run: a scene, or a seed of the simulator.
 #[derive(Clone, Copy)]
 pub enum Source {
-    /// A scene.
+    /// A predefined scene.
     Scene(&'static Scene),
-    /// A seed, as `tenure sim` plays it.
+    /// A seed, which is played as by `tenure sim`.
     Seed(u64),
 }
 
-/// Everything that determines a run.
+/// The specification of a run: a scene or seed, the settings and the interventions, which together
+/// determine the run completely.
 pub struct Order {
-    /// Where it comes from.
+    /// The scene or seed to play.
     pub source: Source,
-    /// The settings of a scene. A seed draws its own.
+    /// The scene's settings, with the user's changes. Unused for a seed, which generates its own
+    /// plan.
     pub settings: Settings,
-    /// The scene's own interventions.
+    /// The interventions in the scene's script; empty for a seed.
     pub script: Vec<Step>,
-    /// Those of the person who watches.
+    /// The interventions that the user has added.
     pub added: Vec<Step>,
 }
 
-/// An order that cannot be played.
+/// An error from [`Order::parse`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum OrderError {
-    /// There is no such scene.
+    /// No scene has this name.
     #[error("there is no scene “{0}”")]
     NoScene(String),
     /// The seed is not a number.
     #[error("“{0}” is no seed: seeds are numbers")]
     NoSeed(String),
-    /// There is no such setting, or not with this value.
+    /// A setting is unknown, or its value is not a number within its bounds.
     #[error("“{0}” is not a setting, or not within its bounds")]
     Setting(String),
     /// The settings contradict each other.
     #[error("these settings cannot work: {0}")]
     Conflict(String),
-    /// An intervention is wrong.
+    /// The interventions are invalid.
     #[error(transparent)]
     Script(#[from] ScriptError),
-    /// There is neither a scene nor a seed.
+    /// Neither a scene nor a seed was given.
     #[error("which scene, or which seed?")]
     Nothing,
 }
 
 impl Order {
-    /// Parses the fields of an address: `scene` or `seed`, `set` (`members:5,spread:0`) and `do`
-    /// (interventions). Others are ignored: they are the page's.
+    /// Parses an order from the query parameters of a URL: `scene` or `seed`, `set` (such as
+    /// `members:5,spread:0`) and `do` (interventions). Other parameters belong to the page, and are
+    /// ignored.
+    ///
+    /// # Errors
+    ///
+    /// Fails if neither a scene nor a seed is given, or if one of these parameters is invalid.
     pub fn parse<'a>(
         fields: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Order, OrderError> {
@@ -115,13 +122,13 @@ impl Order {
         Ok(Order { source: Source::Scene(scene), settings, script, added })
     }
 
-    /// All interventions.
+    /// Returns all interventions: first the script's, then the user's.
     pub(crate) fn steps(&self) -> impl Iterator<Item = &Step> {
         self.script.iter().chain(&self.added)
     }
 }
 
-/// What a person typed, as far as it fits into a message.
+/// Truncates user input to 60 characters, for quoting in an error message.
 fn shortened(text: &str) -> String {
     text.chars().take(60).collect()
 }

@@ -1,4 +1,5 @@
-//! The page's files, what it fetches, and a run as one file that needs no server.
+//! The laboratory's web page: its static files, the JSON that it fetches, and exports that work
+//! without a server.
 
 use std::collections::BTreeMap;
 
@@ -17,14 +18,14 @@ use crate::scenes::{CHAPTERS, scenes};
 use crate::script::Step;
 use crate::settings::{Setting, settings_of};
 
-/// A file of the page.
+/// A static file of the page, embedded in the binary.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PageFile {
-    /// Its name below the page's address; the page itself has none.
+    /// The path relative to the page's URL; empty for the HTML page itself.
     pub name: &'static str,
-    /// Its type.
+    /// The value of the `Content-Type` header.
     pub content_type: &'static str,
-    /// What it contains.
+    /// The text of the file.
     pub content: &'static str,
 }
 
@@ -35,17 +36,18 @@ macro_rules! files {
 }
 
 const INDEX: &str = include_str!("../page/index.html");
-/// Where the page names its style and its first module.
+/// The stylesheet link in `index.html`. A self-contained page replaces this tag and `MAIN_SCRIPT`
+/// with inline content.
 const STYLE_LINK: &str = "<link rel=\"stylesheet\" href=\"lab.css\">";
 const MAIN_SCRIPT: &str = "<script type=\"module\" src=\"main.js\"></script>";
 const STYLE: &str = include_str!("../page/lab.css");
-/// The scripts, as modules that import each other.
+/// The page's JavaScript modules.
 const MODULES: [PageFile; 27] = files!(
     "text/javascript; charset=utf-8":
     "address.js" "changes.js" "dom.js" "engine.js" "etcdctl.js" "futures.js" "glyphs.js" "guide.js" "lanes.js" "list.js" "logs.js" "main.js" "now.js" "panel.js" "player.js" "prompt.js" "recording.js" "ring.js" "settings.js" "source.js" "strip.js" "text.js" "theme.js" "timeline.js" "tours.js" "twin.js" "verdict.js"
 );
 
-/// The file with this name.
+/// Returns the static file with this name, if there is one. The empty name is the HTML page.
 pub fn page_file(name: &str) -> Option<PageFile> {
     match name {
         "" => Some(PageFile { name: "", content_type: "text/html; charset=utf-8", content: INDEX }),
@@ -58,23 +60,24 @@ pub fn page_file(name: &str) -> Option<PageFile> {
     }
 }
 
-/// A scene in the list.
+/// A scene's entry in the catalogue.
 #[derive(Serialize)]
 struct Listed {
     name: &'static str,
-    /// The title of its chapter, and what that is about.
+    /// The title and the subtitle of the scene's chapter.
     chapter: [&'static str; 2],
     title: &'static str,
     claim: &'static str,
     source: &'static str,
     numbers: &'static [&'static str],
-    /// The leaders, and when they led: machine, term, from, to.
+    /// The periods of leadership in the scene's run: machine, term, start and end time.
     reigns: Vec<(usize, u64, u64, u64)>,
     machines: usize,
     length_us: u64,
 }
 
-/// The list of all scenes, as JSON. To draw each in small, it plays them all.
+/// Returns the list of all scenes as JSON. Plays every scene, because the list shows a thumbnail of
+/// each run.
 pub fn catalogue() -> String {
     let scenes = CHAPTERS
         .iter()
@@ -97,16 +100,17 @@ pub fn catalogue() -> String {
     serde_json::to_string(&listed.collect::<Vec<_>>()).expect("text and numbers are JSON")
 }
 
-/// The page with one run in it, as a file that needs no server.
+/// Plays `order`, and returns a self-contained HTML page that shows the run without a server.
 pub fn page_with(order: &Order) -> String {
-    // Inside a script, `<` could begin its end.
+    // Inside a script element, `<` could begin the closing tag.
     let run = shown(order).replace('<', "\\u003c");
     one_file(&format!("<script type=\"application/json\" id=\"recorded\">{run}</script>"))
 }
 
-/// The page and all scenes, as files for a directory that needs no server: names, and what they
-/// contain. With an `engine` (`lab/lab/wasm`) the page plays the runs itself, so the reader can
-/// intervene; otherwise they are recorded.
+/// Returns the names and contents of the files of a static site with the page and all scenes.
+///
+/// With an `engine` (the WebAssembly build of `lab/lab/wasm`), the page plays the runs itself, so
+/// the user can intervene. Without one, the site contains a recording of each scene.
 pub fn exported(engine: Option<&[u8]>) -> Vec<(String, String)> {
     let data = |name: &str, json: &str| {
         (
@@ -131,10 +135,11 @@ pub fn exported(engine: Option<&[u8]>) -> Vec<(String, String)> {
     [page, data("scenes", &catalogue())].into_iter().chain(runs).collect()
 }
 
-/// The page with its style and its modules in it.
+/// Returns the HTML page with its stylesheet and modules inlined, and with the markup `more`
+/// inserted before the main script.
 ///
-/// A page that was opened from a disk can load no modules. So they are data URLs, which can only
-/// import each other by names that a map explains.
+/// Browsers do not load module files for a page that was opened from disk, so the modules become
+/// data URLs. Those cannot use relative imports, so an import map gives each module a name.
 fn one_file(more: &str) -> String {
     let in_one_file = |source: &str| source.replace(" from './", " from 'lab/");
     let modules: BTreeMap<String, String> = MODULES
@@ -151,10 +156,11 @@ fn one_file(more: &str) -> String {
     INDEX.replace(STYLE_LINK, &format!("<style>{STYLE}</style>")).replace(MAIN_SCRIPT, &scripts)
 }
 
-/// What Raft calls it.
+/// The prefix of a term number in scenes of Raft. Other protocols have their own, such as `view`.
 const TERM_NAME: &str = "term ";
 
-/// What the page shows of a run.
+/// The JSON document that the page receives for a run: the scene's texts, the settings, the
+/// interventions and the recording.
 #[derive(Serialize)]
 struct Shown<'a> {
     title: String,
@@ -163,11 +169,11 @@ struct Shown<'a> {
     numbers: &'a [&'a str],
     captions: &'a [(u64, &'a str)],
     settings: Vec<ShownSetting>,
-    /// The same faults in other scenes: the name of the scene, and its title.
+    /// The name and title of each other scene with the same script.
     beside: Vec<(&'a str, &'a str)>,
-    /// What stands before the number of a term.
+    /// The prefix of a term number, such as `term` or `view`.
     term_name: &'a str,
-    /// Interventions that this scene does not know.
+    /// The script verbs that this scene's protocol does not support.
     unknown: &'a [&'a str],
     script: &'a [Step],
     added: &'a [Step],
@@ -198,18 +204,25 @@ impl ShownSetting {
     }
 }
 
-/// What the page asks about a run: of the server, or of the engine in the browser.
+/// The kind of a query from the page about a run. The server responds to it, or the WebAssembly
+/// engine in the browser.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Question {
-    /// What happens: see [`shown`].
+    /// Requests the recording of the run; see [`shown`].
     Run,
-    /// The field `round` of its other futures, or `null` if it does not fail: see [`decide`].
+    /// Requests the round of branches that the parameter `round` selects; see [`decide`]. The
+    /// response is `null` if the run violates no rule.
     Decide,
 }
 
 impl Question {
-    /// The response as JSON, for the run that these fields of an address describe.
+    /// Returns the JSON response to this query, for the run that the URL parameters `fields`
+    /// specify.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`Order::parse`] rejects `fields`.
     pub fn respond(self, fields: &[(String, String)]) -> Result<String, OrderError> {
         let order =
             Order::parse(fields.iter().map(|(name, value)| (name.as_str(), value.as_str())))?;
@@ -225,7 +238,7 @@ impl Question {
     }
 }
 
-/// Plays an order. Returns what the page shows of it, as JSON.
+/// Plays `order`, and returns the JSON from which the page displays the run.
 pub fn shown(order: &Order) -> String {
     let run = play(order);
     let shown = match order.source {

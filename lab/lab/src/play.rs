@@ -1,4 +1,4 @@
-//! Plays an order, and records it.
+//! Plays the run that an `Order` specifies, and records it.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,12 +11,13 @@ use crate::recorder::Recorder;
 use crate::recording::{Recording, Verdict};
 use crate::settings::UNCHECKED;
 
-/// The longest time that is recorded of a seed.
+/// The maximum length of the recording of a seed, in simulated microseconds.
 const MAX_LENGTH_US: u64 = 120_000_000;
-/// How often the bounds are looked at.
+/// The simulated time between two checks of the recording's size limit, in microseconds.
 const LOOK_US: u64 = 10_000;
 
-/// A run of Raft's members before its first event, its plan, and the length of its recording.
+/// Sets up the simulator for a Raft run, and schedules the interventions. Returns the run before
+/// its first event, its plan, and the length to record in microseconds.
 pub(crate) fn begin(order: &Order) -> (Run, Plan, u64) {
     let (plan, length_us) = match order.source {
         Source::Scene(_) => (order.settings.plan(), order.settings.length * 1_000),
@@ -35,7 +36,8 @@ pub(crate) fn begin(order: &Order) -> (Run, Plan, u64) {
     (run, plan, length_us)
 }
 
-/// Plays an order. The same order always gives the same recording.
+/// Plays the run that `order` specifies, and returns its recording. The same order always gives the
+/// same recording.
 pub fn play(order: &Order) -> Recording {
     if let (Source::Scene(scene), Some(protocol)) = (order.source, order.settings.protocol) {
         let mut recording = beside::play(order, protocol);

@@ -1,4 +1,4 @@
-//! Makes a recording of what the simulator reports.
+//! Builds a recording from the simulator's observations.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,10 +17,10 @@ use crate::script::Step;
 use crate::state::{Health, Role, Seen, State};
 use crate::{labels, messages, story, znodes};
 
-/// A recording has so many messages and states at most: about 15 MB.
+/// The maximum total number of messages and states in a recording: about 15 MB.
 const MAX_ITEMS: usize = 200_000;
 
-/// A recording that grows.
+/// Builds a `Recording` from the observations of a Raft run.
 #[derive(Default)]
 pub(crate) struct Recorder {
     recording: Recording,
@@ -28,27 +28,31 @@ pub(crate) struct Recorder {
     latest: Vec<Latest>,
     entries: BTreeSet<EntryId>,
     requests: BTreeMap<OperationId, usize>,
-    /// The recorded requests about leases, by member and number.
+    /// The lease requests in flight, by member and request id: each one's index in
+    /// `recording.requests`, and its action.
     lease_requests: BTreeMap<(NodeId, RequestId), (usize, LeaseAction)>,
-    /// The recorded requests in flight of each ZooKeeper connection, oldest first; none for one
-    /// that is not shown.
+    /// The requests in flight on each ZooKeeper connection, oldest first, as indexes into
+    /// `recording.requests`. `None` stands for a request that is not shown, such as a ping.
     znode_requests: BTreeMap<u64, VecDeque<Option<usize>>>,
-    /// How many cuts each link is part of.
+    /// The number of active cuts that include each directed link.
     cuts: BTreeMap<(usize, usize), u32>,
-    /// What was told of votes and members.
+    /// The texts about votes and membership that are already in the recording, to suppress
+    /// repetitions.
     told: BTreeSet<String>,
-    /// Names of values that will be written: when, at which machine, and the name.
+    /// The named values that the script has yet to write: the time of the write, the machine, and
+    /// the name.
     coming: Vec<(u64, usize, String)>,
     names: Names,
-    /// Few things happen, so that each request and each commit is worth telling.
+    /// Whether every request and commit is recorded as a `Moment`. This is only done in runs
+    /// without background clients, which have few of them.
     tells_all: bool,
 }
 
-/// The latest state of a machine.
+/// The most recently recorded state of a machine.
 #[derive(Clone, Default)]
 struct Latest {
     state: State,
-    /// When its election timer runs out, by its own clock.
+    /// The deadline of the member's election timer, on the member's own clock.
     deadline: Option<Time>,
 }
 
@@ -64,7 +68,8 @@ impl Recorder {
         }
     }
 
-    /// Some steps name the value that they write.
+    /// Remembers the value names in `steps`, so that each can be assigned to its write when the
+    /// write is invoked.
     pub(crate) fn expect<'a>(&mut self, steps: impl Iterator<Item = &'a Step>) {
         self.coming = steps
             .filter_map(|step| Some((step.at_us, step.named.as_ref()?)))
@@ -72,7 +77,7 @@ impl Recorder {
             .collect();
     }
 
-    /// Whether it has reached its bounds.
+    /// Whether the recording has reached `MAX_ITEMS`.
     pub(crate) fn is_full(&self) -> bool {
         self.recording.states.len() + self.recording.flights.len() >= MAX_ITEMS
     }
@@ -82,9 +87,9 @@ impl Recorder {
         Recording { length_us: end_us, is_cut_short, ..self.recording }
     }
 
-    /// Takes what has happened.
+    /// Records one observation of the simulator, unless the recording has ended or is full.
     pub(crate) fn take(&mut self, at_us: u64, observation: &Observation<'_>) {
-        // The simulator goes on until the first event after the end.
+        // The simulator stops only at the first event after the end.
         if at_us > self.length_us || self.is_full() {
             return;
         }
@@ -206,7 +211,7 @@ impl Recorder {
         let machine = machine_of(member);
         let mut state = State { id: member.as_u64(), health, ..self.latest[machine].state.clone() };
         if health == Health::Down {
-            // What a process only remembers is gone.
+            // A crash loses the volatile state.
             (state.role, state.leader, state.timer) = (Role::Follower, 0, (0, 0));
             self.latest[machine].deadline = None;
         }
@@ -227,7 +232,7 @@ impl Recorder {
                 ("fault", format!("has a disk that stalls for {} ms", lasts_us / 1_000))
             }
             Fault::DiskHasSpace | Fault::Link { how: None, .. } => ("healed", fault.to_string()),
-            // Its election timer was set off.
+            // The intervention `timeout` makes the clock jump to the election deadline.
             Fault::ClockChanged { jump_us, .. } if self.tells_all && jump_us > 0 => {
                 ("vote", "has waited long enough for a leader".to_owned())
             }
@@ -247,8 +252,8 @@ impl Recorder {
     fn note_entries(&mut self, entries: &[Entry]) {
         for entry in entries {
             if self.entries.insert(entry.id) {
-                // While there are leases, a leader also writes empty entries that only carry its
-                // time.
+                // While leases exist, a leader also appends empty entries that only carry the
+                // cluster time. Unlike its no-op, they are not the first entry of the term.
                 let before = EntryId { index: entry.id.index.previous(), ..entry.id };
                 let is_time = entry.payload == Payload::Empty && self.entries.contains(&before);
                 let content =
@@ -313,7 +318,7 @@ impl Recorder {
                 };
                 self.change_request(operation, |request| {
                     (request.answered_us, request.response) = (at_us, seen);
-                    // A read of the member's own state is answered when it is received.
+                    // A read of the member's local state is served as soon as it is received.
                     if request.received_us == 0 {
                         request.received_us = at_us;
                     }
@@ -402,7 +407,8 @@ impl Recorder {
         self.tell(at_us, Some(member), "client", text);
     }
 
-    /// A client asks for something, perhaps again.
+    /// Records that a client sends a request. If this is a retry, the outcome of an earlier attempt
+    /// that is still pending becomes “unknown”.
     fn on_invoked(&mut self, at_us: u64, operation: OperationId, action: Action, member: NodeId) {
         let its = |(time_us, machine, _): &(u64, usize, String)| {
             (*time_us, *machine) == (at_us, machine_of(member))
@@ -429,7 +435,7 @@ impl Recorder {
         self.recording.requests.push(request);
     }
 
-    /// A client knows what has become of its request, or gives up.
+    /// Records that a client has received the response to its request, or has given up waiting.
     fn on_completed(
         &mut self,
         at_us: u64,
@@ -440,7 +446,7 @@ impl Recorder {
         let mut text = self.names.respond(operation, action, response);
         self.change_request(operation, |request| {
             request.known_us = at_us;
-            // What all keys contain was seen when the member answered.
+            // The result of a read of all keys was already recorded when the member responded.
             if action == Action::GetAll && matches!(response, ClientResponse::Done { .. }) {
                 text.clone_from(&request.response);
             }
@@ -463,8 +469,10 @@ impl Recorder {
         }
     }
 
-    /// Members without a leader ask the same again and again, and all members come to count the
-    /// same ones.
+    /// Whether a Raft event with this text is new enough to be recorded; remembers the text.
+    ///
+    /// Repetitions are dropped because members without a leader repeat the same pre-votes, and
+    /// because every member reports each configuration change.
     fn is_news(&mut self, kind: &str, text: &str) -> bool {
         match kind {
             "vote" => self.told.insert(text.to_owned()),

@@ -1,56 +1,57 @@
-//! What a run was like, for a page to draw at any moment. `docs/internals/laboratory.md` describes
-//! the JSON.
+//! The recording of a run, from which the page can draw any moment. `docs/internals/laboratory.md`
+//! describes its JSON format.
 
 use serde::{Serialize, Serializer};
 
 use crate::state::{Health, Role, Seen, State, write_changes};
 
-/// A recorded run.
+/// A recorded run. Times are in simulated microseconds, and machines are numbered from 0.
 #[derive(Default, Serialize)]
 pub struct Recording {
     /// The number of machines.
     pub machines: usize,
-    /// Its length.
+    /// The length of the recording, in microseconds.
     pub length_us: u64,
-    /// The trace hash, as `tenure sim` prints it.
+    /// The trace hash, as `tenure sim` prints it. Empty for protocols other than Raft.
     pub hash: String,
-    /// Whether there would be more, but for the bounds on a recording.
+    /// Whether the recording ends early because it reached its size limit.
     pub is_cut_short: bool,
     /// The states of all members over time.
     #[serde(serialize_with = "write_changes")]
     pub(crate) states: Vec<Seen>,
-    /// The messages between members, in the order in which they left.
+    /// The messages between members, in the order in which they were sent.
     pub flights: Vec<Flight>,
-    /// What the entries of logs contain: index, term, content.
+    /// The log entries of a Raft run: index, term, and a label for the content.
     pub entries: Vec<(u64, u64, String)>,
-    /// When links were cut or healed: time, from, to, whether it is cut.
+    /// The changes of directed links: time, sender, receiver, and whether the link is now cut.
     pub links: Vec<(u64, usize, usize, bool)>,
-    /// The requests of clients.
+    /// The client requests, in the order in which they were sent.
     pub requests: Vec<Request>,
-    /// What is worth telling, in words.
+    /// The notable events of the run, described in words.
     pub moments: Vec<Moment>,
-    /// The rule that was broken, if one was.
+    /// The rule violation that a checker found, if any.
     pub verdict: Option<Verdict>,
-    /// What the run shows, if it belongs to a scene.
+    /// The scene's facts, evaluated on this run. Empty for a seed.
     pub facts: Vec<Fact>,
 }
 
-/// A message on its way from one machine to another. In JSON an array.
+/// A message from one machine to another, with its send and arrival times. Serialized as a JSON
+/// array.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Flight {
-    /// When it left.
+    /// The time at which the message was sent, in microseconds.
     pub left_us: u64,
-    /// When it arrived; 0 if it was lost.
+    /// The time at which the message arrived, in microseconds; 0 if it was lost.
     pub arrives_us: u64,
     /// The sender's machine.
     pub from: usize,
     /// The receiver's machine.
     pub to: usize,
-    /// The name of its kind.
+    /// The kind of the message, such as `RequestVote` or `RequestVote yes`.
     pub kind: &'static str,
-    /// The sender's term.
+    /// The sender's term; 0 if the message has none.
     pub term: u64,
-    /// What it says.
+    /// A description of the message's content.
     pub text: String,
 }
 
@@ -61,68 +62,71 @@ impl Serialize for Flight {
     }
 }
 
-/// A request of a client. Times are 0 for what did not happen.
+/// A client request and its response. Times are in microseconds, and are 0 for stages that the
+/// request did not reach.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize)]
 pub struct Request {
-    /// Its number.
+    /// The number of the request. A retry has the same number as the first attempt.
     pub id: u32,
-    /// What is asked.
+    /// A description of the request, such as `put a=1`.
     pub text: String,
-    /// The machine that is asked.
+    /// The machine to which the request was sent.
     pub machine: usize,
-    /// When the client asked.
+    /// The time at which the client sent the request.
     pub asked_us: u64,
-    /// When the member received it.
+    /// The time at which the member received the request.
     pub received_us: u64,
-    /// When the member answered.
+    /// The time at which the member sent the response.
     pub answered_us: u64,
-    /// When the client knew.
+    /// The time at which the client received the response, or gave up waiting.
     pub known_us: u64,
-    /// What the client knew then.
+    /// The outcome as the client saw it, such as `done`, `a=1` or `unknown`.
     pub response: String,
 }
 
-/// Something worth telling.
+/// A notable event of a run, described in words for the user.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Moment {
-    /// When.
+    /// The time of the event, in microseconds.
     #[serde(rename = "t")]
     pub at_us: u64,
-    /// The machine that it is about, if it is about one.
+    /// The machine that the event concerns, if it concerns a single one.
     #[serde(rename = "m")]
     pub machine: Option<usize>,
-    /// What it is about: `leader`, `vote`, `log`, `client`, `members`, `fault` or `healed`.
+    /// The category of the event: `leader`, `vote`, `log`, `client`, `members`, `fault` or
+    /// `healed`.
     pub kind: &'static str,
-    /// What happened.
+    /// The description of the event.
     pub text: String,
 }
 
-/// A rule that was broken.
+/// A rule violation that a checker found in a run.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Verdict {
-    /// When.
+    /// The time of the violation, in microseconds.
     #[serde(rename = "t")]
     pub at_us: u64,
-    /// The checker, as in docs/internals/simulation.md.
+    /// The name of the checker, as in docs/internals/simulation.md. For a protocol other than Raft,
+    /// the name of the violated rule.
     pub checker: &'static str,
-    /// What it saw.
+    /// A description of the violation.
     pub cause: String,
 }
 
 impl Recording {
-    /// The state of a member, counted from 1, after everything that happened until then.
+    /// Returns the state of `member` (counted from 1) after all events up to and including `at_ms`.
     pub fn state_at(&self, member: usize, at_ms: u64) -> State {
         let until = self.states.iter().take_while(|seen| seen.at_us <= at_ms * 1_000);
         let its = until.filter(|seen| seen.machine + 1 == member).last();
         its.map(|seen| seen.state.clone()).unwrap_or_default()
     }
 
-    /// The state of a member at the end.
+    /// Returns the state of `member` (counted from 1) at the end of the run.
     pub fn last_state(&self, member: usize) -> State {
         self.state_at(member, self.length_us)
     }
 
-    /// The leaders of all terms, and when they led: machine, term, from, to.
+    /// Returns the periods of leadership: machine, term, start and end time.
     pub(crate) fn reigns(&self) -> Vec<(usize, u64, u64, u64)> {
         let mut reigns: Vec<(usize, u64, u64, u64)> = Vec::new();
         let mut open: Vec<Option<usize>> = vec![None; self.machines];
@@ -144,35 +148,40 @@ impl Recording {
         reigns
     }
 
-    /// Whether a moment with these words was told, and when the first was.
+    /// Returns the time, in microseconds, of the first [`Moment`] whose text contains `words`.
     pub fn told(&self, words: &str) -> Option<u64> {
         self.moments.iter().find(|moment| moment.text.contains(words)).map(|moment| moment.at_us)
     }
 
-    /// A client's request, by its place in the script. An empty one if the run ended before: facts
-    /// must not fail for that.
+    /// Returns the client request at position `number` (from 0), in the order in which the requests
+    /// were sent.
+    ///
+    /// Returns an empty request if there is none, so that evaluating a scene's facts does not panic
+    /// when a run ends early.
     pub fn request(&self, number: usize) -> Request {
         self.requests.get(number).cloned().unwrap_or_default()
     }
 
-    /// What an entry contains.
+    /// Returns the label of the log entry with this index and term, or an empty string if there is
+    /// no such entry.
     pub fn entry(&self, index: u64, term: u64) -> &str {
         let entry = self.entries.iter().find(|(at, of, _)| (*at, *of) == (index, term));
         entry.map_or("", |(_, _, text)| text)
     }
 }
 
-/// Something that the run of a scene shows, and whether it does. Interventions may change that.
+/// A statement about a scene's run, and whether it is true. The user's interventions may make it
+/// false.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Fact {
-    /// What.
+    /// The statement, as it is shown to the user.
     pub text: &'static str,
-    /// Whether it is so.
+    /// Whether the statement is true of this run.
     pub holds: bool,
 }
 
 impl Fact {
-    /// A fact.
+    /// Creates a fact from a statement and its truth value.
     pub fn new(text: &'static str, holds: bool) -> Fact {
         Fact { text, holds }
     }

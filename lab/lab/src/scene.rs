@@ -1,27 +1,29 @@
-//! A scene: a claim about Raft, and a run that shows it.
+//! The definition of a scene: a claim about a protocol, and a scripted run that demonstrates it.
 
 use crate::recording::{Fact, Recording};
 use crate::settings::Settings;
 
-/// A scene. Each has a file in `scenes`.
+/// A scripted run that demonstrates one claim about Raft or another protocol. Each scene has its
+/// own file in `scenes`.
 #[derive(Clone, Copy)]
 pub struct Scene {
-    /// Its name in links.
+    /// The scene's identifier in URLs and on the command line.
     pub name: &'static str,
-    /// The standard term for what it shows.
+    /// The title: the standard term for what the scene demonstrates.
     pub title: &'static str,
-    /// Its claim, as a subtitle.
+    /// The claim that the scene demonstrates, shown as its subtitle.
     pub claim: &'static str,
-    /// The behaviours of docs/internals/behaviours.md that it shows.
+    /// The numbers of the behaviours in docs/internals/behaviours.md that the scene demonstrates.
     pub numbers: &'static [&'static str],
-    /// Where they come from.
+    /// The paper or other source that describes these behaviours.
     pub source: &'static str,
-    /// What to watch: from which time in milliseconds, and a sentence or two.
+    /// The captions that explain the run: a start time in milliseconds, and a sentence or two.
     pub captions: &'static [(u64, &'static str)],
-    /// The cluster.
+    /// The settings of the cluster, the network and the run.
     pub settings: Settings,
-    /// What is done to it, in the notation of [`Step`](crate::Step).
+    /// The scene's interventions, in the notation of [`Step`](crate::Step).
     pub script: &'static str,
-    /// What the run shows. A test checks that all of it holds.
+    /// Evaluates the scene's facts on a recording. A test checks that all of them hold in the
+    /// unmodified run.
     pub facts: fn(&Recording) -> Vec<Fact>,
 }

@@ -7,7 +7,7 @@ use crate::recording::Recording;
 use crate::scene::Scene;
 use crate::settings::Settings;
 
-/// What happens here, and to Raft in `raft_one_dies`.
+/// The script of this scene and of `raft_one_dies`: n1 crashes between two writes.
 pub(super) const SCRIPT: &str = "400 put n2 a, 500 crash n1, 1000 put n2 b";
 
 pub(super) const SCENE: Scene = Scene {

@@ -1,4 +1,4 @@
-//! Aurora's quorums: four of six copies, in three zones.
+//! Aurora's quorums: a write needs four of six copies, which are spread over three zones.
 
 use tenure_lab_models::Protocol;
 

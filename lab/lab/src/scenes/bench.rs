@@ -1,4 +1,4 @@
-//! Nothing happens but what the reader does.
+//! A sandbox without a script: all interventions come from the user.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

@@ -1,4 +1,5 @@
-//! The bully algorithm, as published: the textbook's example, counted from 1 instead of 0.
+//! The bully algorithm as published, on the textbook example, with servers numbered from 1 instead
+//! of 0.
 
 use tenure_lab_models::Protocol;
 

@@ -1,4 +1,4 @@
-//! The remedy: the winner also needs a majority.
+//! The bully algorithm avoids split brain if the winner also needs a majority.
 
 use tenure_lab_models::Protocol;
 

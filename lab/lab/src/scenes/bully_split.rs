@@ -7,7 +7,8 @@ use crate::recording::Recording;
 use crate::scene::Scene;
 use crate::settings::Settings;
 
-/// What happens here, and to Raft in `raft_split`.
+/// The script of this scene, `bully_majority` and `raft_split`: a partition, with a write on each
+/// side.
 pub(super) const SCRIPT: &str =
     "20 timeout n7, 300 split n5 n6 n7, 700 put n7 a, 750 put n4 b, 1000 heal";
 

@@ -1,4 +1,4 @@
-//! Many clients add to one counter.
+//! Three clients increment one counter concurrently, using compare-and-swap.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

@@ -1,4 +1,4 @@
-//! CRAQ: all servers of a chain answer reads.
+//! CRAQ: every server of a chain serves reads.
 
 use tenure_lab_models::Protocol;
 

@@ -1,4 +1,4 @@
-//! An entry counts on a member only when it is on its disk.
+//! A member's copy of an entry counts towards commitment only when it is durable.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

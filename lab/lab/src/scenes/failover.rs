@@ -1,11 +1,11 @@
-//! The leader dies, and another one takes over with everything that was committed.
+//! The leader crashes, and the new leader has every committed entry.
 
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
 use crate::settings::Settings;
 
-/// A write, and then the death of the first leader.
+/// The script of this scene and of `viewstamped`: a write, a crash of the first leader, and a read.
 pub(super) const SCRIPT: &str =
     "20 timeout n1, 200 put n2 a, 300 crash n1, 700 get n2 a, 800 start n1";
 

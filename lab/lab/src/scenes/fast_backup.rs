@@ -1,4 +1,5 @@
-//! A leader finds where a log agrees with its own by terms, and not entry by entry.
+//! A leader finds the point where a follower's log matches its own by skipping whole terms, not
+//! single entries.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

@@ -1,4 +1,5 @@
-//! A client sleeps while it holds a lock, and wakes up when another one has it.
+//! A client pauses while it holds a lock, and resumes after another client has acquired the lock.
+//! Its fencing token is then rejected.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

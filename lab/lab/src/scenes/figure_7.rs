@@ -1,9 +1,9 @@
-//! The paper's figure 7: six ways in which a follower's log can differ from its leader's, and how
-//! each is repaired.
+//! Figure 7 of the Raft paper: six ways in which a follower's log can differ from its leader's, and
+//! how each is repaired.
 //!
-//! The script makes the logs of the figure, digit by digit. Leaders that nobody hears fill their
-//! own logs: n7 in the terms 2 and 3, n4 in term 4, n5 in term 6, n6 in term 7. Others are down for
-//! a while, and miss entries.
+//! The script reproduces the logs of the figure exactly. Leaders whose messages are dropped append
+//! entries to their own logs only: n7 in terms 2 and 3, n4 in term 4, n5 in term 6, and n6 in
+//! term 7. Other members are down for a while, and miss entries.
 
 use crate::recording::Fact;
 use crate::recording::Recording;
@@ -48,10 +48,10 @@ pub(super) const SCENE: Scene = Scene {
 };
 
 fn facts(run: &Recording) -> Vec<Fact> {
-    /// The rows of the figure.
+    /// Rows (a) to (f) of the figure, with one digit for the term of each entry.
     const FIGURE: [&str; 6] =
         ["111445566", "1114", "11144556666", "111445566677", "1114444", "11122233333"];
-    // The terms of a member's log when n1 had won.
+    // The terms of a member's entries just after n1 has won term 8.
     let terms = |member: usize| -> String {
         let state = run.state_at(member, 1_407);
         (1..=state.last)

@@ -1,4 +1,4 @@
-//! The paper's figure 8, (a) to (d): an entry on a majority is replaced.
+//! Figure 8 of the Raft paper, (a) to (d): an entry that is stored on a majority is overwritten.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

@@ -1,4 +1,5 @@
-//! The paper's figure 8 (e): the leader's own entry makes the earlier ones safe.
+//! Figure 8 (e) of the Raft paper: committing an entry of the leader's own term also commits all
+//! earlier entries.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

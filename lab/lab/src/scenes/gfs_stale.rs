@@ -1,4 +1,4 @@
-//! GFS: a replica that was away has an old version.
+//! GFS: a replica that was offline has an old chunk version, which identifies it as stale.
 
 use tenure_lab_models::Protocol;
 

@@ -1,4 +1,5 @@
-//! The same, but the member that has the entry wins.
+//! A leader crashes when its entry has reached only one follower, as in `half_sent`. Here that
+//! follower wins the election, and commits the entry.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

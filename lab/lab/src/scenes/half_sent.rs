@@ -1,4 +1,5 @@
-//! A leader dies when its entry has reached one other member, which does not win.
+//! A leader crashes when its entry has reached only one follower. Another member wins the election,
+//! and the entry is overwritten.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

@@ -1,4 +1,4 @@
-//! A leader hands over without an outage.
+//! A leader transfers its leadership without an outage.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

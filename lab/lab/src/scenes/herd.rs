@@ -1,4 +1,5 @@
-//! Four clients take a lock in turn: first all trying at each release, and then in a queue.
+//! Four clients acquire a lock in turn: first by all retrying at each release (a thundering herd),
+//! and then by waiting in a queue.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

@@ -1,4 +1,4 @@
-//! A member that campaigns without need disturbs nobody.
+//! With PreVote, a member that times out too early does not disrupt the leader.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

@@ -1,4 +1,4 @@
-//! The network breaks in the middle of a membership change.
+//! The network is partitioned in the middle of a membership change.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

@@ -1,4 +1,4 @@
-//! A lease between machines whose clocks do not agree.
+//! A lease has only one holder at a time, although the machines' clocks drift.
 
 use tenure_lab_models::Protocol;
 

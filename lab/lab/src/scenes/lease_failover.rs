@@ -1,4 +1,4 @@
-//! A lease lasts over a change of leader, between members whose clocks disagree.
+//! A lease survives a change of leader between members whose clocks disagree.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

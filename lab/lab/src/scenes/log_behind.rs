@@ -1,4 +1,4 @@
-//! A member that has missed a committed entry cannot win.
+//! A member that has missed a committed entry cannot win an election.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

@@ -1,4 +1,4 @@
-//! A master without a backup: the third of the single points of failure.
+//! A master without a backup is a single point of failure.
 
 use tenure_lab_models::Protocol;
 

@@ -1,4 +1,4 @@
-//! Messages are lost, doubled and overtake each other.
+//! Messages are lost, duplicated and reordered.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

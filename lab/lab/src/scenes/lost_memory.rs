@@ -1,4 +1,5 @@
-//! A server that has lost its memory must not vote as if it had none.
+//! Viewstamped Replication loses a write if a server that has lost its state takes part without
+//! recovering first.
 
 use tenure_lab_models::Protocol;
 
@@ -7,7 +8,8 @@ use crate::recording::Recording;
 use crate::scene::Scene;
 use crate::settings::Settings;
 
-/// One after the other, n3 misses a write, n2 crashes, and n1 is cut off.
+/// The script of this scene and of `raft_remembers`: n3 misses a write, then n2 crashes and
+/// restarts, and n1 is cut off.
 pub(super) const SCRIPT: &str = "20 timeout n1, 90 cut n3, 100 put n1 a, 200 crash n2, 210 cut n1, 210 heal n2 n3, \
                                  220 start n2, 800 get n3 a";
 

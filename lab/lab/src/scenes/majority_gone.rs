@@ -1,4 +1,4 @@
-//! Two of five members cannot do anything, and lose nothing.
+//! With only two of five members running, the cluster makes no progress but loses nothing.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

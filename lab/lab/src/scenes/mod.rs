@@ -1,4 +1,4 @@
-//! All scenes, a file each, in the order in which the page lists them.
+//! All scenes, one per file, and the order in which the page lists them.
 
 mod arbiter;
 mod aurora;
@@ -65,14 +65,14 @@ mod zookeeper_sync;
 
 use crate::scene::Scene;
 
-/// Scenes on one subject.
+/// A group of scenes on one subject, with a title and a subtitle.
 pub(crate) struct Chapter {
     pub(crate) title: &'static str,
     pub(crate) about: &'static str,
     pub(crate) scenes: &'static [Scene],
 }
 
-/// Those about Raft are in the order of the paper.
+/// All chapters, in display order. The chapters about Raft follow the order of the Raft paper.
 pub(crate) const CHAPTERS: &[Chapter] = &[
     Chapter {
         title: "Leader election",
@@ -184,7 +184,7 @@ pub(crate) const CHAPTERS: &[Chapter] = &[
     },
 ];
 
-/// All scenes.
+/// Returns all scenes, in the order in which the page lists them.
 pub fn scenes() -> impl Iterator<Item = &'static Scene> {
     CHAPTERS.iter().flat_map(|chapter| chapter.scenes)
 }

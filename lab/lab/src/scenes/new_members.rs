@@ -1,4 +1,4 @@
-//! A member comes, and the leader leaves, while clients are served.
+//! A member is added and the leader is removed, while the cluster keeps serving clients.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

@@ -1,4 +1,5 @@
-//! A leader on the minority side believes that it leads, and can do no harm.
+//! A leader on the minority side of a partition still considers itself the leader, but cannot
+//! commit.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

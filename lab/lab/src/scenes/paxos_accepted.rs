@@ -1,4 +1,4 @@
-//! A proposer of Paxos must take over what may have been chosen.
+//! A Paxos proposer must adopt a value that may have been chosen.
 
 use tenure_lab_models::Protocol;
 

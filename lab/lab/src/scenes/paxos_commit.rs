@@ -1,4 +1,4 @@
-//! Two-phase commit whose coordinator is a group.
+//! Paxos Commit: two-phase commit with a replicated coordinator.
 
 use tenure_lab_models::Protocol;
 

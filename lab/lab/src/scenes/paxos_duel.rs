@@ -1,4 +1,4 @@
-//! Two proposers of Paxos keep each other from being heard.
+//! Two Paxos proposers keep preempting each other's ballots, so that no value is chosen.
 
 use tenure_lab_models::Protocol;
 
@@ -7,7 +7,8 @@ use crate::recording::Recording;
 use crate::scene::Scene;
 use crate::settings::Settings;
 
-/// Two clients write at different servers, almost at the same time.
+/// The script of this scene and of `raft_two_writers`: two clients write at different servers,
+/// almost at the same time.
 pub(super) const SCRIPT: &str = "400 put n1 a, 425 put n2 a";
 
 pub(super) const SCENE: Scene = Scene {

@@ -1,4 +1,4 @@
-//! Read and write quorums after Gifford, which must meet.
+//! Gifford's read and write quorums must intersect, or a read can miss a write.
 
 use tenure_lab_models::Protocol;
 

@@ -1,4 +1,4 @@
-//! Raft under the fault that stops a system with an arbiter.
+//! Raft survives the crash that stops the system in the scene `arbiter`.
 
 use super::arbiter::SCRIPT;
 use crate::recording::Fact;

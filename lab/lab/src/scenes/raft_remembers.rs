@@ -1,4 +1,4 @@
-//! Raft under the faults that make a group without disks forget.
+//! Raft keeps a write under the faults that make the diskless group of `lost_memory` lose it.
 
 use super::lost_memory::SCRIPT;
 use crate::recording::Fact;

@@ -1,4 +1,4 @@
-//! Raft under the cut that gives a bully election two leaders.
+//! Raft under the partition that gives the bully algorithm two leaders (`bully_split`).
 
 use super::bully_split::SCRIPT;
 use crate::recording::Fact;

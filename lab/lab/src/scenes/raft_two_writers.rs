@@ -1,4 +1,4 @@
-//! Raft under what makes two proposers of Paxos fight.
+//! Raft under the concurrent writes that make two Paxos proposers duel (`paxos_duel`).
 
 use super::paxos_duel::SCRIPT;
 use crate::recording::Fact;

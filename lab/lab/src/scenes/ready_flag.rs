@@ -1,5 +1,5 @@
-//! Several settings that belong together: a flag says when they are complete, or a transaction
-//! changes them at once.
+//! Two ways to update related settings consistently: with a flag that marks them as complete, or
+//! with one transaction.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

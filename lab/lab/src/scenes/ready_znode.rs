@@ -1,5 +1,5 @@
-//! The ready znode: a watch tells a reader that the configuration is changing, before it can see a
-//! change.
+//! ZooKeeper's ready znode: a reader receives the watch event before it can read any part of the
+//! changed configuration.
 
 use crate::recording::{Fact, Recording};
 use crate::scene::Scene;

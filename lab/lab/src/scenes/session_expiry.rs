@@ -1,4 +1,5 @@
-//! A ZooKeeper session outlives a leader, but not the silence of its client.
+//! A ZooKeeper session survives a change of leader, but expires when its client stops sending
+//! pings.
 
 use crate::recording::{Fact, Recording};
 use crate::scene::Scene;

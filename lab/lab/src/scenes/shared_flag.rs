@@ -1,4 +1,5 @@
-//! A shared test-and-set decides between two, and is itself a single point of failure.
+//! A test-and-set flag on a shared disk decides which of two replicas continues, and is itself a
+//! single point of failure.
 
 use tenure_lab_models::Protocol;
 

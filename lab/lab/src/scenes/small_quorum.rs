@@ -1,4 +1,4 @@
-//! Two of five commit an entry, so four must elect a leader.
+//! Flexible quorums: if two of five members can commit an entry, four are needed to elect a leader.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

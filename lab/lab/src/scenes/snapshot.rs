@@ -1,4 +1,4 @@
-//! A member that is far behind gets the state instead of the log.
+//! A follower that is behind the leader's compacted log receives a snapshot instead of entries.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

@@ -1,4 +1,4 @@
-//! All time out at the same time: nobody gets a majority.
+//! All members time out at the same time, so no candidate gets a majority.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

@@ -1,4 +1,4 @@
-//! An old leader's state is old; a checked read waits instead.
+//! A local read at a deposed leader returns stale data; a linearizable read waits instead.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

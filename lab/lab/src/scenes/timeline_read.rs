@@ -1,4 +1,4 @@
-//! Reads of one member's own state are old, perhaps, but in order.
+//! Local reads at one member may be stale, but never go back in time.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

@@ -1,4 +1,5 @@
-//! Without an arbiter, two replicas can only guess.
+//! Without an arbiter, two replicas cannot distinguish a crash from a partition, and both become
+//! primary.
 
 use tenure_lab_models::Protocol;
 

@@ -7,7 +7,8 @@ use crate::recording::Recording;
 use crate::scene::Scene;
 use crate::settings::Settings;
 
-/// The coordinator n1 dies in the middle of a transaction.
+/// The script of this scene and of `paxos_commit`: the coordinator n1 crashes in the middle of a
+/// transaction.
 pub(super) const SCRIPT: &str =
     "100 put n1 a, 300 put n1 b, 318 crash n1, 600 get n2 b, 1000 start n1, 1500 get n2 b";
 

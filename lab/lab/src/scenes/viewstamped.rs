@@ -1,4 +1,4 @@
-//! Viewstamped Replication goes on with the next view when its primary dies.
+//! Viewstamped Replication changes to the next view when its primary crashes.
 
 use tenure_lab_models::Protocol;
 

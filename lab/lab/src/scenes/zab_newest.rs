@@ -1,4 +1,4 @@
-//! Elections as in ZAB: what a server knows counts more than its number.
+//! Elections as in ZAB: the server with the newest log wins, not the one with the highest id.
 
 use tenure_lab_models::Protocol;
 
