@@ -1,38 +1,58 @@
-//! The notation of interventions, in scenes and in links: a time in milliseconds, what is done, and
-//! to whom.
+//! The notation for interventions, used in scenes and in URLs. A step consists of a time in
+//! milliseconds, a verb and its arguments.
 //!
 //! ```text
-//! 400 crash n1          the process dies; `power n1`: the machine loses power, and with it all that was not synced
-//! 900 start n1
-//! 400 pause n1          and `resume n1`
-//! 500 cut n1 n2         the link between them, both ways; `cut n1>n2`: only messages from n1 to n2
-//! 500 cut n1            all links of n1
-//! 500 mute n1           nobody hears n1; `deafen n1`: n1 hears nobody
-//! 500 split n1 n2       these members from all others
-//! 500 lose n1 n2        the link, named as for `cut`, loses half of its messages; also `delay`, `double` and `reorder`
-//! 900 heal              everything, or like `cut`
-//! 300 timeout n3        n3 has waited long enough for a leader
-//! 600 put n1 a          a client asks n1 to write the key a, `get n1 a`: to read it, `peek n1 a`: from n1's own state
-//! 600 put n1 a red      the value is called red, which only people see
-//! 600 swap n1 a ver=0   write a only if it does not exist; also `mod`, `create` and `val`, `<`, `>`, `!=`, and a name
-//! 600 both n1 a b       it asks to write two keys at once; `delete n1 a`; `all n1`: to read all keys
-//! 600 raise n1 a 2      it asks to raise the counter a from 2 to 3
-//! 600 send n1 7 a       client 7, which can repeat its writes, asks n1 to write a; `again n2 7`: it sends that again
-//! 700 transfer n1 n2    n1, which leads, is to make n2 leader
-//! 700 stall n1 300      the disk of n1 does nothing for 300 ms; `fill n1 300`: it is full for so long
-//! 700 rot n1            n1 loses power, and a bit or a file of its disk (if the others can do without n1)
-//! 700 drift n1 150      its clock runs at 150 %
-//! 700 snapshot n1       it replaces its log by a snapshot; `compact n1 3`: a client asks to forget what was before revision 3
-//! 500 lease n1 7 2      client 7 asks n1 for a lease of 2 s; `renew n1 7`, `revoke n1 7`
-//! 600 claim n1 7        it claims the lock; `look n1 7`: does it have it?
-//! 700 use n1 7 2        it writes what the lock protects, with the fencing token 2; `release n1 7 2`
-//! 200 zk n1 7 connect 2 ZooKeeper client 7 begins or resumes its session at n1, with a timeout of 2 s; `zk n1 7 freeze`
-//! 300 zk n1 7 create /a it creates a znode; also `ephemeral /a`, `set /a red`, `delete /a`, `get /a`, `watch /a` and `sync`
-//! 800 add n1 n4         n1 is asked to add n4; `remove n1 n3`
-//! 800 learner n1 n4     to add n4 without a vote; `promote n1 n4`: to give it one; `replace n1 n4 n3`: that of n3, which goes
+//! 400 crash n1           n1's process crashes
+//! 400 power n1           n1's machine loses power, and with it all unsynced data
+//! 900 start n1           n1 restarts
+//! 400 pause n1           n1 is paused until `resume n1`
+//! 300 timeout n3         n3's election timer expires
+//!
+//! 500 cut n1 n2          cuts the link between n1 and n2 in both directions
+//! 500 cut n1>n2          drops only the messages from n1 to n2
+//! 500 cut n1             cuts all links of n1
+//! 500 mute n1            drops all messages from n1; `deafen n1` drops all messages to n1
+//! 500 split n1 n2        partitions the listed members from all others
+//! 500 lose n1 n2         the link, given as for `cut`, loses half of its messages;
+//!                        likewise `delay`, `double` and `reorder`
+//! 900 heal               heals all links, or only those given as for `cut`
+//!
+//! 700 stall n1 300       n1's disk stalls for 300 ms; with `fill n1 300` it is full for 300 ms
+//! 700 rot n1             n1 loses power, and a bit or a file on its disk is corrupted (only if
+//!                        the cluster can survive the loss of n1)
+//! 700 drift n1 150       n1's clock runs at 150 % of the correct rate
+//! 700 snapshot n1        n1 takes a snapshot and compacts its log
+//!
+//! 600 put n1 a           a client writes the key a at n1; likewise `delete n1 a`
+//! 600 put n1 a red       the same, and the value is displayed as "red"
+//! 600 get n1 a           a linearizable read of a; `peek n1 a` reads n1's local state
+//! 600 all n1             reads all keys
+//! 600 both n1 a b        writes two keys in one transaction
+//! 600 swap n1 a ver=0    writes a only if its version is 0 (it does not exist); conditions can
+//!                        also use `mod`, `create`, `val`, `<`, `>` and `!=`, and a name for
+//!                        the value may follow
+//! 600 raise n1 a 2       increments the counter a to 3 if it is 2
+//! 600 send n1 7 a        client 7, which has a session for retries, writes a at n1
+//! 700 again n2 7         client 7 retries that write at n2
+//! 700 compact n1 3       compacts the key history before revision 3
+//!
+//! 500 lease n1 7 2       client 7 requests a lease of 2 s; also `renew n1 7` and `revoke n1 7`
+//! 600 claim n1 7         client 7 claims the lock; `look n1 7` checks whether it is the holder
+//! 700 use n1 7 2         client 7 writes the key that the lock protects, with fencing token 2
+//! 800 release n1 7 2     client 7 releases the lock, with fencing token 2
+//!
+//! 200 zk n1 7 connect 2  ZooKeeper client 7 creates or resumes its session at n1, with a
+//!                        timeout of 2 s; after `zk n1 7 freeze` it sends nothing, not even pings
+//! 300 zk n1 7 create /a  the client creates a znode; also `ephemeral /a`, `set /a red`,
+//!                        `delete /a`, `get /a`, `watch /a` and `sync`
+//!
+//! 700 transfer n1 n2     the leader n1 transfers its leadership to n2
+//! 800 add n1 n4          requests at n1 that n4 is added; `remove n1 n3` removes n3
+//! 800 learner n1 n4      adds n4 as a learner; `promote n1 n4` makes it a voter
+//! 900 replace n1 n4 n3   promotes the learner n4 in place of n3, which is removed
 //! ```
 //!
-//! Steps are separated by new lines or commas.
+//! Steps are separated by newlines or commas.
 
 use serde::Serialize;
 use tenure_disk::Crash;
@@ -44,45 +64,47 @@ use tenure_sim::{
 };
 use tenure_store::Relation;
 
-/// The most steps of a script.
+/// The maximum number of steps in a script.
 const MAX_STEPS: usize = 200;
-/// The longest script in bytes.
+/// The maximum length of a script, in bytes.
 const MAX_BYTES: usize = 10_000;
-/// The longest name of a value.
+/// The maximum length of a value's name, and of a znode's name and data.
 const MAX_NAME: usize = 12;
 
-/// One intervention of a script.
+/// One intervention of a script, written as a time in milliseconds, a verb and its arguments:
+/// `400 crash n1`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Step {
-    /// When, in simulated time.
+    /// The simulated time of the intervention, in microseconds.
     #[serde(rename = "t")]
     pub at_us: u64,
-    /// What, as it was written.
+    /// The verb and its arguments as they were written, without the time.
     pub text: String,
     #[serde(skip)]
     pub(crate) intervention: Intervention,
-    /// The machine that is asked to write a value with a name, and the name.
+    /// If the step writes a named value: the machine that receives the request, and the name.
     #[serde(skip)]
     pub(crate) named: Option<(usize, String)>,
 }
 
-/// A script that cannot be played.
+/// An error in a script of interventions.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ScriptError {
-    /// A step is wrong.
+    /// A step is invalid.
     #[error("“{step}”: {why}")]
     Step {
-        /// The step.
+        /// The text of the invalid step.
         step: String,
-        /// The reason.
+        /// The reason why the step is invalid.
         why: String,
     },
-    /// There is too much.
+    /// The script has too many steps or too many bytes.
     #[error("more than {MAX_STEPS} interventions")]
     TooLong,
 }
 
-/// Parses a script for this many machines, of which the last step happens before `length_us`.
+/// Parses a script for a cluster of `machines` machines. Fails if the script is too long, or if a
+/// step is malformed or not earlier than `length_us`.
 pub(crate) fn parse(text: &str, machines: usize, length_us: u64) -> Result<Vec<Step>, ScriptError> {
     let lines = text.split(['\n', ',']).map(str::trim).filter(|line| !line.is_empty());
     if text.len() > MAX_BYTES || lines.clone().count() > MAX_STEPS {
@@ -111,7 +133,8 @@ fn parse_step(line: &str, machines: usize, length_us: u64) -> Result<Step, Strin
     Ok(Step { at_us, text, intervention, named })
 }
 
-/// What is written may have a name, as the last word.
+/// Splits the optional value name, which is the last word of a `put` or `swap`, from the other
+/// arguments.
 fn split_name<'a>(
     verb: &str,
     words: &'a [&'a str],
@@ -132,7 +155,7 @@ fn split_name<'a>(
     Ok((needed, Some((*name).to_owned())))
 }
 
-/// Milliseconds with up to three decimals, as microseconds.
+/// Parses a time in milliseconds with up to three decimals, and returns it in microseconds.
 fn parse_ms(word: &str) -> Option<u64> {
     let (whole, part) = word.split_once('.').unwrap_or((word, ""));
     let is_number = |digits: &str| digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -148,7 +171,7 @@ fn parse_ms(word: &str) -> Option<u64> {
     Some(whole.parse::<u64>().ok()? * 1_000 + thousandths)
 }
 
-/// The words after the verb.
+/// The arguments of a step (the words after its verb), with methods that parse them.
 struct Words<'a> {
     words: &'a [&'a str],
     machines: usize,
@@ -199,7 +222,7 @@ impl Words<'_> {
         })
     }
 
-    /// What a client or an operator asks of a member.
+    /// Parses a step that is a request of a client or an operator, as opposed to a fault.
     fn of_client(&self, verb: &str) -> Result<Intervention, String> {
         Ok(match verb {
             "put" => self.request(|key| Action::Put { key })?,
@@ -296,12 +319,12 @@ impl Words<'_> {
         Ok(Intervention::ZooKeeper { machine: self.machine(0)?, client, action })
     }
 
-    /// A member, and nothing else.
+    /// Parses arguments that consist of exactly one member, and returns that member's machine.
     fn only(&self) -> Result<usize, String> {
         self.expect(1).and_then(|()| self.machine(0))
     }
 
-    /// The time after a member.
+    /// Parses the duration in arguments such as `n1 300`, and returns it in microseconds.
     fn lasts_us(&self) -> Result<u64, String> {
         self.expect(2)?;
         Ok(parse_ms(self.words[1]).ok_or("for how many milliseconds?")?)
@@ -330,7 +353,8 @@ impl Words<'_> {
         machine.map(|number| number - 1).ok_or_else(|| format!("there is no member {word}"))
     }
 
-    /// `n1`, `n1 n2` or `n1>n2`.
+    /// Parses the directed links that the arguments specify: `n1` (all links of n1), `n1 n2` (both
+    /// directions) or `n1>n2` (one direction).
     fn links(&self) -> Result<Vec<(usize, usize)>, String> {
         match self.words {
             [link] => match link.split_once('>') {
@@ -346,7 +370,8 @@ impl Words<'_> {
         }
     }
 
-    /// All links between these and the others, both ways; if these are all, all links.
+    /// Returns the links between `side` and all other machines, in both directions. If `side`
+    /// contains every machine, returns all links.
     fn between(&self, side: &[usize]) -> Vec<(usize, usize)> {
         let is_all = side.len() == self.machines;
         let pairs = self
@@ -359,7 +384,8 @@ impl Words<'_> {
         pairs.filter(crosses).collect()
     }
 
-    /// Cuts those links of a machine that lead in the wanted direction.
+    /// Parses a `mute` or `deafen` step: cuts those links of the member whose direction `is_wanted`
+    /// accepts.
     fn ways(
         &self,
         is_wanted: impl Fn(usize, (usize, usize)) -> bool,
@@ -382,7 +408,7 @@ impl Words<'_> {
         }
     }
 
-    /// A write that needs something to be so, as in `ver=0`.
+    /// Parses a `swap` step: a write with a condition such as `ver=0`.
     fn swap(&self) -> Result<Intervention, String> {
         self.expect(3)?;
         let condition = self.words[2];
@@ -401,7 +427,7 @@ impl Words<'_> {
             "ver" => Side::Version(number.into()),
             "mod" => Side::ModRevision(number.into()),
             "create" => Side::CreateRevision(number.into()),
-            // As people see them, values count from 1.
+            // Values are displayed from 1, but operation ids count from 0.
             "val" => Side::Writer(OperationId(number.checked_sub(1).ok_or("values count from 1")?)),
             other => return Err(format!("a key has no {other}")),
         };
@@ -410,14 +436,16 @@ impl Words<'_> {
         Ok(Intervention::Request { machine: self.machine(0)?, action })
     }
 
-    /// The number of a client, a time in seconds, a count.
+    /// Parses the argument at position `at` as a number from 0 to 9,999, such as a client id, a TTL
+    /// or a revision.
     fn number(&self, at: usize) -> Result<i64, String> {
         const MOST: i64 = 9_999;
         let number = self.words[at].parse().ok().filter(|number| (0..=MOST).contains(number));
         number.ok_or_else(|| format!("{} is no number up to {MOST}", self.words[at]))
     }
 
-    /// A member, the number of a client, and perhaps another number.
+    /// Parses a lease or lock step with `words` arguments: a member, a client id and, if there are
+    /// three, a TTL or a token. `action` receives the two numbers.
     fn lease(
         &self,
         words: usize,

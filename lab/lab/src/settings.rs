@@ -1,8 +1,8 @@
-//! The settings of a scene: few numbers, which a person may change on the page.
+//! The settings of a scene: a few numbers that the user can change on the page.
 //!
-//! A scene is calm: nothing fails except by its script, and a message takes the same time, give or
-//! take a little. The times are those of the Raft paper (§9.3) rather than those of a local
-//! network, where messages would be too fast to watch.
+//! A scene has no random faults other than the configured message loss: only interventions make
+//! anything fail, and message delays vary little. The timings are those of the Raft paper (§9.3)
+//! rather than those of a local network, where messages would be too fast to watch.
 
 use tenure_lab_models::Protocol;
 use tenure_replica::LaneBounds;
@@ -10,56 +10,60 @@ use tenure_sim::{ClientPlan, DiskPlan, FaultPlan, NetworkPlan, Plan};
 
 const MILLISECOND_US: u64 = 1_000;
 const PERCENT_PPM: u32 = 10_000;
-/// The most machines that fit on the page.
+/// The maximum number of machines that fit on the page.
 const MAX_MACHINES: u64 = 9;
-/// After the end of a recording nothing may begin that belongs to the end of a run.
+/// The time by which the simulator's main phase outlasts the recording, in microseconds, so that
+/// the final phases of a run are never recorded.
 const BEYOND_US: u64 = 10_000_000;
 
-/// The rule that is off when a person intervenes: what a person does is no fault of the members.
+/// The checker rule that is disabled in runs with interventions. It expects no elections or failed
+/// requests in a run without random faults, but interventions cause both.
 pub(crate) const UNCHECKED: &str = "calm";
 
 /// The settings of a scene. Times are in milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// The source of all randomness.
+    /// The seed of all random numbers in the run.
     pub seed: u64,
-    /// The members of the cluster at first.
+    /// The initial number of members.
     pub members: u64,
-    /// Further machines, for members that are added.
+    /// The number of spare machines, for members that are added later.
     pub spares: u64,
-    /// The length of the recording.
+    /// The length of the recording, in milliseconds.
     pub length: u64,
-    /// The shortest time that a follower waits for a leader.
+    /// The minimum election timeout, in milliseconds.
     pub election: u64,
-    /// How much longer it may wait; drawn each time.
+    /// The maximum random addition to the election timeout, in milliseconds.
     pub spread: u64,
-    /// The time between heartbeats.
+    /// The heartbeat interval, in milliseconds.
     pub heartbeat: u64,
-    /// How long a message takes, at least.
+    /// The minimum delay of a message, in milliseconds.
     pub delay: u64,
-    /// How long a disk takes to sync, on average.
+    /// The mean duration of a disk sync, in milliseconds.
     pub sync: u64,
-    /// How many messages get lost, in percent. Some more are doubled, and they overtake each other.
+    /// The percentage of messages that are lost. With Raft, the same percentage is duplicated, and
+    /// any value above 0 also lets messages be reordered.
     pub loss: u64,
-    /// How many entries an append may carry, one append at a time: 0 for as many as there are.
+    /// The approximate maximum number of entries in one AppendEntries message; 0 for the default
+    /// limits. Any other value also allows only one such message in flight per follower.
     pub batch: u64,
-    /// How many members must have an entry to commit it: 0 for a majority. Elections need so many
-    /// votes that they meet it.
+    /// The commit quorum; 0 for a majority. The election quorum is chosen so that the two
+    /// intersect.
     pub commit: u64,
-    /// A checkpoint is taken after this many entries, and the log before it is dropped: 0 for
+    /// The number of entries after which a member takes a checkpoint and compacts its log; 0 for
     /// never.
     pub checkpoint: u64,
-    /// Clients that write and read without pause.
+    /// The number of background clients, which write and read throughout the run.
     pub clients: u64,
-    /// What is shown instead of Raft, if anything is.
+    /// The protocol whose model is played; `None` for Raft.
     pub protocol: Option<Protocol>,
-    /// Which of its mistakes it makes: 1 for yes.
+    /// The switches for the protocol's mistakes, in the order of [`Protocol::mistakes`]: 1 enables
+    /// a mistake.
     pub mistakes: [u64; MAX_MISTAKES],
 }
 
-/// Settings that most scenes begin with.
 impl Settings {
-    /// Three members, and timeouts as in the paper.
+    /// The settings from which scenes start: three members, and timeouts as in the Raft paper.
     pub const USUAL: Settings = Settings {
         seed: 1,
         members: 3,
@@ -80,21 +84,21 @@ impl Settings {
     };
 }
 
-/// One of the numbers, with its bounds.
+/// The description of one adjustable field of [`Settings`]: its name, label and bounds.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
-    /// Its name in links.
+    /// The setting's name in URLs and on the command line.
     pub name: &'static str,
-    /// What it means.
+    /// The setting's label on the page.
     pub about: &'static str,
-    /// The smallest value.
+    /// The minimum allowed value.
     pub least: u64,
-    /// The largest value.
+    /// The maximum allowed value.
     pub most: u64,
     place: fn(&mut Settings) -> &mut u64,
 }
 
-/// Those of Raft.
+/// The adjustable settings of a Raft scene.
 const SETTINGS: [Setting; 14] = [
     Setting::new("seed", "seed", 0, u32::MAX as u64, |it| &mut it.seed),
     Setting::new("members", "members", 1, 7, |it| &mut it.members),
@@ -112,10 +116,10 @@ const SETTINGS: [Setting; 14] = [
     Setting::new("clients", "busy clients", 0, 20, |it| &mut it.clients),
 ];
 
-/// What other protocols have, too.
+/// The names of the settings that also apply to protocols other than Raft.
 const COMMON: [&str; 8] =
     ["seed", "length", "election", "spread", "heartbeat", "delay", "sync", "loss"];
-/// A protocol has so many mistakes at most.
+/// The maximum number of mistakes that a protocol can define.
 pub(crate) const MAX_MISTAKES: usize = 4;
 const MISTAKES: [fn(&mut Settings) -> &mut u64; MAX_MISTAKES] = [
     |it| &mut it.mistakes[0],
@@ -124,7 +128,8 @@ const MISTAKES: [fn(&mut Settings) -> &mut u64; MAX_MISTAKES] = [
     |it| &mut it.mistakes[3],
 ];
 
-/// What can be set for Raft, or for a protocol beside it.
+/// Returns the adjustable settings for `protocol`, including its mistakes, or for Raft if
+/// `protocol` is `None`.
 pub(crate) fn settings_of(protocol: Option<Protocol>) -> Vec<Setting> {
     let Some(protocol) = protocol else { return SETTINGS.to_vec() };
     let mistakes = protocol
@@ -147,12 +152,13 @@ impl Setting {
         Setting { name, about, least, most, place }
     }
 
-    /// Its value.
+    /// Returns the value of this setting in `settings`.
     pub fn of(&self, mut settings: Settings) -> u64 {
         *(self.place)(&mut settings)
     }
 
-    /// Sets it, within its bounds.
+    /// Stores `value` in `settings` if it is within this setting's bounds, and returns whether it
+    /// is.
     pub(crate) fn set(&self, settings: &mut Settings, value: u64) -> bool {
         let is_allowed = (self.least..=self.most).contains(&value);
         if is_allowed {
@@ -163,7 +169,7 @@ impl Setting {
 }
 
 impl Settings {
-    /// Why these numbers cannot work together, if so.
+    /// Returns an error message if the settings contradict each other.
     pub(crate) fn conflict(&self) -> Option<String> {
         if self.heartbeat * 2 > self.election {
             return Some("the heartbeat must be at most half of the election timeout".to_owned());
@@ -172,7 +178,7 @@ impl Settings {
             .then(|| format!("there is space for {MAX_MACHINES} machines"))
     }
 
-    /// The plan of the simulator.
+    /// Builds the simulator's plan for these settings.
     pub(crate) fn plan(&self) -> Plan {
         let mut plan = Plan::typical(self.seed);
         plan.members = self.members as usize;
@@ -190,7 +196,7 @@ impl Settings {
             min_delay_us: self.delay * MILLISECOND_US,
             mean_extra_delay_us: self.delay * MILLISECOND_US / 20,
             lane_bytes: LaneBounds::BULK.max_bytes,
-            // A member learns that another is gone by its silence, as in the paper.
+            // As in the paper, members detect failures only by timeouts, not by broken connections.
             notice_ppm: 0,
             loss_ppm: self.loss as u32 * PERCENT_PPM,
             duplication_ppm: self.loss as u32 * PERCENT_PPM,
@@ -221,15 +227,16 @@ impl Settings {
             ..tenure_raft::Options::default()
         };
         if self.batch > 0 {
-            // Each write of a scene has about this size. One entry always fits.
+            // The approximate size of a write in a scene. A message can always carry one entry,
+            // whatever the limit.
             const ENTRY_BYTES: u64 = 100;
             replica.raft.max_append_bytes = (1 + (self.batch - 1) * ENTRY_BYTES) as usize;
             replica.raft.max_inflight_messages = 1;
             replica.raft.max_out_of_order_bytes = 0;
         }
         replica.request_timeout_us = 5_000 * MILLISECOND_US;
-        // Members also compare their states and tell each other how far they are; that would only
-        // distract.
+        // Disables the exchange of state hashes and of durable log indexes, which would only
+        // distract from consensus.
         (replica.acknowledged_us, replica.compare_entries) = (NEVER, 0);
         replica.checkpoint_entries = if self.checkpoint == 0 { NEVER } else { self.checkpoint };
         replica.catch_up_entries = 0;

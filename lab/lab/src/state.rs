@@ -1,4 +1,4 @@
-//! What can be seen of a member at one moment.
+//! The state of a member as the page displays it, and its serialization as a series of changes.
 
 use std::rc::Rc;
 
@@ -8,74 +8,76 @@ use tenure_sim::MemberView;
 
 use crate::labels;
 
-/// Whether a member runs.
+/// The status of a member's process.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
-    /// Its process does not run.
+    /// The process is not running.
     #[default]
     Down,
-    /// It runs.
+    /// The process is running.
     Up,
-    /// It is paused.
+    /// The process is paused.
     Paused,
 }
 
-/// The part that it plays.
+/// A member's Raft role. The roles of other protocols are mapped to the closest one.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Takes entries from a leader.
+    /// The member accepts entries from a leader.
     #[default]
     Follower,
-    /// Asks whether an election could be won.
+    /// The member is collecting pre-votes, to find out whether it could win an election.
     Precandidate,
-    /// Asks for votes.
+    /// The member is collecting votes.
     Candidate,
-    /// Won its term.
+    /// The member has won the election of its term.
     Leader,
 }
 
-/// A member's state. Numbers are 0 where there is none.
+/// The displayed state of a member at one moment. In numeric fields, 0 stands for none.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct State {
-    /// Its number: `n4` is 4.
+    /// The member's id: 4 for `n4`.
     pub id: u64,
-    /// Whether it runs.
+    /// The status of the member's process.
     pub health: Health,
-    /// Its part.
+    /// The member's role.
     pub role: Role,
-    /// Its part in the words of another protocol than Raft.
+    /// The role's name in the protocol's own terms, such as `primary`. Empty for Raft.
     pub does: &'static str,
-    /// Its term.
+    /// The member's current term.
     pub term: u64,
-    /// The member that has its vote in this term.
+    /// The id of the candidate for which the member has voted in this term.
     pub vote: u64,
-    /// The leader that it follows.
+    /// The id of the leader, as far as this member knows.
     pub leader: u64,
-    /// When its election timer was set, and when it runs out, in simulated microseconds.
+    /// The start and the deadline of the election timer, in simulated microseconds.
     pub timer: (u64, u64),
-    /// The entry before the first one in its log.
+    /// The index of the last compacted entry, after which the member's log starts.
     pub start: u64,
-    /// The runs of equal terms in its log: the first index of each, and the term.
+    /// The terms of the log's entries, run-length encoded: the first index and the term of each
+    /// run.
     pub terms: Rc<Vec<(u64, u64)>>,
-    /// Its last entry.
+    /// The index of the last log entry.
     pub last: u64,
-    /// Up to here its log is on the disk.
+    /// The index of the last log entry that is on disk.
     pub durable: u64,
-    /// Up to here it knows that the log is committed.
+    /// The member's commit index.
     pub commit: u64,
-    /// Up to here it has executed the log.
+    /// The index of the last applied entry.
     pub applied: u64,
-    /// The members that it counts.
+    /// The configuration that the member uses, as text such as `n1 n2 n3`.
     pub members: Rc<str>,
-    /// What its entries contain, if that is not the same for all members: another protocol than
-    /// Raft may let them differ.
+    /// The labels of the member's log entries. Empty for Raft, where index and term identify an
+    /// entry; in other protocols the content may differ between members.
     pub texts: Rc<Vec<String>>,
 }
 
 impl State {
-    /// The state of a running member, if this was its last one.
+    /// Captures the state of a running member. `before` is its previous state, which supplies the
+    /// health, the timer and the unchanged part of `terms`.
     pub(crate) fn of(member: &MemberView<'_>, before: &State) -> State {
         let node = member.node();
         let status = node.status();
@@ -111,7 +113,7 @@ impl State {
         }
     }
 
-    /// The term of an entry of its log.
+    /// Returns the term of the entry at `index`, or `None` if the log does not contain that index.
     pub fn term_at(&self, index: u64) -> Option<u64> {
         let is_there = self.start < index && index <= self.last;
         let run = self.terms.iter().rev().find(|(first, _)| *first <= index);
@@ -119,8 +121,10 @@ impl State {
     }
 }
 
-/// The runs of equal terms. Logs with one equal entry are equal up to there (the Log Matching
-/// Property), so only what is new is looked at.
+/// Computes `State::terms` for `log` incrementally, from the previous state.
+///
+/// Two logs that agree in one entry agree in all earlier ones (the Log Matching Property), so only
+/// the entries after the last agreement are examined.
 fn terms_of(log: &RaftLog, before: &State) -> Rc<Vec<(u64, u64)>> {
     let start = log.start().index.0;
     let last = log.last_index().0;
@@ -142,7 +146,7 @@ fn terms_of(log: &RaftLog, before: &State) -> Rc<Vec<(u64, u64)>> {
             terms.push((index, term));
         }
     }
-    // What came before the log's start is gone.
+    // Drop the runs of entries that have been compacted.
     while terms.get(1).is_some_and(|&(first, _)| first <= start + 1) {
         terms.remove(0);
     }
@@ -152,7 +156,7 @@ fn terms_of(log: &RaftLog, before: &State) -> Rc<Vec<(u64, u64)>> {
     Rc::new(terms)
 }
 
-/// A state at some time.
+/// The state of one machine from the time `at_us` on.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
     pub(crate) at_us: u64,
@@ -160,7 +164,8 @@ pub(crate) struct Seen {
     pub(crate) state: State,
 }
 
-/// What has changed since the last state of the same machine.
+/// The serialized form of a state: the time `t`, the machine `m`, and the fields that differ from
+/// that machine's previous state.
 #[derive(Default, Serialize)]
 struct Change<'a> {
     t: u64,
@@ -199,7 +204,8 @@ struct Change<'a> {
     texts: Option<&'a [String]>,
 }
 
-/// Writes states as changes: each has only what differs from the one before it.
+/// Serializes `states` as a sequence of `Change`s, each relative to the previous state of the same
+/// machine.
 pub(crate) fn write_changes<S: Serializer>(
     states: &[Seen],
     serializer: S,

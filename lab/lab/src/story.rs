@@ -1,4 +1,4 @@
-//! The events of the Raft core in words, for readers who are learning them.
+//! Describes Raft events and faults in plain sentences, for users who are learning the protocol.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use tenure_raft::{Event, NodeId, StepDownReason, VoteRefusal};
 
 use crate::labels;
 
-/// What is cut between more members is not told one by one.
+/// The maximum number of senders whose cut or healed links are listed individually.
 const MAX_SENDERS: usize = 2;
 
-/// What kind of event it is, and what happened, if it is worth telling.
+/// Returns the category and the description of a Raft event, or `None` if the event is not shown.
 pub(crate) fn of_event(member: NodeId, event: &Event) -> Option<(&'static str, String)> {
     Some(match event {
         Event::BecamePreCandidate { proposed_term } => (
@@ -71,8 +71,8 @@ pub(crate) fn of_event(member: NodeId, event: &Event) -> Option<(&'static str, S
     })
 }
 
-/// Replaces the system's words for the errors of a simulated disk: they differ between systems, and
-/// a browser has none.
+/// Replaces the operating system's messages for simulated disk errors in `text` with fixed ones.
+/// The messages differ between systems, and WebAssembly has none.
 pub(crate) fn of_disk_error(text: &str) -> String {
     let errors =
         [(5, "the disk has failed"), (24, "too many files are open"), (28, "the disk is full")];
@@ -81,14 +81,16 @@ pub(crate) fn of_disk_error(text: &str) -> String {
     })
 }
 
-/// What it means that links were cut. `is_cut` tells the state of all links after it.
+/// Describes the cut of `links`: as a partition if the network now has exactly two sides, and
+/// otherwise link by link. `is_cut` gives the state of any link after the cut.
 pub(crate) fn of_cut(
     links: &[(usize, usize)],
     is_cut: impl Fn((usize, usize)) -> bool,
     machines: usize,
 ) -> String {
     let all = || 0..machines;
-    // The first machine, and all that it still talks with.
+    // One side is the first machine of the cut, with all machines that are still connected to it in
+    // both directions.
     let first = links.first().map_or(0, |link| link.0);
     let side: Vec<usize> = all()
         .filter(|&other| other == first || !is_cut((first, other)) && !is_cut((other, first)))
@@ -110,7 +112,7 @@ pub(crate) fn of_cut(
     each_way(links, "no longer hears", "no longer hear")
 }
 
-/// What it means that links work again.
+/// Describes the healing of `links`.
 pub(crate) fn of_healed(links: &[(usize, usize)], machines: usize) -> String {
     if links.len() > machines {
         "the network is whole again".to_owned()
@@ -119,7 +121,8 @@ pub(crate) fn of_healed(links: &[(usize, usize)], machines: usize) -> String {
     }
 }
 
-/// The receivers of each sender, or the senders of one receiver.
+/// Describes `links` as “receivers hear sender”, grouped by sender, or in one clause if all links
+/// have the same receiver. `hears` and `hear` are the singular and plural of the verb.
 fn each_way(links: &[(usize, usize)], hears: &str, hear: &str) -> String {
     let mut by_sender: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for &(from, to) in links {

@@ -1,10 +1,10 @@
-//! The entries, requests and responses of ZooKeeper's clients, in a few letters.
+//! Short labels for the log entries, requests and responses of ZooKeeper clients.
 
 use tenure_kv::zookeeper::{Output, Read, Request, Response};
 use tenure_sim::Frame;
 use tenure_store::znodes::{Kind, Op, TreeCommand, Write};
 
-/// What an entry contains.
+/// Returns the label of a log entry that contains `command`.
 pub(crate) fn entry(command: &TreeCommand) -> String {
     match command {
         TreeCommand::Connect(_) => "connect".to_owned(),
@@ -31,7 +31,8 @@ fn op(op: &Op) -> String {
     }
 }
 
-/// What a client asks; none for what its library sends by itself, like pings.
+/// Returns the label of a request, or `None` for requests that are not shown, such as the pings
+/// that a client library sends by itself.
 pub(crate) fn request(frame: &Frame) -> Option<String> {
     match frame {
         Frame::Connect(_) => Some("connect".to_owned()),
@@ -47,7 +48,7 @@ pub(crate) fn request(frame: &Frame) -> Option<String> {
     }
 }
 
-/// What it learns.
+/// Returns the label of a handshake result, a response or a watch event.
 pub(crate) fn response(output: &Output<Request>) -> String {
     match output {
         Output::Connected(Ok(_)) => "connected".to_owned(),

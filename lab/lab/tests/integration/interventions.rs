@@ -1,8 +1,10 @@
-//! What a reader can do to links, disks, clocks and members has its effect, and breaks no rule.
+//! Tests that the user's interventions on links, disks, clocks and members take effect, and violate
+//! no rule.
 
 use tenure_lab::{Order, Recording, play};
 
-/// Three members and a spare machine; n1 leads.
+/// Plays `steps` on three members and a spare machine, with n1 as the first leader. Asserts that no
+/// rule is violated.
 fn after(steps: &str) -> Recording {
     let steps = format!("20 timeout n1, {steps}");
     let order = Order::parse([
@@ -17,7 +19,7 @@ fn after(steps: &str) -> Recording {
 
 #[test]
 fn link_fault_affects_one_direction_until_healed() {
-    // Of two messages in a row: when each has left, and when it arrives.
+    // Recognises a fault from the send and arrival times of two consecutive messages.
     type Sign = fn([(u64, u64); 2]) -> bool;
     let signs: [(&str, Sign); 4] = [
         ("lose", |[(_, arrives), _]| arrives == 0),

@@ -1,4 +1,5 @@
-//! Every scene shows what it claims, and what has no scene yet is known.
+//! Tests that every scene demonstrates its claim, that behaviours without a scene are documented,
+//! and that runs are recorded and served correctly.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,7 +14,7 @@ fn order(fields: &[(&str, &str)]) -> Order {
 fn every_scene_shows_what_it_claims() {
     for scene in scenes() {
         let run = play(&order(&[("scene", scene.name)]));
-        // Other protocols than Raft have mistakes, which a scene may make.
+        // A scene of another protocol may enable one of its mistakes, and then violate a rule.
         let is_right = scene.settings.mistakes.iter().all(|is_made| *is_made == 0);
         assert!(run.verdict.is_none() || !is_right, "{}: {:?}", scene.name, run.verdict);
         assert!(!run.facts.is_empty(), "{} shows something", scene.name);
@@ -29,7 +30,7 @@ fn every_scene_shows_what_it_claims() {
     }
 }
 
-/// Numbers of docs/internals/behaviours.md without a scene must be listed in
+/// Every behaviour number in docs/internals/behaviours.md that has no scene must be listed in
 /// docs/internals/laboratory.md, after “No scene yet: ”.
 #[test]
 fn behaviours_without_a_scene_are_listed_in_the_docs() {

@@ -1,12 +1,11 @@
-//! The laboratory's engine as a WebAssembly module that imports nothing. `page/engine.js` is the
-//! other side.
+//! The laboratory's engine as a WebAssembly module without imports. Its caller is `page/engine.js`.
 //!
-//! The page writes a question into a buffer of the module, and finds the response in the same
-//! buffer. Both are JSON: `["run", [["scene", "old-leader"]]]` is answered by `{"Ok": recording}`
-//! or `{"Err": "why"}`.
+//! The page writes a query into the module's buffer, and reads the response from the same buffer.
+//! Both are JSON: the response to `["run", [["scene", "old-leader"]]]` is `{"Ok": recording}` or
+//! `{"Err": "why"}`.
 #![warn(missing_docs)]
-// There is no unsafe block here. The lint cannot be forbidden only because it also counts a name
-// that is exported.
+// This crate has no unsafe block. It cannot forbid `unsafe_code` only because that lint also covers
+// `no_mangle` exports.
 
 use std::cell::RefCell;
 
@@ -16,7 +15,7 @@ thread_local! {
     static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Gives the buffer this length, and returns where it is.
+/// Resizes the shared buffer to `bytes` bytes, and returns its address.
 #[unsafe(no_mangle)]
 pub extern "C" fn tenure_buffer(bytes: usize) -> *mut u8 {
     BUFFER.with_borrow_mut(|buffer| {
@@ -25,7 +24,8 @@ pub extern "C" fn tenure_buffer(bytes: usize) -> *mut u8 {
     })
 }
 
-/// Replaces the question in the buffer by its response, and returns the length of that.
+/// Executes the query in the shared buffer, replaces it with the response, and returns the
+/// response's length in bytes.
 #[unsafe(no_mangle)]
 pub extern "C" fn tenure_ask() -> usize {
     let question = serde_json::from_slice::<(Question, Vec<(String, String)>)>(&BUFFER.take());
