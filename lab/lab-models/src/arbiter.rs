@@ -1,14 +1,16 @@
-//! One arbiter that chooses the primary of two replicas. Older systems did it so: the one master of
-//! GFS gives leases to primaries, and the view service of MIT's course numbers views.
+//! Primary-backup replication with a single arbiter that chooses the primary. Older systems work
+//! this way: the single master of GFS grants leases to primaries, and the view service of MIT's
+//! course numbers views.
 //!
-//! The arbiter is n1, and the replicas report to it. A view has a number, a primary and perhaps a
-//! backup. The primary serves clients as long as the arbiter answers its reports: a lease. When it
-//! has been silent for longer than that, the backup takes over.
+//! The arbiter is n1, and the two replicas send it heartbeats. A view has a number, a primary and
+//! optionally a backup. Each response of the arbiter renews the primary's lease, and the primary
+//! serves clients only while it has the lease. When the primary has been silent for longer than the
+//! lease, the arbiter promotes the backup.
 //!
-//! That is safe: one machine decides, so a partition never gives two primaries. But that machine is
-//! a single point of failure. When it dies, the lease runs out, and two healthy replicas with all
-//! the data serve nobody. Without it, each replica can only guess whether the other one is dead:
-//! [`NO_ARBITER`].
+//! This is safe: one machine decides, so a partition never results in two primaries. But the
+//! arbiter is a single point of failure. When it crashes, the lease expires, and two healthy
+//! replicas with all the data serve no client. Without an arbiter, each replica can only guess
+//! whether the other has crashed: [`NO_ARBITER`].
 
 use std::collections::BTreeMap;
 
@@ -16,16 +18,17 @@ use crate::log::{Logged, entries, respond_after};
 use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
-/// A replica that no longer hears the other one goes on alone.
+/// Mistake: a replica that receives nothing from the other replica for a timeout makes itself
+/// primary, without the arbiter.
 pub const NO_ARBITER: Mistake =
     Mistake { name: "no-arbiter", about: "replicas decide by themselves" };
-/// The primary answers before the backup has the write.
+/// Mistake: the primary acknowledges a write before the backup has it.
 pub const HASTY: Mistake = Mistake { name: "hasty", about: "answer before the backup knows" };
 
 const ARBITER: Id = Id(0);
 const REPLICAS: [Id; 2] = [Id(1), Id(2)];
 
-/// Which replica serves, and which one stands behind it.
+/// A view: its number, its primary, and its backup if there is one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Roles {
     number: u64,
@@ -35,56 +38,57 @@ pub struct Roles {
 
 const FIRST: Roles = Roles { number: 1, primary: REPLICAS[0], backup: Some(REPLICAS[1]) };
 
-/// What servers say to each other.
+/// A message between the arbiter and the replicas.
 #[derive(Clone, Debug)]
 pub enum Message {
-    /// “I live, and sent this at that time. In the view of this number the backup has got all
-    /// data.”
+    /// A replica's heartbeat to the arbiter: the send time, and the latest view in which the
+    /// replica, as primary, knows that the backup has all data.
     Report(u64, u64),
-    /// The arbiter's response: who serves, and the time in the report.
+    /// The arbiter's response to `Report`: the current view, and the report's send time, from which
+    /// the lease is counted.
     Roles(Roles, u64),
-    /// All data, from the primary of this view.
+    /// The primary's update to the backup: the view number, and the whole log.
     Copy(u64, Vec<Logged>),
-    /// “I have so much of it.”
+    /// The backup's response to `Copy`: the view number, and the length of its log.
     Copied(u64, usize),
 }
 
-/// The arbiter keeps who serves, a replica its data.
+/// The persistent state of a server: the current view on the arbiter, and the log on a replica.
 #[derive(Clone, Default, Debug)]
 pub struct Disk {
     roles: Option<Roles>,
     log: Vec<Logged>,
 }
 
-/// A server.
+/// A server of this protocol: the arbiter or a replica.
 pub enum Machine {
-    /// The one that decides.
+    /// The arbiter, n1.
     Arbiter(Arbiter),
-    /// One of the two that serve.
+    /// One of the two replicas, n2 and n3.
     Replica(Replica),
 }
 
-/// The one that decides.
+/// The state of the arbiter, which chooses the primary and the backup.
 pub struct Arbiter {
     roles: Roles,
     heard_us: BTreeMap<Id, u64>,
-    /// The latest view in which the backup has got all data.
+    /// The latest view whose backup has all data, as reported by the primary.
     safe_view: u64,
 }
 
-/// One of the two that serve.
+/// The state of a replica, which serves clients while it is the primary.
 pub struct Replica {
     me: Id,
     roles: Roles,
     log: Vec<Logged>,
-    /// How much of the log is answered.
+    /// The number of log entries that this replica has acknowledged to clients.
     settled: usize,
-    /// Until when it may serve as primary.
+    /// The time at which this replica's lease as primary expires.
     lease_us: u64,
-    /// When it last heard the other replica.
+    /// The time of the last message from the other replica.
     heard_us: u64,
     safe_view: u64,
-    /// Whether it served at its last heartbeat.
+    /// Whether this replica was serving as primary at its last heartbeat.
     is_serving: bool,
 }
 
@@ -98,11 +102,11 @@ impl Server for Machine {
         let now_us = io.now_us();
         let roles = disk.roles.unwrap_or(FIRST);
         if me == ARBITER {
-            // Everybody gets the time to report.
+            // Both replicas get a full timeout in which to report.
             let heard_us = REPLICAS.into_iter().map(|id| (id, now_us)).collect();
             return Machine::Arbiter(Arbiter { roles, heard_us, safe_view: 0 });
         }
-        // It learns from the arbiter who serves now.
+        // A restarted replica has no lease, and learns the current view from the arbiter.
         let lease_us = if now_us == 0 { io.times().timeout_us } else { 0 };
         let roles =
             if now_us == 0 { roles } else { Roles { number: 0, primary: ARBITER, backup: None } };
@@ -178,12 +182,14 @@ impl Server for Machine {
 }
 
 impl Arbiter {
-    /// Looks who has been silent for too long.
+    /// Starts a new view if the primary or the backup has timed out, or if a replica is available
+    /// to fill the vacant role of backup.
     fn choose(&mut self, io: &mut Io<Machine>) {
         let is_alive = |id: &Id| io.now_us() <= self.heard_us[id] + io.times().timeout_us;
         let Roles { number, primary, backup } = self.roles;
         let chosen = match backup {
-            // The backup of an unsafe view may lack something: then all wait for the primary.
+            // A backup that has not caught up in this view may lack writes, so it is not promoted,
+            // and the service waits for the primary.
             Some(backup) if !is_alive(&primary) && self.safe_view == number => (backup, None),
             Some(backup) if is_alive(&primary) && !is_alive(&backup) => (primary, None),
             None => (
@@ -239,7 +245,8 @@ impl Replica {
                     self.take(roles, io);
                 }
             }
-            // A replica that has just started does not know yet whether that is an old primary.
+            // A restarted replica (view 0) cannot yet tell whether the sender is a deposed primary,
+            // so it ignores the copy.
             Message::Copy(view, log)
                 if (1..=view).contains(&self.roles.number) && self.roles.primary != self.me =>
             {
@@ -261,7 +268,7 @@ impl Replica {
         }
     }
 
-    /// Others serve now, or it does itself.
+    /// Adopts the view `roles`. A primary without a backup acknowledges all of its log at once.
     fn take(&mut self, roles: Roles, io: &mut Io<Machine>) {
         self.roles = roles;
         if roles.primary == self.me && roles.backup.is_none() {
@@ -292,7 +299,7 @@ impl Replica {
         if !self.serves(io) {
             io.respond(request, ClientResponse::Refused);
         } else if request.value.is_none() {
-            // While its lease lasts, nobody else has written.
+            // While the lease lasts, no other primary can have accepted a write.
             io.respond(request, respond_after(&self.log[..self.settled], request));
         } else {
             self.log.push(Logged { term: self.roles.number, request });
@@ -304,7 +311,8 @@ impl Replica {
         }
     }
 
-    /// Sends all data to the backup. Systems send what is new; this is shorter to read.
+    /// Sends the whole log to the backup, if this replica is the primary. A real system would send
+    /// only the new entries; this keeps the model short.
     fn copy(&mut self, io: &mut Io<Machine>) {
         if let Some(backup) = self.roles.backup.filter(|_| self.roles.primary == self.me) {
             io.send(backup, Message::Copy(self.roles.number, self.log.clone()));
@@ -312,8 +320,8 @@ impl Replica {
     }
 
     fn settle(&mut self, length: usize, io: &mut Io<Machine>) {
-        // Those who asked an earlier primary are answered, too. In a real system they would ask
-        // again.
+        // This also responds to requests that an earlier primary received. In a real system their
+        // clients would retry.
         for at in self.settled..length {
             io.respond(self.log[at].request, ClientResponse::Done);
         }

@@ -1,68 +1,72 @@
-//! The bully algorithm (Garcia-Molina, 1982): every server has a number, and the highest one that
-//! lives leads.
+//! The bully algorithm (Garcia-Molina, 1982): every server has an id, and the live server with the
+//! highest id is the leader.
 //!
-//! A server that misses the leader asks all higher ones whether they live. Each that does answers,
-//! and asks those above it in turn. A server that gets no response proclaims itself to all.
+//! A server that times out waiting for the leader sends `Election` to all servers with higher ids.
+//! Each live one responds, and starts an election of its own. A server that gets no response
+//! announces itself as the leader.
 //!
-//! As published, the algorithm assumes that messages arrive in time. If they do not, a partition
-//! looks like the death of all others, and each side has its own leader: [`ANY_WINNER`]. The remedy
-//! has two parts. A winner leads only when a majority follows it. And a follower promises to follow
-//! nobody else for some time, so that the old leader, which counts the same time, has stopped
-//! before the next one begins: a lease from a majority.
+//! As published, the algorithm assumes that messages arrive in time. Otherwise a partition is
+//! indistinguishable from a crash of all servers on the other side, and each side elects its own
+//! leader: [`ANY_WINNER`]. The remedy has two parts. First, a winner leads only while a majority
+//! follows it. Second, a follower promises not to follow another server for one timeout. The old
+//! leader measures the same timeout, and so steps down before the next leader starts. In effect,
+//! the leader has a lease from a majority.
 
 use std::collections::BTreeMap;
 
 use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
-/// The algorithm as it was published.
+/// Mistake: the winner of an election leads without a majority, as in the published algorithm.
 pub const ANY_WINNER: Mistake = Mistake { name: "any-winner", about: "win without a majority" };
-/// A majority is only needed to win, not to go on.
+/// Mistake: a leader needs a majority to win, but does not step down when it loses the majority.
 pub const STUBBORN: Mistake = Mistake { name: "stubborn", about: "lead on without a majority" };
-/// A server that starts again has forgotten whom it follows.
+/// Mistake: a restarted server ignores that it may have promised to follow a leader before its
+/// crash.
 pub const FORGETFUL: Mistake = Mistake { name: "forgetful", about: "forget promises in a crash" };
 
-/// What servers say to each other.
+/// A message of the bully algorithm.
 #[derive(Clone, Copy, Debug)]
 pub enum Message {
-    /// “Does anybody above me live?”
+    /// A request to all servers with higher ids, to find out whether any of them is alive.
     Election,
-    /// “I do. Leave it to me.”
+    /// The response to `Election`: the sender is alive, and takes over the election.
     Alive,
-    /// “I lead, or would if you followed me.” Repeated as a heartbeat.
+    /// The announcement that the sender leads, or will lead once a majority follows it. Repeated as
+    /// a heartbeat.
     Leader {
-        /// When it was sent.
+        /// The send time, in microseconds.
         sent_us: u64,
-        /// Whether the sender says so for the first time.
+        /// Whether this is the first announcement, as opposed to a heartbeat.
         is_new: bool,
     },
-    /// “I follow you”, in response to what was sent at that time.
+    /// The response to `Leader`: the sender promises to follow that leader for one timeout.
     Follow {
-        /// That time.
+        /// The send time of the `Leader` message, from which the leader counts its lease.
         sent_us: u64,
     },
 }
 
-/// What a server is doing.
+/// A server's role in the election.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
-    /// It follows a leader, or waits for one.
+    /// The server follows this leader, or waits for one if `None`.
     Follows(Option<Id>),
-    /// It has asked the higher ones, and waits for a sign of life.
+    /// The server has sent `Election` to all servers with higher ids, and waits for a response.
     Asks,
-    /// It has proclaimed itself, and waits until a majority follows.
+    /// The server has announced itself as the leader, and waits until a majority follows it.
     Claims,
-    /// It leads.
+    /// The server is the leader.
     Leads,
 }
 
-/// A server.
+/// A server that runs the bully algorithm.
 pub struct Bully {
     me: Id,
     state: State,
-    /// It follows this server until that time, and no other.
+    /// The only leader that this server may follow, and the time at which that promise expires.
     promise: (Id, u64),
-    /// When the latest heartbeat was sent that each follower has answered.
+    /// For each follower, the send time of the latest heartbeat that it has acknowledged.
     followers: BTreeMap<Id, u64>,
 }
 
@@ -73,14 +77,15 @@ impl Server for Bully {
 
     fn start(has_promised: bool, io: &mut Io<Bully>) -> Bully {
         let me = io.me();
-        // It may have followed somebody until a moment ago.
+        // A promise from before the crash may still be valid, so the server follows no leader for
+        // one timeout.
         let forgets = !has_promised || io.makes(FORGETFUL) || io.makes(ANY_WINNER);
         let free_us = if forgets { 0 } else { io.now_us() + io.times().timeout_us };
         let promise = (Id(usize::MAX), free_us);
         let mut bully =
             Bully { me, state: State::Follows(None), promise, followers: BTreeMap::new() };
         if me.0 + 1 == io.servers() {
-            // Nobody is above it: there is nobody to ask.
+            // The server with the highest id needs no election.
             bully.claim(io);
         } else {
             io.set_election_timer();
@@ -114,8 +119,8 @@ impl Server for Bully {
                 self.state = State::Follows(None);
                 io.set_election_timer();
             }
-            // A server never follows one that is below it. If there is no other leader, its own
-            // timer runs out.
+            // A server never follows a lower id. If no higher server leads, this server's own timer
+            // expires and it starts an election.
             Message::Leader { sent_us, .. } if from > self.me => self.on_leader(from, sent_us, io),
             Message::Follow { sent_us } if matches!(self.state, State::Claims | State::Leads) => {
                 self.followers.insert(from, sent_us);
@@ -125,7 +130,8 @@ impl Server for Bully {
         }
     }
 
-    /// Servers only elect, and keep nothing. A leader accepts what it is given, to show who would.
+    /// Acknowledges a write if this server is the leader, and refuses all other requests. The model
+    /// stores no data; it only shows which servers would accept writes.
     fn on_request(&mut self, request: Request, io: &mut Io<Bully>) {
         let accepts = self.state == State::Leads && request.value.is_some();
         let response = if accepts { ClientResponse::Done } else { ClientResponse::Refused };
@@ -158,17 +164,18 @@ impl Server for Bully {
 }
 
 impl Bully {
-    /// Asks all that are above it whether they live.
+    /// Starts an election: sends `Election` to all servers with higher ids.
     fn ask(&mut self, io: &mut Io<Bully>) {
         self.state = State::Asks;
         for higher in io.others().filter(|other| *other > self.me) {
             io.send(higher, Message::Election);
         }
-        // There and back, and some more.
+        // The timeout is one round trip plus a margin.
         io.wait_us(3 * io.times().delay_us);
     }
 
-    /// Nobody above it lives.
+    /// Announces this server as the leader, because no server with a higher id is known to be
+    /// alive.
     fn claim(&mut self, io: &mut Io<Bully>) {
         self.followers.clear();
         self.state = if io.makes(ANY_WINNER) { State::Leads } else { State::Claims };
@@ -183,7 +190,8 @@ impl Bully {
         self.beat(io, true);
     }
 
-    /// Says that it is there. It also follows itself, if it has promised that to nobody else.
+    /// Broadcasts a heartbeat and sets the timer. The server counts as its own follower, unless it
+    /// has promised to follow another.
     fn beat(&mut self, io: &mut Io<Bully>, is_new: bool) {
         let now_us = io.now_us();
         if self.can_follow(self.me, now_us) {
@@ -193,7 +201,8 @@ impl Bully {
         io.send_all(&Message::Leader { sent_us: now_us, is_new });
         let sure_us = self.count(io).saturating_sub(now_us);
         let heartbeat_us = io.times().heartbeat_us;
-        // Its time may be over before the next heartbeat.
+        // The lease may expire before the next heartbeat, and the leader must then step down on
+        // time.
         io.wait_us(if self.state == State::Leads && sure_us > 0 {
             heartbeat_us.min(sure_us)
         } else {
@@ -201,14 +210,15 @@ impl Bully {
         });
     }
 
-    /// Begins or ceases to lead. Returns until when it is sure that a majority follows.
+    /// Makes this server the leader if a majority follows it, or makes it step down if not. Returns
+    /// the time at which the majority's promises expire.
     fn count(&mut self, io: &mut Io<Bully>) -> u64 {
         let now_us = io.now_us();
         let timeout_us = io.times().timeout_us;
         let mut answered: Vec<u64> = self.followers.values().copied().collect();
         answered.sort_unstable_by(|one, other| other.cmp(one));
-        // A majority has answered what was sent then, or later. They follow for some time from when
-        // they got it.
+        // A majority has acknowledged a heartbeat that was sent at this time or later. Each promise
+        // lasts for one timeout from its receipt, so at least that long from the send time.
         let sure_until_us =
             answered.get(io.servers() / 2).map_or(0, |sent_us| sent_us + timeout_us);
         let has_majority = sure_until_us > now_us || io.makes(ANY_WINNER);
@@ -232,13 +242,14 @@ impl Bully {
         io.write(true);
     }
 
-    /// A higher one leads, or wants to.
+    /// Handles a `Leader` message from a server with a higher id: follows that server, unless a
+    /// promise to another one forbids it.
     fn on_leader(&mut self, leader: Id, sent_us: u64, io: &mut Io<Bully>) {
         let was_leader = self.state == State::Leads;
         if was_leader {
             io.tell("leader", format!("{} no longer leads: {leader} is above it", self.me));
         }
-        // It gives up what it has promised itself.
+        // A server may withdraw a promise that it has made to itself.
         if self.can_follow(leader, io.now_us()) || self.promise.0 == self.me || io.makes(ANY_WINNER)
         {
             self.follow(leader, io);

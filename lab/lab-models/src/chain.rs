@@ -1,17 +1,18 @@
 //! Chain replication (van Renesse and Schneider, 2004), with a configuration manager.
 //!
-//! Writes go to the head and down the chain. The tail is the last to have them, so what it has, all
-//! have: it answers writes, and reads. A chain cannot decide by itself who belongs to it. Here n1
-//! does: it numbers the configurations, and drops a server that has been silent. In practice the
-//! manager is a group that runs Raft, such as Tenure; this one may also be crashed, to see what
-//! depends on it.
+//! Writes enter at the head and are passed down the chain. The tail receives each write last, so
+//! every server has what the tail has: the tail acknowledges writes and serves reads. A chain
+//! cannot decide its own membership. Here the manager n1 does: it numbers the configurations, and
+//! removes servers that time out. In practice the manager is a Raft cluster such as Tenure; here it
+//! is one server, which can be crashed to see what depends on it.
 //!
-//! CRAQ (Terrace and Freedman, 2009) lets all servers answer reads. One that has no write in flight
-//! for the key answers at once. Another one asks the tail how much is done, and answers from that.
+//! CRAQ (Terrace and Freedman, 2009) lets every server serve reads. A server with no write in
+//! flight for the key responds at once. Otherwise it queries the tail for the number of committed
+//! writes, and responds from that prefix of its log.
 //!
-//! Without a manager, both sides of a cut take the others for dead, and each makes a chain of its
-//! own: [`NO_MANAGER`]. (A server that was dropped stays out here. Real chains copy everything to
-//! it, and add it as the new tail.)
+//! Without a manager, each side of a partition assumes that the other has crashed, and forms its
+//! own chain: [`NO_MANAGER`]. (In this model a removed server never rejoins. Real systems copy the
+//! state to it, and add it as the new tail.)
 
 use std::collections::BTreeMap;
 
@@ -19,50 +20,59 @@ use crate::log::{Logged, entries, respond_after};
 use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
-/// Each server drops those that it no longer hears.
+/// Mistake: there is no manager, and each server removes unresponsive servers from its own copy of
+/// the chain.
 pub const NO_MANAGER: Mistake = Mistake { name: "no-manager", about: "each decides who is dead" };
-/// A server answers reads from what it has, which the tail may not have yet.
+/// Mistake: every server serves reads from its own log, which may contain writes that the tail does
+/// not have yet.
 pub const READ_ANYWHERE: Mistake = Mistake { name: "read-anywhere", about: "read at any server" };
-/// CRAQ: a server answers from a write that is still in flight.
+/// Mistake in CRAQ: a server returns a write that is still in flight, without querying the tail.
 pub const DIRTY: Mistake = Mistake { name: "dirty", about: "read what the tail may lack" };
 
 const MANAGER: Id = Id(0);
 
-/// A configuration.
+/// A numbered configuration of the chain.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Chain {
     number: u64,
-    /// From head to tail.
+    /// The servers of the chain, from head to tail.
     order: Vec<Id>,
 }
 
-/// What servers say to each other.
+/// A message of chain replication or CRAQ.
 #[derive(Clone, Debug)]
 pub enum Message {
-    /// “I live, and sent this at that time.”
+    /// A server's heartbeat to the manager, with its send time.
     Report(u64),
-    /// The manager's response: the chain, and the time in the report.
+    /// The manager's response to `Report`: the current chain, and the report's send time, from
+    /// which the lease is counted.
     Chain(Chain, u64),
-    /// Down the chain of this number: everything that has been written.
+    /// An update for the sender's successor: the configuration number, and the whole log.
     Pass(u64, Vec<Logged>),
-    /// Up the chain: the tail has so much.
+    /// An acknowledgement for the sender's predecessor: the configuration number, and the length of
+    /// the tail's log.
     Settled(u64, usize),
-    /// A client's request, for the head or the tail.
+    /// A client request, forwarded to the head if it is a write and to the tail if it is a read.
     Forward(Request),
-    /// CRAQ: “how much do you have?”, for this read.
+    /// CRAQ's query for the length of the tail's log: the configuration number, and the read that
+    /// needs it.
     Ask(u64, Request),
-    /// So much.
+    /// The tail's response to `Ask`: the configuration number, the read, and the length of the
+    /// tail's log.
     Has(u64, Request, usize),
 }
 
-/// A server: n1 manages, the others are the chain. It keeps its log on disk, and the manager the
-/// chain.
+/// A server of chain replication, or of CRAQ if `CRAQ` is true.
+///
+/// n1 is the manager, and persists the configuration. All other servers form the chain, and persist
+/// their logs.
 pub struct Link<const CRAQ: bool> {
     me: Id,
     chain: Chain,
     log: Vec<Logged>,
     settled: usize,
-    /// The manager drops nobody before this time is over.
+    /// The time at which this server's lease expires. The manager does not remove the server before
+    /// then.
     lease_us: u64,
     heard_us: BTreeMap<Id, u64>,
 }
@@ -74,7 +84,8 @@ impl<const CRAQ: bool> Server for Link<CRAQ> {
     fn start((chain, log): Self::Disk, io: &mut Io<Link<CRAQ>>) -> Link<CRAQ> {
         let now_us = io.now_us();
         let first = Chain { number: 1, order: (1..io.servers()).map(Id).collect() };
-        // A server that comes back may have been dropped. Only the manager remembers.
+        // A restarted server may have been removed, so it waits for the configuration, which only
+        // the manager persists.
         let nobody = Chain { number: 0, order: Vec::new() };
         let chain = chain.unwrap_or(if now_us == 0 { first } else { nobody });
         let heard_us = (0..io.servers()).map(|at| (Id(at), now_us)).collect();
@@ -105,7 +116,7 @@ impl<const CRAQ: bool> Server for Link<CRAQ> {
                 }
             }
             Message::Chain(chain, sent_us) if chain.number >= self.chain.number => {
-                // Those that were dropped get no lease.
+                // A removed server gets no lease.
                 if chain.order.contains(&self.me) {
                     self.lease_us = sent_us + io.times().timeout_us;
                 }
@@ -229,17 +240,18 @@ impl<const CRAQ: bool> Link<CRAQ> {
         self.chain.order.iter().position(|id| *id == self.me)
     }
 
-    /// The server before it in the chain.
+    /// Returns this server's predecessor in the chain.
     fn before(&self) -> Option<Id> {
         self.chain.order.get(self.place()?.checked_sub(1)?).copied()
     }
 
-    /// The server after it in the chain.
+    /// Returns this server's successor in the chain.
     fn after(&self) -> Option<Id> {
         self.chain.order.get(self.place()? + 1).copied()
     }
 
-    /// CRAQ: answers a read, with the help of the tail if a write of the key is in flight.
+    /// Serves a read as in CRAQ: locally, unless a write of the key is in flight, in which case the
+    /// tail is queried first.
     fn read(&self, request: Request, io: &mut Io<Link<CRAQ>>) {
         let is_dirty =
             self.log.iter().skip(self.settled).any(|logged| logged.request.key == request.key);
@@ -258,7 +270,8 @@ impl<const CRAQ: bool> Link<CRAQ> {
         let heard_us = &self.heard_us;
         let is_alive = |id: &Id| *id == me || now_us <= heard_us[id] + timeout_us;
         let alive: Vec<Id> = self.chain.order.iter().copied().filter(is_alive).collect();
-        // With nobody alive, it waits for those that know the most.
+        // The chain never becomes empty: its last servers have the most recent data, so they are
+        // awaited.
         if alive.is_empty() || alive.len() == self.chain.order.len() {
             return;
         }
@@ -268,14 +281,15 @@ impl<const CRAQ: bool> Link<CRAQ> {
             format!("{me} drops silent servers: the chain is {}", names.join(" → ")),
         );
         self.chain.order = alive;
-        // The manager alone can number the chains.
+        // Only the manager can assign configuration numbers.
         if me == MANAGER {
             self.chain.number += 1;
             io.write((Some(self.chain.clone()), Vec::new()));
         }
     }
 
-    /// Sends everything down the chain. The tail sends up how much that was.
+    /// Sends the whole log to the successor. The tail instead commits its log, and acknowledges it
+    /// up the chain.
     fn pass(&mut self, io: &mut Io<Link<CRAQ>>) {
         let number = self.chain.number;
         match (self.place(), self.after()) {

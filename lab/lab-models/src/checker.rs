@@ -1,36 +1,39 @@
-//! What no protocol may do, whatever fails: two leaders at a time, a read that misses what was
-//! acknowledged, a transaction that is half done, a log that is not the same for all.
+//! The safety rules that every protocol must satisfy under any faults: at most one leader at a
+//! time, no read that misses an acknowledged write, no partly committed transaction, and no
+//! disagreement about the committed log.
 
 use std::collections::BTreeMap;
 
 use crate::server::{ClientResponse, Id, Request};
 use crate::view::{Part, View};
 
-/// A rule that was broken.
+/// A violation of a safety rule.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Verdict {
-    /// When.
+    /// The time of the violation, in microseconds.
     pub at_us: u64,
-    /// The rule.
+    /// The name of the violated rule, such as `one leader at a time`.
     pub rule: &'static str,
-    /// What was seen.
+    /// A description of the violation.
     pub cause: String,
 }
 
-/// A write, and what its client knows of it.
+/// A write's key, the time of its invocation, and the time at which it was first acknowledged or
+/// read.
 struct Write {
     key: char,
     asked_us: u64,
     known_us: Option<u64>,
 }
 
-/// Watches a run, and keeps the first rule that is broken.
+/// Checks the safety rules during a run, and records the first violation.
 #[derive(Default)]
 pub(crate) struct Checker {
     pub(crate) verdict: Option<Verdict>,
-    /// All writes, by value.
+    /// All writes, by their unique value.
     writes: BTreeMap<u32, Write>,
-    /// What was settled first at each place of the common log, and by whom.
+    /// For each log position, the first server that committed an entry there, and the text of that
+    /// entry.
     settled: Vec<(Id, String)>,
 }
 
@@ -39,7 +42,8 @@ impl Checker {
         self.verdict.get_or_insert(Verdict { at_us, rule, cause });
     }
 
-    /// Looks at the servers that run.
+    /// Checks the rules about leaders, committed logs and transactions against the views of the
+    /// running servers.
     pub(crate) fn look(&mut self, at_us: u64, running: &[(Id, &View)]) {
         let mut leaders: BTreeMap<u64, Id> = BTreeMap::new();
         for &(id, view) in running.iter().filter(|(_, view)| view.part == Part::Leads) {
@@ -78,7 +82,8 @@ impl Checker {
         }
     }
 
-    /// A client learns the response to what it asked at `asked_us`.
+    /// Handles the response that a client receives at `at_us` to the request that it sent at
+    /// `asked_us`.
     pub(crate) fn on_response(
         &mut self,
         at_us: u64,
@@ -98,14 +103,16 @@ impl Checker {
         }
     }
 
-    /// All values are different, so a read tells which write it saw. Once that was seen, later
-    /// reads must see it, too.
+    /// Checks that a read did not miss a write that was acknowledged or read before the read began.
+    ///
+    /// All values are unique, so `seen` identifies the write that the read observed. From now on,
+    /// later reads must not miss that write either.
     fn on_read(&mut self, at_us: u64, asked_us: u64, key: char, seen: Option<u32>) {
         if let Some(write) = seen.and_then(|value| self.writes.get_mut(&value)) {
             write.known_us.get_or_insert(at_us);
         }
         let seen = seen.and_then(|value| self.writes.get(&value));
-        // It was over when the other one began.
+        // Whether the read saw nothing, or a write that had completed before `write` began.
         let is_older = |write: &Write| {
             seen.is_none_or(|seen| seen.known_us.is_some_and(|known_us| known_us < write.asked_us))
         };

@@ -1,73 +1,76 @@
-//! Primary and backup with an output rule and a shared test-and-set, as VMware FT has them (Scales,
-//! Nelson and Venkitachalam, 2010).
+//! Primary-backup replication with an output rule and a shared test-and-set flag, as in VMware FT
+//! (Scales, Nelson and Venkitachalam, 2010).
 //!
 //! n2 is the primary and n3 the backup. The backup executes the same inputs in the same order, so
-//! it is in the same state. It is always a little behind, hence the output rule: the primary
-//! answers only when the backup has the input that led to the response. If not, a client may know
-//! of something that the backup never heard of: [`NO_OUTPUT_RULE`].
+//! it reaches the same state. It always lags a little, hence the output rule: the primary responds
+//! only when the backup has the input that caused the response. Otherwise a client may observe a
+//! write that the backup never received: [`NO_OUTPUT_RULE`].
 //!
-//! Each of the two that no longer hears the other one wants to go on alone. A flag on the shared
-//! disk, here n1, decides: the first to set it goes on, and the other one halts. Without it both go
-//! on: [`NO_FLAG`]. And if the disk is gone, neither may.
+//! A replica that loses contact with the other tries to continue alone. A flag on the shared disk,
+//! here n1, decides: the first replica to set it continues, and the other halts. Without the flag
+//! both continue: [`NO_FLAG`]. If the shared disk is unavailable, neither may continue.
 
 use crate::log::{Logged, entries, respond_after};
 use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
-/// The primary answers at once.
+/// Mistake: the primary responds without waiting for the backup.
 pub const NO_OUTPUT_RULE: Mistake =
     Mistake { name: "no-output-rule", about: "answer before the backup knows" };
-/// Those that hear nobody go on without asking.
+/// Mistake: a replica that loses contact with the other continues alone, without setting the shared
+/// flag.
 pub const NO_FLAG: Mistake = Mistake { name: "no-flag", about: "go on alone without asking" };
 
 const DISK: Id = Id(0);
 const PRIMARY: Id = Id(1);
 
-/// What a server does.
+/// The role of a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Role {
-    /// It is the shared disk.
+    /// The shared disk, which holds the test-and-set flag.
     Disk,
-    /// It answers when the backup knows.
+    /// The primary, which responds to a request once the backup has acknowledged it.
     Primary,
-    /// It executes what the primary does, and is silent.
+    /// The backup, which executes the primary's inputs and produces no output.
     Backup,
-    /// It hears nobody, and wants the flag.
+    /// A replica that has lost contact with the other, and is trying to set the flag.
     Asks,
-    /// It answers at once: there is no other one.
+    /// A replica that continues without a backup, and so responds immediately.
     Alone,
-    /// The other one goes on.
+    /// A replica that has stopped permanently, because the other has set the flag or because it has
+    /// crashed.
     Halted,
 }
 
-/// What servers say to each other.
+/// A message between the replicas, or between a replica and the shared disk.
 #[derive(Clone, Debug)]
 pub enum Message {
-    /// All inputs, in their order. Repeated as a heartbeat.
+    /// All inputs so far, in order, from the primary to the backup. Repeated as a heartbeat.
     Inputs(Vec<Logged>),
-    /// “I have executed so many.”
+    /// The backup's response to `Inputs`: the number of inputs that it has executed.
     Executed(usize),
-    /// “I hear nobody. May I go on alone?”
+    /// A replica's request to set the flag on the shared disk, so that it may continue alone.
     TestAndSet,
-    /// The flag was free, or it was not.
+    /// The response to `TestAndSet`: whether the requesting replica holds the flag.
     Flag(bool),
 }
 
-/// A server.
+/// A server of this protocol: the shared disk (n1) or one of the two replicas.
 pub struct Machine {
     me: Id,
     role: Role,
     inputs: Vec<Logged>,
     answered: usize,
-    /// When it last heard the other one.
+    /// The time of the last message from the other replica.
     heard_us: u64,
-    /// On the shared disk: the server that has set the flag.
+    /// The replica that has set the flag. Only used on the shared disk.
     flag: Option<Id>,
 }
 
 impl Server for Machine {
     type Message = Message;
-    /// The flag. What a machine knows is in its memory; it does not come back after a crash.
+    /// Whether the server has run before, and the holder of the flag. A replica keeps its state
+    /// only in memory, so it halts if it is restarted.
     type Disk = (bool, Option<Id>);
 
     fn start((has_run, flag): Self::Disk, io: &mut Io<Machine>) -> Machine {
@@ -124,7 +127,8 @@ impl Server for Machine {
         }
     }
 
-    /// Reads are inputs, too: their responses are outputs.
+    /// Logs a request as an input. Reads are logged too, because the output rule also applies to
+    /// their responses.
     fn on_request(&mut self, request: Request, io: &mut Io<Machine>) {
         match self.role {
             Role::Primary | Role::Alone | Role::Asks => {
@@ -151,8 +155,8 @@ impl Server for Machine {
             Role::Alone => (Part::Leads, "alone"),
             Role::Halted => (Part::Follows, "halted"),
         };
-        // The one that goes on alone has the flag. The old primary may not know yet, but can no
-        // longer respond.
+        // The replica with the flag is in a later epoch. The old primary may still consider itself
+        // the leader, but can no longer respond.
         let epoch = u64::from(self.role == Role::Alone);
         View {
             part,
@@ -191,8 +195,10 @@ impl Machine {
         self.respond(self.inputs.len(), io);
     }
 
-    /// Responds to what came in up to there. A backup that takes over cannot know which responses
-    /// were given, and gives them again; clients drop what they have got already.
+    /// Sends the outstanding responses to the first `count` inputs.
+    ///
+    /// A backup that takes over cannot know which responses the primary has sent, so it sends all
+    /// of them; clients discard duplicates.
     fn respond(&mut self, count: usize, io: &mut Io<Machine>) {
         for at in self.answered..count {
             let request = self.inputs[at].request;

@@ -1,107 +1,118 @@
-//! Frangipani (Thekkath, Mann and Lee, 1997): file servers that share one disk, and cache what they
-//! have locked.
+//! Frangipani (Thekkath, Mann and Lee, 1997): file servers that share one disk, and cache the files
+//! that they have locked.
 //!
-//! n1 is the shared disk, with the lock. The other servers do what clients ask in their caches.
-//! Before it may read or write, a server needs the lock. It keeps it until another one wants it:
-//! then it first writes back what it has changed. (Here one lock protects all files; Frangipani has
-//! many.)
+//! n1 is the shared disk and the lock service. The other servers execute client requests in their
+//! caches. A server needs the lock to read or write. It keeps the lock until another server
+//! requests it, and writes back its changes when it releases the lock. (Here one lock protects all
+//! files; Frangipani has many.)
 //!
-//! What a client was told must survive its server. So each server has a log on the shared disk, and
-//! answers when the change is there. All locks depend on a lease. When a server has been silent for
-//! that time, n1 plays back its log, and only then gives its lock away. Changes are numbered: what
-//! was written back long ago must not be done again.
+//! An acknowledged write must survive the crash of its server. So each server has a write-ahead log
+//! on the shared disk, and acknowledges a change only when it is logged. All locks depend on a
+//! lease. When a server's lease expires, n1 replays that server's log, and only then grants the
+//! lock to another server. Changes have version numbers, so that the replay skips those that were
+//! already written back.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Entry, Part, View};
 
-/// A server gives up the lock, and keeps the changes in its cache.
+/// Mistake: a server releases the lock without writing back the changes in its cache.
 pub const NO_WRITE_BACK: Mistake =
     Mistake { name: "no-write-back", about: "give up a lock, not the changes" };
-/// The lock of a dead server is given away, and nobody looks at its log.
+/// Mistake: the lock of a crashed server is granted to another without replaying the crashed
+/// server's log.
 pub const NO_RECOVERY: Mistake =
     Mistake { name: "no-recovery", about: "ignore the log of the dead" };
-/// All that is in a log is done again, though others have changed it since.
+/// Mistake: recovery replays every change in a log, even changes that other servers have since
+/// overwritten.
 pub const REPLAY_ALL: Mistake = Mistake { name: "replay-all", about: "replay old changes, too" };
-/// A server trusts its cache, however long it has heard nothing.
+/// Mistake: a server keeps using its lock and its cache after its lease has expired.
 pub const NO_LEASE: Mistake =
     Mistake { name: "no-lease", about: "trust the cache without a lease" };
 
 const DISK: Id = Id(0);
 
-/// All files after so many changes.
+/// The contents of all files, with a version that counts the changes.
 #[derive(Clone, Default, Debug)]
 pub struct Files {
     version: u64,
     values: BTreeMap<char, u32>,
 }
 
-/// A change: the version that it leads to, and what is written.
+/// One write to a file: the resulting version, the key and the value.
 type Change = (u64, char, u32);
 
-/// What servers say to each other. The first number is that of the sender's session: servers begin
-/// a new one when they have lost their memory or their lease.
+/// A message between a file server and the shared disk.
+///
+/// Except in `Revoke`, the first field is the file server's session. A file server starts a new
+/// session when it restarts or loses its lease.
 #[derive(Clone, Debug)]
 pub enum Message {
-    /// “I live, at that time, and perhaps want the lock.”
+    /// A file server's lease renewal: the session, the send time, and whether the server requests
+    /// the lock.
     Renew(u64, u64, bool),
-    /// In response to what was sent at that time: “the lease goes on”.
+    /// The response to `Renew`: the session, and the request's send time, from which the lease is
+    /// counted.
     Renewed(u64, u64),
-    /// “You have the lock, as the so many-th, and these are the files.”
+    /// A grant of the lock: the session, the sequence number of the grant, and the current files.
     Grant(u64, u64, Files),
-    /// “Another one wants the lock that you got as the so many-th.”
+    /// A request to release the lock that was granted with this sequence number, because another
+    /// server is waiting.
     Revoke(u64),
-    /// “Here it is, and what I have changed.”
+    /// A release of the lock: the session, the sequence number of the grant, and the files to write
+    /// back.
     Release(u64, u64, Option<Files>),
-    /// “Write this to my log.”
+    /// A request to append a change to the sender's log on the shared disk.
     Log(u64, Change),
-    /// “It is there.”
+    /// The response to `Log`: the session, and the version of the logged change.
     Logged(u64, u64),
 }
 
-/// What is on the shared disk.
+/// The persistent state of the shared disk: the files, the servers' logs, and the lock.
 #[derive(Clone, Default, Debug)]
 pub struct Shared {
     files: Files,
-    /// The session of each server, and its log.
+    /// The current session and the write-ahead log of each file server.
     logs: BTreeMap<Id, (u64, Vec<Change>)>,
-    /// The server that has the lock, and how often it was given.
+    /// The server that holds the lock.
     holder: Option<Id>,
+    /// The number of grants so far, which is the sequence number of the latest one.
     grants: u64,
 }
 
-/// A server.
+/// A server of this protocol: the shared disk or a file server.
 pub enum Machine {
-    /// n1.
+    /// The shared disk, n1.
     Disk(Disk),
-    /// All others.
+    /// A file server: any server other than n1.
     Cache(Cache),
 }
 
-/// The shared disk, with the lock.
+/// The state of the shared disk, which is also the lock service.
 #[derive(Default)]
 pub struct Disk {
     shared: Shared,
-    /// When the lease of each server ends.
+    /// The expiry time of each file server's lease.
     until_us: BTreeMap<Id, u64>,
     waiting: BTreeSet<Id>,
 }
 
-/// A file server.
+/// The state of a file server: its lease, its lock and its cached files.
 #[derive(Default)]
 pub struct Cache {
     session: u64,
     lease_us: u64,
-    /// The lock that it has, by its number.
+    /// The sequence number of the grant, while this server holds the lock.
     lock: Option<u64>,
-    /// The last one that it has given up.
+    /// The highest sequence number of a grant that this server has released.
     released: u64,
     is_revoked: bool,
     files: Files,
-    /// The version that was in the files when it got them.
+    /// The version of the files when the lock was last granted or released. Later changes are not
+    /// yet written back.
     clean: u64,
-    /// What clients want. The first one may be on its way to the log.
+    /// The queued client requests. The first may be a write that is being logged.
     waiting: VecDeque<Request>,
     change: Option<Change>,
 }
@@ -112,7 +123,7 @@ impl Server for Machine {
 
     fn start(shared: Shared, io: &mut Io<Machine>) -> Machine {
         if io.me() == DISK {
-            // They may have renewed their leases until a moment ago.
+            // The file servers may have renewed their leases just before the crash.
             let until_us = io.now_us() + io.times().timeout_us;
             let until_us = shared.logs.keys().map(|id| (*id, until_us)).collect();
             io.wait_us(io.times().heartbeat_us);
@@ -244,7 +255,8 @@ impl Disk {
         }
     }
 
-    /// Gives the lock to one that waits, or asks for it.
+    /// Grants the lock to the waiting server with the lowest id, or sends `Revoke` if another
+    /// server holds the lock.
     fn grant(&mut self, io: &mut Io<Machine>) {
         let Some(&next) = self.waiting.first() else { return };
         match self.shared.holder {
@@ -252,7 +264,7 @@ impl Disk {
                 io.send(holder, Message::Revoke(self.shared.grants));
                 return;
             }
-            // The response was lost.
+            // The waiting server is already the holder, so the grant was lost and is sent again.
             Some(_) => {}
             None => {
                 self.shared.holder = Some(next);
@@ -263,7 +275,7 @@ impl Disk {
         self.waiting.remove(&next);
         let session = self.shared.logs.get(&next).map_or(0, |(session, _)| *session);
         io.send(next, Message::Grant(session, self.shared.grants, self.shared.files.clone()));
-        // The one after it has to wait until it asks again.
+        // Other waiting servers are considered at the next renewal or timer.
     }
 
     fn end_leases(&mut self, io: &mut Io<Machine>) {
@@ -276,7 +288,7 @@ impl Disk {
             .collect();
         for id in over {
             self.end_session(id, io);
-            // Nothing that was sent in this session counts any more.
+            // Invalidate the session, so that its messages that are still in flight are ignored.
             if let Some((session, _)) = self.shared.logs.get_mut(&id) {
                 *session += 1;
             }
@@ -286,7 +298,8 @@ impl Disk {
         io.wait_us(io.times().heartbeat_us);
     }
 
-    /// A server has lost its memory, or its lease. What it has told its clients is in its log.
+    /// Recovers from a file server's restart or lease expiry: replays its log, which contains every
+    /// write that it has acknowledged, and frees its lock.
     fn end_session(&mut self, id: Id, io: &mut Io<Machine>) {
         self.until_us.remove(&id);
         self.waiting.remove(&id);
@@ -314,12 +327,14 @@ impl Disk {
 }
 
 impl Cache {
-    /// Without a lease, what it has in memory may be old.
+    /// Drops the lock and the cache, and starts a new session, if the lease has expired: the cache
+    /// may then be stale.
     fn look(&mut self, io: &mut Io<Machine>) {
         let now_us = io.now_us();
         if now_us >= self.lease_us && self.lease_us > 0 && !io.makes(NO_LEASE) {
             io.tell("log", format!("{} has no lease any more, and drops its cache", io.me()));
-            // Of a change that is on its way to the log nobody knows whether it gets there.
+            // The outcome of a change that is being logged is unknown, so its client gets no
+            // response.
             if self.change.is_some() {
                 self.waiting.pop_front();
             }
@@ -328,11 +343,12 @@ impl Cache {
         }
     }
 
-    /// Says that it lives, and what it waits for.
+    /// Sends a lease renewal, which also requests the lock if it is needed, and resends any change
+    /// that is not yet logged.
     fn renew(&mut self, io: &mut Io<Machine>) {
         let now_us = io.now_us();
         let wants = self.lock.is_none() && !self.waiting.is_empty();
-        // Perhaps n1 has ended a session that never got a lease.
+        // The shared disk may have ended this session although no lease for it ever arrived.
         if self.lease_us == 0 && now_us >= self.session + io.times().timeout_us {
             self.session = now_us;
         }
@@ -356,7 +372,7 @@ impl Cache {
                 self.wait(io);
                 self.work(io);
             }
-            // Without a lease, or if it has given this one up already, the lock is not for it.
+            // A grant is ignored if the server has no lease, or has already released that grant.
             Message::Grant(session, number, files)
                 if session == self.session
                     && number > self.released
@@ -395,7 +411,8 @@ impl Cache {
         io.send(DISK, Message::Release(self.session, number, files));
     }
 
-    /// Does what clients want, as long as it may.
+    /// Executes queued requests until one has to wait for the lock or for the log. Releases a
+    /// revoked lock between requests.
     fn work(&mut self, io: &mut Io<Machine>) {
         while self.change.is_none() {
             if let Some(number) = self.lock.filter(|_| self.is_revoked) {

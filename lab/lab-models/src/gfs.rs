@@ -1,15 +1,16 @@
 //! The Google File System (Ghemawat, Gobioff and Leung, 2003): one chunk of a file, to which many
 //! clients append.
 //!
-//! n1 is the master. It gives a lease to one of the replicas, the primary, which orders all
-//! records: the others write them in its order. A record is done when all replicas have it. The
-//! master drops a replica that is silent, and gives the chunk a new version. A replica that comes
-//! back with an older version is stale, and is read no more.
+//! n1 is the master. It grants a lease to one of the replicas, the primary, which orders all
+//! records; the other replicas store them in that order. A record is committed when all replicas
+//! have it. The master removes a replica that times out, and increments the chunk's version. A
+//! replica that returns with an older version is stale, and serves no more reads.
 //!
-//! A client that gets no response appends its record again, so a record is there at least once.
-//! Readers ignore the copies: each record has a number. The server that is asked does here what is
-//! done by the client's library. (In GFS, what has failed can be read on some replicas. Here a new
-//! primary first gives its copy to all others, and all reads go to it.)
+//! A client that gets no response appends its record again, so a record is stored at least once.
+//! Each record has a unique number, by which readers filter out duplicates. In this model, the
+//! server that receives a request plays the part of the client library. (In GFS, a failed append
+//! may be visible on some replicas. Here a new primary first copies its records to all other
+//! replicas, and all reads go to the primary.)
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,59 +18,63 @@ use crate::log::{Logged, entries, respond_after};
 use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
-/// A replica is read whatever its version is.
+/// Mistake: a replica serves reads locally, even if its chunk version is stale.
 pub const READ_STALE: Mistake = Mistake { name: "read-stale", about: "read at stale replicas" };
-/// A reader takes a second copy for a new record.
+/// Mistake: readers do not filter out duplicate records.
 pub const NO_FILTER: Mistake = Mistake { name: "no-filter", about: "take copies for new records" };
-/// A primary that can no longer renew its lease goes on.
+/// Mistake: the primary keeps serving reads after its lease has expired.
 pub const NO_LEASE: Mistake = Mistake { name: "no-lease", about: "lead on when the lease is over" };
 
 const MASTER: Id = Id(0);
 
-/// The version of the chunk, and its replicas. The first of them is the primary.
+/// The master's metadata for the chunk: its version and its replicas. The first replica is the
+/// primary.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Chunk {
     version: u64,
     replicas: Vec<Id>,
 }
 
-/// What servers say to each other. Times are those of the question.
+/// A message of the GFS model.
 #[derive(Clone, Debug)]
 pub enum Message {
-    /// To the master: “I live”.
+    /// A replica's heartbeat to the master, with its send time.
     Report(u64),
-    /// “These are the replicas, and their lease goes on.”
+    /// The master's response to `Report`: the chunk's metadata, and the report's send time, from
+    /// which the lease is counted.
     Lease(Chunk, u64),
-    /// The primary: “these are the records of this version”, and how many are done.
+    /// The primary's update to a replica: the chunk version, all records, and the number of
+    /// committed records.
     Write(u64, Vec<Logged>, usize),
-    /// “I have so many.”
+    /// A replica's response to `Write`: the chunk version, and the number of records that it has.
     Written(u64, usize),
-    /// A client's library: “append this record”, or “read this”.
+    /// An append or a read, from the client library to the primary.
     Ask(Request),
-    /// “All replicas have it.”
+    /// The primary's response to an append: all replicas have the record.
     Appended(Request),
 }
 
-/// What is on a disk: the master has the chunk's replicas, and a replica its copy, with its
-/// version.
+/// The persistent state of a server: the chunk's metadata on the master; the chunk version and the
+/// records on a replica.
 type Disk = (Chunk, u64, Vec<Logged>);
 
-/// A server.
+/// A server of the GFS model: the master (n1), or a replica that also acts as the client library.
 pub struct Machine {
     me: Id,
     chunk: Chunk,
-    /// The version of the records.
+    /// The chunk version to which `records` belong.
     version: u64,
     records: Vec<Logged>,
     settled: usize,
     lease_us: u64,
-    /// The master: when it has last heard each of the others.
+    /// On the master, the time of the last heartbeat from each other server.
     heard_us: BTreeMap<Id, u64>,
-    /// The primary: how many records each replica has.
+    /// On the primary, the number of records that each replica has.
     have: BTreeMap<Id, usize>,
-    /// The primary: what is answered when so many records are done, and to whom.
+    /// On the primary, the pending requests: the number of records that must be committed first,
+    /// the server that sent the request, and the request.
     owed: Vec<(usize, Id, Request)>,
-    /// The library: what it wants to have appended, and since when.
+    /// In the client library, the unacknowledged appends and the time at which each was last sent.
     wanted: BTreeMap<Request, u64>,
 }
 
@@ -102,7 +107,7 @@ impl Server for Machine {
             return self.drop_silent(io);
         }
         io.send(MASTER, Message::Report(io.now_us()));
-        // Without others, its records are done when they are on its disk.
+        // A primary without other replicas receives no `Written`, so it commits its records here.
         self.settle(io);
         self.write_all(io);
         let now_us = io.now_us();
@@ -138,7 +143,7 @@ impl Server for Machine {
             Message::Write(version, records, settled)
                 if version == self.chunk.version && self.primary() == Some(from) =>
             {
-                // What only this replica has is dropped when a new version begins.
+                // A new version discards the records that only this replica has.
                 if version > self.version || records.len() > self.records.len() {
                     (self.version, self.records) = (version, records);
                     io.write((Chunk::default(), version, self.records.clone()));
@@ -228,7 +233,7 @@ impl Machine {
     fn drop_silent(&mut self, io: &mut Io<Machine>) {
         let is_alive = |id: &Id| io.now_us() <= self.heard_us[id] + io.times().timeout_us;
         let alive: Vec<Id> = self.chunk.replicas.iter().copied().filter(is_alive).collect();
-        // The last replica is never dropped: nobody else has everything.
+        // The last replicas are never removed, because no other server has all records.
         if !alive.is_empty() && alive.len() < self.chunk.replicas.len() {
             self.chunk = Chunk { version: self.chunk.version + 1, replicas: alive };
             let version = self.chunk.version;
@@ -243,7 +248,8 @@ impl Machine {
 
     // ---- The primary ----------------------------------------------------------------------------
 
-    /// It has heard of other replicas.
+    /// Resets the replication state after the chunk's metadata has changed. The primary then copies
+    /// its records to the other replicas under the new version.
     fn begin(&mut self, io: &mut Io<Machine>) {
         self.have.clear();
         self.owed.clear();
@@ -274,7 +280,8 @@ impl Machine {
         self.write_all(io);
     }
 
-    /// What all replicas have is done.
+    /// On the primary, commits the records that all replicas have, and responds to the requests
+    /// that were waiting for them.
     fn settle(&mut self, io: &mut Io<Machine>) {
         if self.primary() != Some(self.me) {
             return;
@@ -286,7 +293,8 @@ impl Machine {
         let (due, owed) = self.owed.iter().partition(|(length, ..)| *length <= settled);
         self.owed = owed;
         for (_, to, request) in due {
-            // Without its lease it may have been replaced, and others have written since.
+            // A primary without a lease may have been replaced, and would miss its successor's
+            // writes.
             if request.value.is_none() && (io.now_us() < self.lease_us || io.makes(NO_LEASE)) {
                 io.respond(request, self.respond(request, settled, io));
             } else if request.value.is_some() && to == self.me {
@@ -313,7 +321,8 @@ impl Machine {
         }
     }
 
-    /// What so many records say. Each counts where it is first.
+    /// Computes the response to a read from the first `length` records. Of duplicate records, only
+    /// the first counts.
     fn respond(&self, request: Request, length: usize, io: &Io<Machine>) -> ClientResponse {
         let mut known = BTreeSet::new();
         let is_new = |record: &Logged| known.insert(record.request) || io.makes(NO_FILTER);

@@ -1,47 +1,49 @@
 //! Leases from one issuer (Gray and Cheriton, 1989), with clocks that drift.
 //!
-//! n1 gives a lease to one of the others, for a time. While it runs, nobody else gets it. If the
-//! holder dies, n1 waits until the time is over. Nobody has to be told that it is: both look at
-//! their own clocks, which do not agree. So the holder stops a little earlier, by as much as its
-//! clock may be slow, and counts from when it asked, not from when it was answered.
+//! n1 grants a time-limited lease to one of the other servers, and to no other until the lease
+//! expires. If the holder crashes, n1 waits for the expiry. No message announces the expiry: the
+//! issuer and the holder each use their own clock, and the clocks disagree. So the holder stops
+//! early, by as much as its clock may be slow, and counts the lease from its request, not from the
+//! response.
 //!
-//! In practice the issuer is a group that runs Raft, such as Tenure. This one writes to its disk
-//! who has the lease.
+//! In practice the issuer is a Raft cluster such as Tenure. Here it is one server, which persists
+//! the current lease on its disk.
 
 use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
-/// The holder uses the lease to the last moment by its own clock.
+/// Mistake: the holder uses the lease for its full duration, with no margin for clock drift.
 pub const NO_MARGIN: Mistake = Mistake { name: "no-margin", about: "trust one's own clock" };
-/// The time of the lease begins for its holder when it hears of it, and for the issuer before.
+/// Mistake: the holder counts the lease from the arrival of the response, which is later than the
+/// issuer starts counting.
 pub const FROM_RESPONSE: Mistake =
     Mistake { name: "from-answer", about: "count from the response" };
-/// The issuer has forgotten in a crash that somebody has the lease.
+/// Mistake: the issuer does not persist the lease, and so forgets it in a crash.
 pub const FORGETFUL: Mistake = Mistake { name: "forgetful", about: "forget in a crash who has it" };
 
 const ISSUER: Id = Id(0);
-/// A clock is at most so much faster or slower than that of the issuer, in percent.
+/// The maximum drift of a clock relative to the issuer's, in percent.
 const MAX_DRIFT: u64 = 20;
-/// The holder of the lease, and until when it has it.
+/// The holder of the lease and the expiry time, if a lease has been granted.
 type Lease = Option<(Id, u64)>;
 
-/// What servers say to each other.
+/// A message between the issuer and a server that wants the lease.
 #[derive(Clone, Copy, Debug)]
 pub enum Message {
-    /// “I want the lease, or want to keep it”, at that time by the sender's clock.
+    /// A request to acquire or renew the lease, with the send time on the sender's clock.
     Ask(u64),
-    /// “You have it”, in response to what was asked at that time.
+    /// The response that grants the lease, with the send time of the request.
     Granted(u64),
-    /// “This one has it.”
+    /// The response that refuses the lease, with the current holder.
     Taken(Id),
 }
 
-/// A server: n1 issues the lease, and all others want it.
+/// A server of the lease protocol: n1 is the issuer, and all others compete for the lease.
 pub struct Member {
     me: Id,
-    /// The issuer: who has the lease.
+    /// On the issuer, the most recently granted lease.
     lease: Lease,
-    /// The others: until when they may use it, by their own clock.
+    /// On the other servers, the time on their own clock until which they may use the lease.
     until_us: u64,
     holds: bool,
 }
@@ -98,7 +100,8 @@ impl Server for Member {
         }
     }
 
-    /// Only the holder does what clients want. There is nothing to read.
+    /// Acknowledges a write if this server holds the lease, and refuses all other requests. The
+    /// model stores no data to read.
     fn on_request(&mut self, request: Request, io: &mut Io<Member>) {
         self.look(io);
         let accepts = self.holds && request.value.is_some();
@@ -128,8 +131,8 @@ impl Server for Member {
 }
 
 impl Member {
-    /// How fast its clock runs, in percent: that of n1 is right, that of n2 too fast, and that of
-    /// n3 too slow.
+    /// Returns the rate of this server's clock, in percent: n1's clock is correct, n2's is fast,
+    /// and n3's is slow.
     fn rate(&self) -> u64 {
         [100, 100 + MAX_DRIFT, 100 - MAX_DRIFT][self.me.0 % 3]
     }
@@ -138,7 +141,7 @@ impl Member {
         io.now_us() * self.rate() / 100
     }
 
-    /// Whether it still has the lease, by its own clock.
+    /// Updates `holds` from this server's own clock, and reports the expiry of its lease.
     fn look(&mut self, io: &mut Io<Member>) {
         let holds = self.clock_us(io) < self.until_us;
         if std::mem::replace(&mut self.holds, holds) && !holds {
@@ -146,13 +149,13 @@ impl Member {
         }
     }
 
-    /// Until it asks again, or until its lease is over.
+    /// Sets the timer for the next request, or for the expiry of the lease if that is earlier.
     fn wait(&self, io: &mut Io<Member>) {
         let left_us = self.until_us.saturating_sub(self.clock_us(io));
         let heartbeat_us = io.times().heartbeat_us;
         let wait_us = if self.holds { heartbeat_us.min(left_us) } else { heartbeat_us };
-        // A slow clock also makes it wait for longer. Rounded up, or it would wake up a moment too
-        // early.
+        // Converts from this server's clock to simulated time, rounding up so that the timer does
+        // not expire too early.
         io.wait_us(wait_us * 100 / self.rate() + 1);
     }
 }
