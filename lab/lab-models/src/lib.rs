@@ -1,21 +1,24 @@
-//! The protocols that are taught beside Raft, as small state machines, with the mistakes that they
-//! are known for.
+//! Small models of the protocols that are taught alongside Raft, each with well-known mistakes that
+//! can be enabled.
 //!
-//! These are models to learn from, not what Tenure runs. Each is one file, written to be read
-//! beside its source: a [`Server`] that is told of messages, of its timer and of requests, and that
-//! sends, writes and answers. All are played on one simulated network (`network.rs`), with the same
-//! faults, and checked by the same rules (`checker.rs`): one leader at a time, nothing acknowledged
-//! is lost, all or nothing, one order for all. The laboratory shows their runs beside those of
+//! The models are for teaching; Tenure does not run them. Each is one file, meant to be read
+//! alongside its paper. It implements a [`Server`]: a state machine that handles messages, its
+//! timer and client requests, and that sends messages, writes to its disk and responds to clients.
+//! All models run on the same simulated network (`network.rs`), with the same faults, and are
+//! checked against the same rules (`checker.rs`): “one leader at a time”, “nothing acknowledged is
+//! lost”, “all or nothing” and “one order for all”. The laboratory shows their runs beside those of
 //! Raft.
 //!
-//! What this crate does not know: Raft, sockets, threads, real time.
+//! This crate does not depend on Raft, and uses no sockets, threads or real time.
 //!
 //! ```
 //! use tenure_lab_models::{Act, Id, Plan, Protocol, bully};
 //!
-//! // Of seven servers, two are separated from the others.
+//! // Two of seven servers are partitioned from the others.
 //! let side = [5, 6];
-//! let links = side.into_iter().flat_map(|one| (0..5).flat_map(move |other| [(Id(one), Id(other)), (Id(other), Id(one))]));
+//! let links = side.into_iter().flat_map(|one| {
+//!     (0..5).flat_map(move |other| [(Id(one), Id(other)), (Id(other), Id(one))])
+//! });
 //! let mut plan = Plan::usual(7, 1_000);
 //! plan.acts = vec![(300_000, Act::Cut(links.collect()))];
 //! assert_eq!(Protocol::Bully.play(&plan).verdict, None);
@@ -60,41 +63,42 @@ pub use view::{Entry, Part, View};
 
 use network::Network;
 
-/// All protocols.
+/// A protocol that has a model in this crate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Protocol {
-    /// See [`bully`].
+    /// The bully algorithm; see [`bully`].
     Bully,
-    /// See [`zab`].
+    /// Leader election and replication as in ZAB; see [`zab`].
     Zab,
-    /// See [`paxos`].
+    /// Single-decree Paxos; see [`paxos`].
     Paxos,
-    /// See [`viewstamped`].
+    /// Viewstamped Replication; see [`viewstamped`].
     Viewstamped,
-    /// See [`arbiter`].
+    /// Primary-backup replication with a single arbiter; see [`arbiter`].
     Arbiter,
-    /// See [`fault_tolerant_vm`].
+    /// Primary-backup replication as in VMware FT; see [`fault_tolerant_vm`].
     FaultTolerantVm,
-    /// See [`chain`].
+    /// Chain replication; see [`chain`].
     Chain,
-    /// Chain replication with reads at all servers.
+    /// CRAQ, which is chain replication with reads at all servers; see [`chain`].
     Craq,
-    /// See [`leases`].
+    /// Leases with drifting clocks; see [`leases`].
     Leases,
-    /// See [`frangipani`].
+    /// Frangipani's locks, caches and logs; see [`frangipani`].
     Frangipani,
-    /// See [`gfs`].
+    /// Record append in the Google File System; see [`gfs`].
     Gfs,
-    /// See [`two_phase`].
+    /// Two-phase commit; see [`two_phase`].
     TwoPhase,
-    /// See [`paxos_commit`].
+    /// Two-phase commit with replicated coordinators; see [`paxos_commit`].
     PaxosCommit,
-    /// See [`quorums`].
+    /// Leaderless read and write quorums; see [`quorums`].
     Quorums,
 }
 
 impl Protocol {
-    /// Plays it. The same plan always gives the same run.
+    /// Runs this protocol's model according to `plan`, and returns the trace. The same plan always
+    /// gives the same trace.
     pub fn play(self, plan: &Plan) -> Trace {
         match self {
             Protocol::Bully => Network::<bully::Bully>::play(plan),
@@ -114,7 +118,7 @@ impl Protocol {
         }
     }
 
-    /// The mistakes that can be switched on.
+    /// Returns the mistakes that can be enabled for this protocol.
     pub fn mistakes(self) -> &'static [Mistake] {
         match self {
             Protocol::Bully => &[bully::ANY_WINNER, bully::STUBBORN, bully::FORGETFUL],
@@ -145,8 +149,8 @@ impl Protocol {
         }
     }
 
-    /// What stands before the number that colours a server; nothing if the number means nothing to
-    /// people.
+    /// Returns the prefix with which the page displays [`View::term`], such as `"view "`. Empty if
+    /// the number only selects a colour.
     pub fn term_name(self) -> &'static str {
         match self {
             Protocol::Bully => "under n",

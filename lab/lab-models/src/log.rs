@@ -3,16 +3,16 @@
 use crate::server::{ClientResponse, Request};
 use crate::view::Entry;
 
-/// A request in a log, and the term, epoch or view in which it got there.
+/// A log entry: a client request, and the term, epoch or view in which it was appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Logged {
-    /// The term, epoch or view.
+    /// The term, epoch or view in which the entry was appended.
     pub term: u64,
-    /// What a client asked.
+    /// The client request.
     pub request: Request,
 }
 
-/// A log as it can be seen.
+/// Converts a log to the entries that the page displays.
 pub(crate) fn entries(log: &[Logged]) -> Vec<Entry> {
     let text = |request: Request| match request.value {
         Some(value) => format!("{}={value}", request.key),
@@ -21,7 +21,7 @@ pub(crate) fn entries(log: &[Logged]) -> Vec<Entry> {
     log.iter().map(|logged| Entry { term: logged.term, text: text(logged.request) }).collect()
 }
 
-/// What a client is told whose request is executed after all of this log.
+/// Returns the response to `request` if it is executed after all entries of `log`.
 pub(crate) fn respond_after(log: &[Logged], request: Request) -> ClientResponse {
     if request.value.is_some() {
         return ClientResponse::Done;

@@ -1,8 +1,8 @@
-//! The one network on which all protocols are played, with its machines, disks and clients.
+//! The simulated network on which all models run, with its machines, disks and clients.
 //!
-//! A run is a function of its [`Plan`]: there is no clock, no thread and no order but that of the
-//! event queue. Messages take some time and may be lost. A crash takes a server's memory, and a
-//! loss of power also what its disk was still writing.
+//! A run is a pure function of its [`Plan`]: there are no real clocks or threads, and the event
+//! queue alone orders the events. Messages are delayed and may be lost. A crash loses a server's
+//! memory, and a power failure also loses its unsynced writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,32 +12,33 @@ use crate::server::{ClientResponse, Done, Id, Io, Mistake, Request, Server, Time
 use crate::trace::{Asked, Flight, Health, Moment, Seen, Trace};
 use crate::view::{Part, View};
 
-/// The way from a client to a server, and back.
+/// The one-way delay between a client and a server, in microseconds.
 const CLIENT_US: u64 = 1_000;
-/// A run ends after so many events, whatever its length.
+/// The maximum number of events in a run. A run that reaches it ends early.
 const MAX_EVENTS: usize = 200_000;
 
-/// Everything that determines a run.
+/// The parameters of a run, which determine it completely.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The number of servers.
     pub servers: usize,
-    /// How long the run is.
+    /// The length of the run, in simulated microseconds.
     pub length_us: u64,
-    /// The source of all random numbers.
+    /// The seed of all random numbers.
     pub seed: u64,
-    /// How long things take.
+    /// The delays and timeouts.
     pub times: Times,
-    /// How many messages get lost, in percent.
+    /// The percentage of messages that are lost.
     pub loss: u64,
-    /// The mistakes that are switched on.
+    /// The enabled mistakes.
     pub mistakes: Vec<Mistake>,
-    /// What happens to the servers, and what clients ask: when, and what.
+    /// The faults and client requests, each with its time in microseconds.
     pub acts: Vec<(u64, Act)>,
 }
 
 impl Plan {
-    /// Nothing but time passes, as fast as in the scenes of the laboratory.
+    /// Returns a plan without faults, requests or mistakes, with the default timings of the
+    /// laboratory's scenes.
     pub fn usual(servers: usize, length_ms: u64) -> Plan {
         let times = Times {
             delay_us: 10_000,
@@ -52,34 +53,34 @@ impl Plan {
     }
 }
 
-/// Something that is done to the servers.
+/// An intervention in a run, such as a fault, a repair or a client request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Act {
-    /// A process dies.
+    /// Crashes a server's process. Its writes still reach the disk.
     Crash(Id),
-    /// A machine loses power, and with it what its disk was still writing.
+    /// Cuts the power of a server's machine, which also loses its unsynced writes.
     Power(Id),
-    /// A process starts again.
+    /// Restarts a crashed server.
     Start(Id),
-    /// A process does nothing until it is resumed.
+    /// Pauses a server's process until it is resumed.
     Pause(Id),
-    /// A paused process goes on.
+    /// Resumes a paused server.
     Resume(Id),
-    /// A server's timer runs out now.
+    /// Makes a server's timer expire now. Has no effect on a leader.
     EndTimer(Id),
-    /// Messages from the one no longer get to the other.
+    /// Cuts these directed links, each given as sender and receiver.
     Cut(Vec<(Id, Id)>),
-    /// They do again.
+    /// Restores these directed links, each given as sender and receiver.
     Heal(Vec<(Id, Id)>),
-    /// A client asks a server to write a key.
+    /// Sends a client's write of this key to a server.
     Put(Id, char),
-    /// A client asks a server to read a key.
+    /// Sends a client's read of this key to a server.
     Get(Id, char),
-    /// From now on all random numbers come from this seed: the run takes another course.
+    /// Draws all further random numbers from this seed, so that the run continues differently.
     Reseed(u64),
 }
 
-/// What will happen.
+/// An event in the simulation's queue.
 enum Event<S: Server> {
     Act(Act),
     Arrives {
@@ -91,13 +92,15 @@ enum Event<S: Server> {
         to: Id,
         request: Request,
     },
-    /// A timer that was set in this life of the server, as its so many-th.
+    /// A server's timer expires. The event is ignored if the server has since crashed (`life`) or
+    /// set its timer again (`count`).
     TimerEnds {
         of: Id,
         life: u32,
         count: u32,
     },
-    /// The disk has written, and what had to wait for it goes out.
+    /// The disk has completed the writes up to a step, so that step's messages and responses are
+    /// sent.
     Written {
         of: Id,
         life: u32,
@@ -111,39 +114,40 @@ enum Event<S: Server> {
     },
 }
 
-/// What is on a disk, and how many entries of the server's log that is.
+/// The content of a disk, and the length of the server's log when that content was written.
 #[derive(Clone, Default)]
 struct Kept<D> {
     content: D,
     entries: usize,
 }
 
-/// A machine with its disk, and the server on it.
+/// A simulated machine: its disk, and the server process if that is running.
 struct Machine<S: Server> {
     server: Option<S>,
     io: Io<S>,
-    /// What survives a loss of power.
+    /// The synced content of the disk, which survives a power failure.
     disk: Kept<S::Disk>,
-    /// What the process has written. The disk may not have it yet.
+    /// The content that the process wrote last, which may not be synced yet.
     written: Kept<S::Disk>,
-    /// When the disk will have written everything.
+    /// The time at which all writes so far will be synced.
     disk_ready_us: u64,
-    /// Counts the starts of the process: what belongs to an earlier one is dropped.
+    /// The incarnation number, incremented at each start and crash. Timers and disk completions of
+    /// earlier incarnations are dropped.
     life: u32,
     timers: u32,
-    /// What has come in since the process was paused.
+    /// The events that have arrived since the process was paused; `None` if it is not paused.
     held: Option<Vec<Event<S>>>,
     seen: Seen,
-    /// Whether something has happened to it since it was last looked at.
+    /// Whether the machine may have changed since its state was last recorded.
     is_touched: bool,
 }
 
-/// The machines and what is on its way between them.
+/// The simulator for one protocol: the machines, the event queue, the checker and the trace.
 pub(crate) struct Network<S: Server> {
     plan: Plan,
     now_us: u64,
     machines: Vec<Machine<S>>,
-    /// By time, and then in the order in which they were planned.
+    /// The pending events, ordered by time and then by the order in which they were scheduled.
     events: BTreeMap<(u64, u64), Event<S>>,
     planned: u64,
     cuts: BTreeSet<(Id, Id)>,
@@ -154,7 +158,7 @@ pub(crate) struct Network<S: Server> {
 }
 
 impl<S: Server> Network<S> {
-    /// Plays a plan.
+    /// Runs `plan` to its end, and returns the trace.
     pub(crate) fn play(plan: &Plan) -> Trace {
         let mut network = Network::<S>::new(plan.clone());
         for machine in 0..plan.servers {
@@ -220,7 +224,7 @@ impl<S: Server> Network<S> {
         self.events.insert((at_us, self.planned), event);
     }
 
-    // ---- What happens ---------------------------------------------------------------------------
+    // ---- Events ---------------------------------------------------------------------------------
 
     fn on_event(&mut self, event: Event<S>) {
         match event {
@@ -244,7 +248,8 @@ impl<S: Server> Network<S> {
         }
     }
 
-    /// Lets a server take a step, if it runs.
+    /// Delivers a message, request or timer event to a server. The event is held if the server is
+    /// paused, and dropped if it is down.
     fn bring(&mut self, to: Id, event: Event<S>) {
         if let Some(held) = &mut self.machines[to.0].held {
             held.push(event);
@@ -287,10 +292,11 @@ impl<S: Server> Network<S> {
                         format!("{id} goes on as if nothing had happened"),
                     );
                 }
-                // Its timer has run out as well: it sees that before anybody sees it.
+                // The held events, including an expired timer, are handled before the checker sees
+                // the server again.
                 held.into_iter().flatten().for_each(|event| self.on_event(event));
             }
-            // A leader waits for nobody.
+            // A leader has no election timer.
             Act::EndTimer(id) if self.machines[id.0].seen.view.part != Part::Leads => {
                 let Machine { life, timers: count, .. } = self.machines[id.0];
                 self.tell(Some(id), "vote", format!("{id} has waited long enough"));
@@ -332,7 +338,7 @@ impl<S: Server> Network<S> {
         if power {
             machine.written = machine.disk.clone();
         } else {
-            // The operating system still writes what the process has given it.
+            // The operating system still completes the writes of a crashed process.
             machine.disk = machine.written.clone();
         }
         machine.life += 1;
@@ -343,7 +349,7 @@ impl<S: Server> Network<S> {
         );
     }
 
-    // ---- What a server does ---------------------------------------------------------------------
+    // ---- A server's effects ---------------------------------------------------------------------
 
     fn after_step(&mut self, id: Id) {
         let now_us = self.now_us;
@@ -353,8 +359,7 @@ impl<S: Server> Network<S> {
         let life = machine.life;
         if let Some(time_us) = done.timer_us {
             machine.timers += 1;
-            // Only those that wait for something are worth watching, not those that count their
-            // heartbeats.
+            // The page shows timeouts, but not routine heartbeat timers.
             let is_routine = time_us == self.plan.times.heartbeat_us;
             machine.seen.timer = if is_routine { (0, 0) } else { (now_us, now_us + time_us) };
             let count = machine.timers;
@@ -433,9 +438,10 @@ impl<S: Server> Network<S> {
         self.tell(None, "client", text);
     }
 
-    // ---- What is seen ---------------------------------------------------------------------------
+    // ---- The trace ------------------------------------------------------------------------------
 
-    /// Records the servers that have changed, and lets the checker look at all that run.
+    /// Records the state of each server that has changed, and checks the rules on all running
+    /// servers.
     fn look(&mut self) {
         let now_us = self.now_us;
         let is_first = self.trace.seen.len() < self.plan.servers;
@@ -448,7 +454,7 @@ impl<S: Server> Network<S> {
                 _ => Health::Up,
             };
             seen.view = machine.server.as_ref().map_or_else(
-                // Of a server that is down, only its disk can be seen.
+                // For a crashed server, only the durable part of its log is shown.
                 || View {
                     does: "down",
                     log: std::mem::take(&mut seen.view.log),
@@ -477,7 +483,7 @@ impl<S: Server> Network<S> {
     }
 
     fn tell(&mut self, machine: Option<Id>, kind: &'static str, text: String) {
-        // Servers ask and wait again and again. The first time is worth telling.
+        // Retries repeat the same texts, so only the first occurrence is recorded.
         let is_news = !matches!(kind, "vote" | "log") || self.told.insert(text.clone());
         if is_news {
             self.trace.moments.push(Moment { at_us: self.now_us, machine, kind, text });

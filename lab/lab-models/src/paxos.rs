@@ -2,38 +2,40 @@
 //! 2001).
 //!
 //! Any server may propose. First it prepares a ballot: a majority promises to ignore all lower
-//! ballots, and tells what it has accepted. If that is anything, the proposer takes over the newest
-//! of it; only otherwise may it propose what its own client wants. Then it asks them to accept.
-//! What a majority has accepted is chosen, forever.
+//! ballots, and reports the values that it has accepted. The proposer must adopt the reported value
+//! with the highest ballot, and may propose its own client's value only if there is none. Then it
+//! requests that the servers accept the value. A value that a majority has accepted is chosen,
+//! permanently.
 //!
-//! Here the first write that is chosen is the only one: all later ones are refused. A sequence of
-//! such decisions makes a log. Two proposers can keep each other from being heard, each preparing a
-//! ballot while the other one waits for its votes. That is why Multi-Paxos and Raft have a leader,
-//! who also needs the first phase only once.
+//! In this model the first chosen write is the only one: all later writes are refused. A sequence
+//! of such decisions would form a log. Two proposers can block each other indefinitely, each
+//! preparing a higher ballot while the other waits for its votes. That is why Multi-Paxos and Raft
+//! have a leader, which also needs to run the first phase only once.
 
 use std::collections::BTreeSet;
 
 use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Entry, Part, View};
 
-/// Acceptors keep their promises in memory.
+/// Mistake: acceptors keep their promises and accepted values only in memory, and lose them in a
+/// crash.
 pub const FORGETFUL: Mistake = Mistake { name: "forgetful", about: "forget promises in a crash" };
-/// A proposer does not take over what has been accepted.
+/// Mistake: a proposer proposes its own value even if another has been accepted.
 pub const OWN_VALUE: Mistake =
     Mistake { name: "own-value", about: "always propose one's own value" };
-/// Ballots of different servers can have the same number.
+/// Mistake: ballots are not unique, so different proposers can use the same one.
 pub const SAME_BALLOTS: Mistake =
     Mistake { name: "same-ballots", about: "use the ballots of others" };
 
-/// A number, and the server that uses it, so that no two proposals have the same.
+/// A ballot: a round number, and the id of the proposer, which makes the ballot unique.
 pub type Ballot = (u64, Id);
 
-/// What an acceptor must never forget.
+/// The persistent state of a Paxos acceptor.
 #[derive(Clone, Copy, Debug)]
 pub struct Acceptor<V> {
-    /// It ignores all ballots below this one.
+    /// The highest ballot that the acceptor has promised. It rejects all lower ballots.
     pub promised: Ballot,
-    /// What it has accepted last, and in which ballot.
+    /// The ballot and the value that the acceptor accepted last.
     pub accepted: Option<(Ballot, V)>,
 }
 
@@ -44,14 +46,16 @@ impl<V> Default for Acceptor<V> {
 }
 
 impl<V> Acceptor<V> {
-    /// Promises to ignore all ballots below this one, unless it has promised more.
+    /// Promises to reject all ballots below `ballot`. Returns false if a higher ballot is already
+    /// promised.
     pub fn prepare(&mut self, ballot: Ballot) -> bool {
         let may = ballot >= self.promised;
         self.promised = self.promised.max(ballot);
         may
     }
 
-    /// Accepts a value, unless it has promised to ignore this ballot.
+    /// Accepts `value` in `ballot`, unless a higher ballot is promised. Returns whether the value
+    /// was accepted.
     pub fn accept(&mut self, ballot: Ballot, value: V) -> bool {
         let may = self.prepare(ballot);
         if may {
@@ -61,42 +65,44 @@ impl<V> Acceptor<V> {
     }
 }
 
-/// What servers say to each other.
+/// A Paxos message.
 #[derive(Clone, Copy, Debug)]
 pub enum Message {
-    /// “Will you ignore all lower ballots?”
+    /// Phase 1a: a request to promise this ballot.
     Prepare(Ballot),
-    /// “Yes, and this is what I have accepted.”
+    /// Phase 1b: the promised ballot, and the ballot and value that the acceptor accepted last.
     Promise(Ballot, Option<(Ballot, Request)>),
-    /// “Will you accept this?”
+    /// Phase 2a: a request to accept this value in this ballot.
     Accept(Ballot, Request),
-    /// “I have.”
+    /// Phase 2b: the acceptor has accepted the value of this ballot.
     Accepted(Ballot),
-    /// “Not in this ballot: I have promised a higher one.”
+    /// A rejection of `Prepare` or `Accept`: the rejected ballot, and the higher one that the
+    /// acceptor has promised.
     Refused(Ballot, Ballot),
-    /// “This is chosen.”
+    /// The announcement that this value was chosen in this ballot.
     Chosen(Ballot, Request),
 }
 
-/// A ballot of this server's own.
+/// The proposer's state for the ballot that it is running.
 struct Proposal {
     ballot: Ballot,
-    /// The servers that have promised, and then those that have accepted.
+    /// The servers that have responded in the current phase: first with a promise, then with an
+    /// acceptance.
     responses: BTreeSet<Id>,
-    /// The newest that any of them had accepted.
+    /// The accepted value with the highest ballot among the promises so far.
     newest: Option<(Ballot, Request)>,
-    /// What it proposes, in the second phase.
+    /// The proposed value; `None` during the first phase.
     value: Option<Request>,
 }
 
-/// A server: proposer, acceptor and learner.
+/// A Paxos server, which is proposer, acceptor and learner.
 pub struct Paxos {
     me: Id,
     acceptor: Acceptor<Request>,
     proposal: Option<Proposal>,
-    /// What is chosen, as far as it knows.
+    /// The chosen value and its ballot, once this server has learned them.
     chosen: Option<(Ballot, Request)>,
-    /// The requests of its clients.
+    /// The client requests that wait for a response.
     waiting: Vec<Request>,
 }
 
@@ -108,7 +114,8 @@ impl Server for Paxos {
         Paxos { me: io.me(), acceptor, proposal: None, chosen: None, waiting: Vec::new() }
     }
 
-    /// Its ballot has failed, or messages were lost.
+    /// Retries with a higher ballot if requests are still waiting: the last ballot was rejected, or
+    /// messages were lost.
     fn on_timer(&mut self, io: &mut Io<Paxos>) {
         if !self.waiting.is_empty() {
             self.propose(io);
@@ -119,7 +126,7 @@ impl Server for Paxos {
         self.waiting.push(request);
         match self.chosen {
             Some((ballot, value)) => self.choose(ballot, value, io),
-            // A read has to ask, too: the others may have decided without this server.
+            // A read needs a ballot too, because a value may have been chosen without this server.
             None => self.propose(io),
         }
     }
@@ -148,7 +155,7 @@ impl Server for Paxos {
                             self.me, ballot.0
                         ),
                     );
-                    // Its next ballot must be higher.
+                    // Promising the higher ballot makes this server's next ballot exceed it.
                     self.acceptor.prepare(higher);
                     self.write(io);
                     io.wait_randomly();
@@ -217,7 +224,7 @@ impl Paxos {
         }
     }
 
-    /// Begins a ballot that is higher than all that it knows.
+    /// Starts the first phase with a ballot that is higher than any that this server knows.
     fn propose(&mut self, io: &mut Io<Paxos>) {
         let owner = if io.makes(SAME_BALLOTS) { Id(0) } else { self.me };
         let ballot = (self.acceptor.promised.0 + 1, owner);
@@ -249,7 +256,8 @@ impl Paxos {
         let taken_over = proposal.newest.map(|(_, value)| value);
         let value = if io.makes(OWN_VALUE) { wanted.or(taken_over) } else { taken_over.or(wanted) };
         let Some(value) = value else {
-            // Nothing can have been chosen, for a majority has accepted nothing.
+            // Only reads are waiting. No value can have been chosen, because a majority has
+            // accepted none.
             self.proposal = None;
             self.waiting.drain(..).for_each(|read| io.respond(read, ClientResponse::Value(None)));
             return;
@@ -277,7 +285,7 @@ impl Paxos {
         }
     }
 
-    /// It knows what is chosen, and answers its clients.
+    /// Records the chosen value, and responds to all waiting requests.
     fn choose(&mut self, ballot: Ballot, value: Request, io: &mut Io<Paxos>) {
         self.proposal = None;
         let (_, value) = *self.chosen.get_or_insert((ballot, value));

@@ -1,12 +1,13 @@
-//! Two-phase commit that does not wait for a dead coordinator: its decisions belong to a group
-//! (Gray and Lamport, “Consensus on Transaction Commit”, 2006; Spanner does the same with groups
-//! that run Paxos).
+//! Two-phase commit that does not block on a crashed coordinator, because a group of coordinators
+//! replicates each decision (Gray and Lamport, “Consensus on Transaction Commit”, 2006; Spanner
+//! does the same with Paxos groups).
 //!
-//! n2, n3 and n4 have the data. n1, n5 and n6 are the coordinators. One of them collects the votes
-//! as usual. But what it decides counts only when a majority of them has recorded it, as in
-//! [`crate::paxos`], with a ballot for each transaction. So if it dies, a server that waits asks
-//! another coordinator. That one takes over what may have been decided. If nothing was recorded,
-//! nobody can have committed, and it records that the transaction is aborted.
+//! n2, n3 and n4 are the participants, which store the data. n1, n5 and n6 are the coordinators.
+//! One coordinator collects the votes as usual, but its decision takes effect only when a majority
+//! of the coordinators has recorded it, using one instance of [`crate::paxos`] per transaction. If
+//! that coordinator crashes, a waiting participant queries another one, which adopts any decision
+//! that may have been made. If none was recorded, no participant can have committed, so the new
+//! coordinator records an abort.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,61 +16,65 @@ use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::two_phase::{Phase, entry_of};
 use crate::view::{Part, View};
 
-/// A coordinator tells its decision before the others have recorded it.
+/// Mistake: a coordinator announces its decision before a majority of the coordinators has recorded
+/// it.
 pub const ALONE: Mistake = Mistake { name: "alone", about: "decide without the group" };
-/// A coordinator that takes over aborts, whatever was recorded.
+/// Mistake: a coordinator that takes over always aborts, even if a commit was recorded.
 pub const HEEDLESS: Mistake = Mistake { name: "heedless", about: "abort without asking the group" };
-/// A coordinator has forgotten in a crash what it has recorded.
+/// Mistake: coordinators do not persist their records, and lose them in a crash.
 pub const FORGETFUL: Mistake = Mistake { name: "forgetful", about: "forget decisions in a crash" };
 
-/// The servers with data. All others are coordinators.
+/// The ids of the participants, which store the data. All other servers are coordinators.
 const DATA: std::ops::Range<usize> = 1..4;
 
-/// What servers say to each other, each about a transaction.
+/// A message of Paxos Commit. It is sent together with the request that identifies its transaction.
 #[derive(Clone, Copy, Debug)]
 pub enum Message {
-    /// “Can you do this?”
+    /// A coordinator's request that a participant prepare the transaction.
     Prepare,
-    /// “Yes, and I will if you say so”, or “no”.
+    /// A participant's response to `Prepare`: whether it is prepared to commit.
     Vote(bool),
-    /// “We do it”, or “we do not”.
+    /// The decision: true to commit, false to abort.
     Decide(bool),
-    /// “What has become of it?”
+    /// A prepared participant's query for the decision.
     Ask,
-    /// Among coordinators: “let me decide. What have you recorded?”
+    /// Paxos phase 1a, between coordinators: a request to promise this ballot.
     Claim(Ballot),
-    /// This.
+    /// Paxos phase 1b: the promised ballot, and the ballot and decision that the sender recorded
+    /// last.
     Claimed(Ballot, Option<(Ballot, bool)>),
-    /// “Record this.”
+    /// Paxos phase 2a: a request to record this decision in this ballot.
     Record(Ballot, bool),
-    /// “I have.”
+    /// Paxos phase 2b: the sender has recorded the decision of this ballot.
     Recorded(Ballot),
 }
 
-/// What is on a disk: the transactions, and what a coordinator has promised and recorded for each.
+/// The persistent state of a server: its transactions and, on a coordinator, the Paxos acceptor
+/// state for each.
 #[derive(Clone, Default, Debug)]
 pub struct Kept {
     transactions: Vec<(Request, Phase)>,
     records: BTreeMap<Request, Acceptor<bool>>,
 }
 
-/// A coordinator's attempt to decide.
+/// A coordinator's state for the Paxos ballot in which it tries to decide a transaction.
 struct Attempt {
     ballot: Ballot,
     responses: BTreeSet<Id>,
     newest: Option<(Ballot, bool)>,
-    /// What it wants to have recorded; none while it asks.
+    /// The proposed decision (true to commit); `None` during the first phase.
     value: Option<bool>,
 }
 
-/// A server.
+/// A server of Paxos Commit: a participant or a coordinator.
 pub struct Member {
     me: Id,
     kept: Kept,
-    /// The coordinator that was asked: those that have said yes.
+    /// On the coordinator that started a transaction, the participants that have voted on it.
     votes: BTreeMap<Request, BTreeSet<Id>>,
     attempts: BTreeMap<Request, Attempt>,
-    /// How often a server with data has asked a coordinator. It asks them in turn.
+    /// The number of timeouts so far, by which a waiting participant rotates its queries among the
+    /// coordinators.
     asked: usize,
 }
 
@@ -86,7 +91,8 @@ impl Server for Member {
         Member { me: io.me(), kept, votes: BTreeMap::new(), attempts: BTreeMap::new(), asked: 0 }
     }
 
-    /// Something may have waited for too long.
+    /// Retries all undecided transactions: a coordinator starts a new ballot, and a participant
+    /// queries the next coordinator.
     fn on_timer(&mut self, io: &mut Io<Member>) {
         io.set_election_timer();
         let coordinators: Vec<Id> =
@@ -111,7 +117,7 @@ impl Server for Member {
         let phase = self.phase_of(request);
         match message {
             Message::Prepare => {
-                // What another transaction has locked cannot be promised.
+                // A participant votes no if another prepared transaction has locked the key.
                 let is_locked = |(other, phase): &(Request, Phase)| {
                     *phase == Phase::Prepared && other.key == request.key && *other != request
                 };
@@ -132,7 +138,7 @@ impl Server for Member {
             Message::Decide(commits) if phase.is_none_or(|phase| phase == Phase::Prepared) => {
                 self.set(request, if commits { Phase::Committed } else { Phase::Aborted }, io);
             }
-            // It is decided.
+            // The decision is already known, so no ballot is needed.
             Message::Ask | Message::Claim(_)
                 if phase.is_some_and(|phase| phase != Phase::Prepared) =>
             {
@@ -162,8 +168,9 @@ impl Server for Member {
         }
     }
 
-    /// Coordinators begin transactions. A read is answered from what has committed, unless a lock
-    /// forbids it.
+    /// Starts a transaction for a write at a coordinator, or serves a read at a participant from
+    /// its committed transactions. Refuses a read of a locked key, and a request to the wrong kind
+    /// of server.
     fn on_request(&mut self, request: Request, io: &mut Io<Member>) {
         let same_key =
             self.kept.transactions.iter().rev().filter(|(other, _)| other.key == request.key);
@@ -249,7 +256,8 @@ impl Member {
 
     // ---- Decisions ------------------------------------------------------------------------------
 
-    /// All have voted. Nobody else uses the first ballot, so there is nothing to ask before.
+    /// Proposes the outcome of the vote in the first ballot, unless a ballot is already running. No
+    /// other coordinator uses the first ballot, so the first phase of Paxos is skipped.
     fn record(&mut self, request: Request, commits: bool, io: &mut Io<Member>) {
         if !self.attempts.contains_key(&request) {
             let ballot = (1, self.me);
@@ -259,13 +267,14 @@ impl Member {
         }
     }
 
-    /// The one that has collected the votes may be dead, so this one decides.
+    /// Takes over the decision on a transaction with a new ballot, because the coordinator that
+    /// collected the votes may have crashed.
     fn claim(&mut self, request: Request, io: &mut Io<Member>) {
         let record = self.kept.records.entry(request).or_default();
         let ballot = (record.promised.0.max(1) + 1, self.me);
         record.prepare(ballot);
         let recorded = record.accepted;
-        // From now on it also waits for the decision.
+        // From now on this coordinator also waits for the decision, and retries on its timer.
         self.set(request, Phase::Prepared, io);
         io.set_election_timer();
         io.tell("vote", format!("{} takes over the decision on “{request}”", self.me));
@@ -309,7 +318,8 @@ impl Member {
         }
     }
 
-    /// When a majority of the coordinators has recorded it, it is decided.
+    /// Counts a `Recorded` response. Once a majority of the coordinators has recorded the decision,
+    /// announces it and responds to the client.
     fn on_recorded(&mut self, from: Id, request: Request, ballot: Ballot, io: &mut Io<Member>) {
         let is_it = |attempt: &&mut Attempt| attempt.ballot == ballot;
         let Some(attempt) = self.attempts.get_mut(&request).filter(is_it) else { return };
@@ -326,7 +336,7 @@ impl Member {
     }
 }
 
-/// Of the coordinators.
+/// Returns the size of a majority of the coordinators.
 fn majority(io: &Io<Member>) -> usize {
     (io.servers() - DATA.len()) / 2 + 1
 }

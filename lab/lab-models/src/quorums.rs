@@ -1,60 +1,64 @@
-//! Quorums of readers and writers, after Gifford (1979), with the read that writes back of Attiya,
-//! Bar-Noy and Dolev (1995).
+//! Read and write quorums after Gifford (1979), with the write-back on reads of Attiya, Bar-Noy and
+//! Dolev (1995).
 //!
-//! There is no leader. Any server that is asked acts for the client: it asks the others for their
-//! versions, and goes on when enough have answered. A write is enough when W servers have it, a
-//! read when R have answered. If W + R is more than all servers, each read meets each write in one
-//! server at least. Here W is a majority. Amazon's Aurora keeps six copies, two in each of three
-//! zones, with W = 4 and R = 3. The mistakes show what less does.
+//! There is no leader. The server that receives a request coordinates it: it queries the other
+//! servers for their versions, and proceeds when a quorum has responded. A write completes when W
+//! servers have it, and a read needs responses from R servers. If W + R exceeds the number of
+//! servers, every read quorum intersects every write quorum. Here W is a majority. Amazon's Aurora
+//! keeps six copies, two in each of three zones, with W = 4 and R = 3. The mistakes show the effect
+//! of smaller quorums.
 //!
-//! A read may meet a write that is still on its way, and see it, while the next one does not. So it
-//! first brings what it has seen to a majority: [`NO_WRITE_BACK`] leaves that out.
+//! A read may observe a write that is still in flight, and the next read may miss that write. So a
+//! read first writes the value that it has seen back to a majority. [`NO_WRITE_BACK`] omits that
+//! step.
 
 use std::collections::BTreeMap;
 
 use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Entry, View};
 
-/// R = 1: a read asks nobody else.
+/// Mistake: R = 1, so a read uses only the local copy.
 pub const READ_ONE: Mistake = Mistake { name: "read-one", about: "read from one server" };
-/// W = 1: a write is done when one server has it.
+/// Mistake: W = 1, so a write is acknowledged when one server has it.
 pub const WRITE_ONE: Mistake = Mistake { name: "write-one", about: "write to one server" };
-/// A read answers what it has seen, though a majority may not have it.
+/// Mistake: a read returns the newest value that it has seen without writing it back to a majority.
 pub const NO_WRITE_BACK: Mistake =
     Mistake { name: "no-write-back", about: "read without writing back" };
 
-/// A version of a key: its number, and the server that made it, so that no two are equal. The
-/// newest wins.
+/// The version of a key: a counter, and the id of the writing server, which makes the version
+/// unique. The highest version wins.
 type Version = (u64, Id);
-/// What a key has: its version and its value.
+/// The version and the value of a key.
 type Cell = (Version, Option<u32>);
 
 const NOTHING: Cell = ((0, Id(0)), None);
 
-/// What servers say to each other.
+/// A message of the quorum protocol. Each contains the client request that it belongs to.
 #[derive(Clone, Copy, Debug)]
 pub enum Message {
-    /// “What do you have?” For this request.
+    /// A query for the receiver's version and value of the request's key.
     Read(Request),
-    /// This.
+    /// The response to `Read`: the sender's version and value.
     Cell(Request, Cell),
-    /// “Take this, if yours is older.”
+    /// A request to store this version and value, if the receiver's version is older.
     Write(Request, Cell),
-    /// “I have it, or a newer one.”
+    /// The response to `Write`: the sender has that version or a newer one.
     Written(Request),
 }
 
-/// What a server does for a client.
+/// The progress of a client request on the server that coordinates it.
 struct Task {
-    /// The newest that it has seen, or what it writes.
+    /// The newest version and value seen in the read phase; in the write phase, the ones being
+    /// written.
     cell: Cell,
-    /// How many have answered, with itself.
+    /// The number of servers that have responded in the current phase, including this one.
     responses: usize,
-    /// First it reads, then it writes.
+    /// Whether the request is in its write phase, which follows the read phase.
     writes: bool,
 }
 
-/// A server.
+/// A server of the quorum protocol, which stores a copy of every key and coordinates its clients'
+/// requests.
 pub struct Replica {
     me: Id,
     cells: BTreeMap<char, Cell>,
@@ -69,7 +73,7 @@ impl Server for Replica {
         Replica { me: io.me(), cells, tasks: BTreeMap::new() }
     }
 
-    /// Nothing depends on time.
+    /// Does nothing: this protocol has no timeouts.
     fn on_timer(&mut self, _: &mut Io<Replica>) {}
 
     fn on_request(&mut self, request: Request, io: &mut Io<Replica>) {
@@ -99,7 +103,7 @@ impl Server for Replica {
         let entry = |it: (&char, &Cell)| Entry { term: it.1.0.0, text: text(it) };
         let log: Vec<Entry> = self.cells.iter().map(entry).collect();
         let does = if self.tasks.is_empty() { "ready" } else { "asks" };
-        // The newest version that it has.
+        // The server is coloured by the newest version that it has.
         let term = log.iter().map(|entry| entry.term).max().unwrap_or(0);
         View { does, term, settled: log.len(), log, ..View::default() }
     }
@@ -133,7 +137,8 @@ impl Replica {
         }
     }
 
-    /// A server has answered, perhaps this one itself. With enough answers, the request goes on.
+    /// Counts a response, which may be this server's own. When the quorum is reached, starts the
+    /// write phase or responds to the client.
     fn on_response(
         &mut self,
         request: Request,
@@ -141,7 +146,7 @@ impl Replica {
         is_written: bool,
         io: &mut Io<Replica>,
     ) {
-        // Responses that nobody waits for any more are dropped.
+        // Late responses, for a finished phase or request, are dropped.
         let Some(task) = self.tasks.get_mut(&request).filter(|task| task.writes == is_written)
         else {
             return;
@@ -152,7 +157,7 @@ impl Replica {
         }
         let is_read = request.value.is_none();
         let one = if task.writes { io.makes(WRITE_ONE) } else { io.makes(READ_ONE) && is_read };
-        // A majority for writes, and just as many for reads that the two must meet: 3 and 3 of 5, 4
+        // W is a majority, and R is the smallest quorum that intersects it: 3 and 3 of 5 servers, 4
         // and 3 of 6.
         let majority = io.servers() / 2 + 1;
         let enough = if task.writes { majority } else { io.servers() + 1 - majority };
@@ -160,7 +165,7 @@ impl Replica {
             return;
         }
         let ((number, _), seen) = task.cell;
-        // Another request may have written here since.
+        // Another request may have written a newer version on this server in the meantime.
         let number = number.max(self.cells.get(&request.key).map_or(0, |((number, _), _)| *number));
         if task.writes || (is_read && (io.makes(NO_WRITE_BACK) || io.makes(READ_ONE))) {
             self.tasks.remove(&request);

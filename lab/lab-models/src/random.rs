@@ -1,11 +1,11 @@
 //! Random numbers from a seed: the same seed gives the same run.
 
-/// A generator of random numbers (SplitMix64).
+/// A pseudorandom number generator (SplitMix64).
 #[derive(Clone)]
 pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
-    /// A number below this one.
+    /// Returns a random number below `bound`, or 0 if `bound` is 0.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;

@@ -1,11 +1,12 @@
-//! What a protocol is made of: a state machine for each server, and the few things that it can do.
+//! The interface between a protocol's model and the simulator: the state machine of a server, and
+//! the I/O that is available to it.
 
 use std::fmt;
 
 use crate::random::Random;
 use crate::view::View;
 
-/// A server, counted from 0. People count from 1: this is how it is printed.
+/// The id of a server, counted from 0. It is displayed counted from 1: `Id(0)` is `n1`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Id(pub usize);
 
@@ -15,58 +16,58 @@ impl fmt::Display for Id {
     }
 }
 
-/// A server of some protocol. It is told of messages, of its timer and of requests, and acts
-/// through [`Io`].
+/// The state machine of one server in a protocol's model. It handles messages, its timer and client
+/// requests, and acts through [`Io`].
 pub trait Server: Sized {
-    /// What servers say to each other.
+    /// The type of the messages between servers.
     type Message: Clone;
-    /// What a server has written to its disk. It is all that is left after a crash.
+    /// The server's persistent state, which is all that survives a crash.
     type Disk: Clone + Default;
 
-    /// Its process starts, for the first time or after a crash.
+    /// Creates the server from its persistent state, at the first start or after a crash.
     fn start(disk: Self::Disk, io: &mut Io<Self>) -> Self;
 
-    /// A message arrives.
+    /// Handles a message from another server.
     fn on_message(&mut self, from: Id, message: Self::Message, io: &mut Io<Self>);
 
-    /// The time that it has set is over.
+    /// Handles the expiry of the server's timer.
     fn on_timer(&mut self, io: &mut Io<Self>);
 
-    /// A client asks something.
+    /// Handles a client request.
     fn on_request(&mut self, request: Request, io: &mut Io<Self>);
 
-    /// What can be seen of it.
+    /// Returns the server's observable state, for the page and the checker.
     fn view(&self) -> View;
 
-    /// A message in words.
+    /// Describes a message for display.
     fn describe(message: &Self::Message) -> Words;
 }
 
-/// A message in words.
+/// The description of a message, for display.
 pub struct Words {
-    /// The name of its kind. A response is named after its question: `Prepare yes`.
+    /// The kind of the message. A response is named after its request, as in `Prepare yes`.
     pub kind: &'static str,
-    /// The term, view or leader that it belongs to: it colours the message. 0 for none.
+    /// The term, view or leader to which the message belongs, which selects its colour; 0 for none.
     pub term: u64,
-    /// What it says.
+    /// A description of the message's content.
     pub text: String,
 }
 
 impl Words {
-    /// A message of this kind.
+    /// Creates the description of a message.
     pub fn new(kind: &'static str, term: u64, text: impl Into<String>) -> Words {
         Words { kind, term, text: text.into() }
     }
 }
 
-/// What a client asks. Each is asked once.
+/// A client's read or write of one key. Clients never retry a request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Request {
-    /// Its number, from 0 in the order in which clients ask.
+    /// The sequence number of the request, counted from 0 over all clients.
     pub number: u32,
-    /// The key.
+    /// The key to read or write.
     pub key: char,
-    /// The value to write; none to read. All values are different.
+    /// The value to write, or `None` for a read. Every write has a unique value.
     pub value: Option<u32>,
 }
 
@@ -79,43 +80,45 @@ impl fmt::Display for Request {
     }
 }
 
-/// What a client is told.
+/// The response to a client request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClientResponse {
-    /// It was written.
+    /// The write was executed.
     Done,
-    /// The key has this value, or none.
+    /// The result of a read: the key's value, or `None` if it has none.
     Value(Option<u32>),
-    /// It was not done, and will not be.
+    /// The request was not executed, and never will be.
     Refused,
 }
 
-/// One of the mistakes that a protocol is known for. Each can be switched on.
+/// A well-known mistake in implementing a protocol, which a run can enable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Mistake {
-    /// Its name in links.
+    /// The mistake's name in URLs and on the command line.
     pub name: &'static str,
-    /// What is wrong, in a few words.
+    /// A short description, which is the label of the mistake's switch on the page.
     pub about: &'static str,
 }
 
-/// How long things take, in microseconds.
+/// The delays and timeouts of a run, in microseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Times {
-    /// A message, at least. It may take a quarter more.
+    /// The minimum delay of a message. A random delay of up to a quarter of this is added.
     pub delay_us: u64,
-    /// A write to a disk.
+    /// The duration of a disk write, including the sync.
     pub sync_us: u64,
-    /// The time without a word after which a server gives another one up.
+    /// The time without a message after which a server is assumed to have failed. Also the duration
+    /// of leases.
     pub timeout_us: u64,
-    /// How much longer some wait than others, so that not all act at once.
+    /// The maximum random addition to a timeout, which keeps servers from timing out together.
     pub spread_us: u64,
-    /// The time between heartbeats.
+    /// The heartbeat interval.
     pub heartbeat_us: u64,
 }
 
-/// What a server knows of its surroundings, and what it does to them. All that it does in one step
-/// happens in this order: the disk is written first, then messages and answers leave.
+/// A server's access to its environment: the clock, the network, its disk and its timer.
+///
+/// Within one step, the disk write completes first, and only then are messages and responses sent.
 pub struct Io<S: Server> {
     pub(crate) me: Id,
     pub(crate) servers: usize,
@@ -126,7 +129,7 @@ pub struct Io<S: Server> {
     pub(crate) done: Done<S>,
 }
 
-/// What a server did in one step.
+/// The effects of one step of a server, which the simulator then carries out.
 pub(crate) struct Done<S: Server> {
     pub(crate) disk: Option<S::Disk>,
     pub(crate) sent: Vec<(Id, S::Message)>,
@@ -148,38 +151,38 @@ impl<S: Server> Default for Done<S> {
 }
 
 impl<S: Server> Io<S> {
-    /// The server itself.
+    /// Returns the id of this server.
     pub fn me(&self) -> Id {
         self.me
     }
 
-    /// All servers but this one.
+    /// Returns the ids of all other servers.
     pub fn others(&self) -> impl Iterator<Item = Id> + use<S> {
         let me = self.me;
         (0..self.servers).map(Id).filter(move |&id| id != me)
     }
 
-    /// The number of servers.
+    /// Returns the number of servers.
     pub fn servers(&self) -> usize {
         self.servers
     }
 
-    /// The time. All clocks agree.
+    /// Returns the simulated time in microseconds, which is the same on all servers.
     pub fn now_us(&self) -> u64 {
         self.now_us
     }
 
-    /// How long things take.
+    /// Returns the delays and timeouts of the run.
     pub fn times(&self) -> Times {
         self.times
     }
 
-    /// Whether this mistake is switched on.
+    /// Whether `mistake` is enabled in this run.
     pub fn makes(&self, mistake: Mistake) -> bool {
         self.mistakes.contains(&mistake)
     }
 
-    /// Sends a message.
+    /// Sends a message to the server `to`.
     pub fn send(&mut self, to: Id, message: S::Message) {
         self.done.sent.push((to, message));
     }
@@ -191,34 +194,35 @@ impl<S: Server> Io<S> {
         }
     }
 
-    /// Sets the timer, which then no longer runs out at the time that was set before.
+    /// Sets the server's timer to expire in `time_us` microseconds, replacing any earlier deadline.
     pub fn wait_us(&mut self, time_us: u64) {
         self.done.timer_us = Some(time_us);
     }
 
-    /// Sets the timer to the election timeout and some random part of the spread.
+    /// Sets the timer to [`Times::timeout_us`] plus a random time of up to [`Times::spread_us`].
     pub fn set_election_timer(&mut self) {
         let random_us = self.random.below(self.times.spread_us + 1);
         self.wait_us(self.times.timeout_us + random_us);
     }
 
-    /// Sets the timer to a random part of the spread.
+    /// Sets the timer to a random time of up to [`Times::spread_us`].
     pub fn wait_randomly(&mut self) {
         let random_us = self.random.below(self.times.spread_us + 1);
         self.wait_us(random_us);
     }
 
-    /// Replaces what is on the disk.
+    /// Replaces the server's persistent state with `disk`.
     pub fn write(&mut self, disk: S::Disk) {
         self.done.disk = Some(disk);
     }
 
-    /// Responds to a client.
+    /// Sends `response` to the client of `request`.
     pub fn respond(&mut self, request: Request, response: ClientResponse) {
         self.done.responses.push((request, response));
     }
 
-    /// Tells the reader what happens. The kind is `leader`, `vote`, `log` or `members`.
+    /// Adds a notable event to the trace, for display to the user. `kind` is `leader`, `vote`,
+    /// `log` or `members`.
     pub fn tell(&mut self, kind: &'static str, text: impl Into<String>) {
         self.done.told.push((kind, text.into()));
     }

@@ -1,67 +1,69 @@
-//! What a run was like: enough to draw any moment of it.
+//! The trace of a run, from which any moment of it can be drawn.
 
 use crate::checker::Verdict;
 use crate::server::{Id, Request, Words};
 use crate::view::View;
 
-/// Whether a server runs.
+/// The status of a server's process.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Health {
-    /// Its process does not run.
+    /// The process is not running.
     #[default]
     Down,
-    /// It runs.
+    /// The process is running.
     Up,
-    /// It is paused.
+    /// The process is paused.
     Paused,
 }
 
-/// A server from some moment on.
+/// The recorded state of a server, which is valid from `at_us` until the server's next record.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Seen {
-    /// The moment.
+    /// The time at which the server entered this state, in microseconds.
     pub at_us: u64,
-    /// The server.
+    /// The server's id, counted from 0.
     pub machine: usize,
-    /// Whether it runs.
+    /// The status of the server's process.
     pub health: Health,
-    /// When its timer was set, and when it runs out.
+    /// The start and the deadline of the server's timer, in microseconds; `(0, 0)` if no timer is
+    /// shown.
     pub timer: (u64, u64),
-    /// How many entries of its log are on its disk.
+    /// The number of the server's log entries that are on disk.
     pub durable: usize,
-    /// The rest.
+    /// The protocol state that the server exposes, such as its role and its log.
     pub view: View,
 }
 
-/// A message.
+/// A message between two servers, with its send and arrival times.
 pub struct Flight {
-    /// When it left.
+    /// The time at which the message was sent, in microseconds.
     pub left_us: u64,
-    /// When it arrived; 0 if it was lost.
+    /// The time at which the message arrived, in microseconds; 0 if it was lost.
     pub arrives_us: u64,
     /// The sender.
     pub from: Id,
     /// The receiver.
     pub to: Id,
-    /// What it says.
+    /// The description of the message.
     pub words: Words,
 }
 
-/// A request of a client. Times are 0 for what did not happen.
+/// A client request and its response. Times are in microseconds, and are 0 for stages that the
+/// request did not reach.
 pub struct Asked {
     /// The request.
     pub request: Request,
-    /// The server that was asked.
+    /// The server to which the request was sent.
     pub to: Id,
-    /// When the client asked.
+    /// The time at which the client sent the request.
     pub asked_us: u64,
-    /// When the server received it.
+    /// The time at which the server received the request.
     pub received_us: u64,
-    /// When it was answered.
+    /// The time at which a server last sent a response.
     pub answered_us: u64,
-    /// When the client knew.
+    /// The time at which the client received the first response.
     pub known_us: u64,
-    /// What the client was told.
+    /// The first response as text, such as `done` or `a=1`; empty if none arrived.
     pub response: String,
 }
 
@@ -72,31 +74,32 @@ impl Asked {
     }
 }
 
-/// Something worth telling.
+/// A notable event of a run, described in words for the user.
 pub struct Moment {
-    /// When.
+    /// The time of the event, in microseconds.
     pub at_us: u64,
-    /// The server that it is about, if it is about one.
+    /// The server that the event concerns, if it concerns a single one.
     pub machine: Option<Id>,
-    /// `leader`, `vote`, `log`, `members`, `client`, `fault` or `healed`.
+    /// The category of the event: `leader`, `vote`, `log`, `members`, `client`, `fault` or
+    /// `healed`.
     pub kind: &'static str,
-    /// What happened.
+    /// The description of the event.
     pub text: String,
 }
 
-/// A run.
+/// The record of a run: the servers' states, the messages, the requests and the checker's result.
 #[derive(Default)]
 pub struct Trace {
-    /// Whether the run was ended by the bound on events.
+    /// Whether the run ended early because it reached the limit on events.
     pub is_cut_short: bool,
-    /// The servers over time: an entry for each change.
+    /// The states of the servers over time, with one element for each change.
     pub seen: Vec<Seen>,
-    /// The messages, in the order in which they left.
+    /// The messages, in the order in which they were sent.
     pub flights: Vec<Flight>,
-    /// What clients asked, by number.
+    /// The client requests, indexed by [`Request::number`].
     pub asked: Vec<Asked>,
-    /// What is worth telling.
+    /// The notable events, in chronological order.
     pub moments: Vec<Moment>,
-    /// The first rule that was broken, if one was.
+    /// The first violation of a rule, if any.
     pub verdict: Option<Verdict>,
 }

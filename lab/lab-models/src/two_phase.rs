@@ -1,57 +1,58 @@
-//! Two-phase commit (Gray, 1978): a transaction on several servers happens on all of them or on
-//! none.
+//! Two-phase commit (Gray, 1978): a transaction that spans several servers commits on all of them
+//! or on none.
 //!
-//! n1 coordinates. It asks all others to prepare. One that says yes has the transaction on disk,
-//! keeps it locked, and can no longer decide alone. When all have said yes, the coordinator writes
-//! down that the transaction commits, and tells them.
+//! n1 is the coordinator, and sends `Prepare` to all participants. A participant that votes yes has
+//! the transaction on disk, keeps its key locked, and may no longer decide alone. When all have
+//! voted yes, the coordinator persists the decision to commit, and announces it.
 //!
-//! The price: between yes and the decision, everybody depends on the coordinator. If it dies then,
-//! the others wait until it is back, with their locks. A server that times out and aborts breaks
-//! the promise: [`IMPATIENT`]. The way out is a coordinator that does not die, because it is a
-//! group that runs Raft.
+//! The drawback is that participants depend on the coordinator between their vote and the decision.
+//! If it crashes then, they block, holding their locks, until it restarts. A participant that times
+//! out and aborts breaks atomicity: [`IMPATIENT`]. The remedy is a fault-tolerant coordinator, such
+//! as a Raft cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Entry, Part, View};
 
-/// A server that has said yes aborts when it hears nothing for a while.
+/// Mistake: a participant that has voted yes aborts if the decision does not arrive in time.
 pub const IMPATIENT: Mistake = Mistake { name: "impatient", about: "give up after saying yes" };
-/// The coordinator tells its decision before it has written it down.
+/// Mistake: the coordinator announces its decision without persisting it first.
 pub const UNWRITTEN: Mistake =
     Mistake { name: "unwritten", about: "decide without writing it down" };
 
 const COORDINATOR: Id = Id(0);
 
-/// How far a transaction is on a server.
+/// The state of a transaction on one server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {
-    /// It can be done, and waits for the decision.
+    /// The transaction is ready to commit, and holds its lock while it waits for the decision.
     Prepared,
-    /// It is done.
+    /// The transaction has committed.
     Committed,
-    /// It is not done, and never will be.
+    /// The transaction has aborted, and will never commit.
     Aborted,
 }
 
-/// What servers say to each other. A transaction is named by its request.
+/// A message of two-phase commit. The client request identifies the transaction.
 #[derive(Clone, Copy, Debug)]
 pub enum Message {
-    /// “Can you do this?”
+    /// The coordinator's request that a participant prepare the transaction.
     Prepare(Request),
-    /// “Yes, and I will if you say so”, or “no”.
+    /// A participant's response to `Prepare`: whether it is prepared to commit.
     Vote(Request, bool),
-    /// “We do it”, or “we do not”.
+    /// The coordinator's decision: true to commit, false to abort.
     Decide(Request, bool),
-    /// “What has become of it?”
+    /// A prepared participant's query for the decision.
     Ask(Request),
 }
 
-/// A server: its transactions in the order in which it heard of them, all of which are on its disk.
+/// A server of two-phase commit: the coordinator (n1) or a participant. It persists its
+/// transactions, in the order of their arrival.
 pub struct Participant {
     me: Id,
     transactions: Vec<(Request, Phase)>,
-    /// The coordinator: those that have said yes.
+    /// On the coordinator, the participants that have voted on each transaction.
     votes: BTreeMap<Request, BTreeSet<Id>>,
 }
 
@@ -64,7 +65,8 @@ impl Server for Participant {
         Participant { me: io.me(), transactions, votes: BTreeMap::new() }
     }
 
-    /// Something may have waited for too long.
+    /// Handles undecided transactions: the coordinator aborts them, and a participant queries the
+    /// coordinator.
     fn on_timer(&mut self, io: &mut Io<Participant>) {
         io.wait_us(io.times().timeout_us);
         let waiting = self.transactions.iter().filter(|(_, phase)| *phase == Phase::Prepared);
@@ -82,7 +84,7 @@ impl Server for Participant {
     fn on_message(&mut self, from: Id, message: Message, io: &mut Io<Participant>) {
         match message {
             Message::Prepare(request) => {
-                // What another transaction has locked cannot be promised.
+                // A participant votes no if a prepared transaction has locked the key.
                 let is_locked = |(other, phase): &(Request, Phase)| {
                     *phase == Phase::Prepared && other.key == request.key
                 };
@@ -106,7 +108,8 @@ impl Server for Participant {
             {
                 self.set(request, if commits { Phase::Committed } else { Phase::Aborted }, io);
             }
-            // What the coordinator does not know, it has not decided: nobody can have committed it.
+            // Presumed abort: a transaction that the coordinator does not know cannot have
+            // committed.
             Message::Ask(request) => match self.phase_of(request) {
                 Some(Phase::Prepared) => {}
                 phase => io.send(from, Message::Decide(request, phase == Some(Phase::Committed))),
@@ -115,8 +118,9 @@ impl Server for Participant {
         }
     }
 
-    /// A write is a transaction on all servers. A read is answered by each from what it has
-    /// committed, unless a lock forbids it.
+    /// Starts a transaction on all servers for a write, or serves a read from the locally committed
+    /// transactions. Refuses a request for a locked key, and a write at any server but the
+    /// coordinator.
     fn on_request(&mut self, request: Request, io: &mut Io<Participant>) {
         let same_key = self.transactions.iter().rev().filter(|(other, _)| other.key == request.key);
         let is_locked = same_key.clone().any(|(_, phase)| *phase == Phase::Prepared);
@@ -173,7 +177,8 @@ impl Server for Participant {
     }
 }
 
-/// A transaction as an entry of a log: the colour says how far it is.
+/// Converts a transaction to a displayed log entry. The entry's term only selects a colour for the
+/// phase.
 pub(crate) fn entry_of((request, phase): &(Request, Phase)) -> Entry {
     Entry {
         term: match phase {
@@ -193,7 +198,7 @@ impl Participant {
         self.transactions.iter().find(|(known, _)| *known == request).map(|(_, phase)| *phase)
     }
 
-    /// Changes a transaction, on disk too.
+    /// Sets the phase of a transaction, and persists it.
     fn set(&mut self, request: Request, phase: Phase, io: &mut Io<Participant>) {
         match self.transactions.iter_mut().find(|(known, _)| *known == request) {
             Some((_, known)) => *known = phase,
@@ -205,7 +210,8 @@ impl Participant {
         }
     }
 
-    /// The coordinator's decision, or that of a server that should not decide.
+    /// Commits or aborts a transaction. The coordinator also announces the decision and responds to
+    /// the client. A participant only calls this with the mistake `IMPATIENT`.
     fn decide(&mut self, request: Request, commits: bool, io: &mut Io<Participant>) {
         self.set(request, if commits { Phase::Committed } else { Phase::Aborted }, io);
         if self.me == COORDINATOR {

@@ -1,44 +1,47 @@
-//! What can be seen of a server at one moment.
+//! The observable state of a server, for the page and the checker.
 
-/// The part that a server plays, as a page draws it.
+/// A server's role, in the terms that all protocols share. It determines how the page draws the
+/// server.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Part {
-    /// It does what another one says.
+    /// The server is a follower or a backup, or is otherwise passive.
     #[default]
     Follows,
-    /// It tries to lead.
+    /// The server is trying to become the leader, or is waiting for a decision.
     Tries,
-    /// It decides: a leader, a primary, a coordinator.
+    /// The server is a leader, a primary or a coordinator, or holds the lock or lease.
     Leads,
 }
 
-/// An entry of a log.
+/// A log entry, as the page displays it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
-    /// The term or view in which it was written.
+    /// The term or view in which the entry was written.
     pub term: u64,
-    /// What it says.
+    /// The entry's label, such as `a=1`.
     pub text: String,
 }
 
-/// What can be seen of a server.
+/// The observable state of a server at one moment, which the page draws and the checker verifies.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct View {
-    /// Its part.
+    /// The server's role, in the terms that all protocols share.
     pub part: Part,
-    /// Its part in a word or two, in the words of the protocol.
+    /// The role's name in the protocol's own terms, such as `primary` or `tail`.
     pub does: &'static str,
-    /// Its term, its view, or the number of its leader: what colours it. 0 for none.
+    /// The number that selects the server's colour, such as its term, its view or its leader's id;
+    /// 0 for none.
     pub term: u64,
-    /// If the protocol numbers its leaders, the number of this one: two of different numbers may
-    /// lead at a time, for the later one has seen to it that the earlier one can do no more.
+    /// The epoch of the server's leadership, if the protocol has epochs. The checker allows
+    /// simultaneous leaders in different epochs, because the later leader has made sure that the
+    /// earlier one can no longer act.
     pub epoch: u64,
-    /// Its log, if it has one.
+    /// The server's log; empty if the protocol has none.
     pub log: Vec<Entry>,
-    /// How much of the log it knows to be settled.
+    /// The number of log entries that the server knows to be committed.
     pub settled: usize,
-    /// Whether what is settled must be the same on all servers, entry by entry.
+    /// Whether the checker requires the committed entries to be identical on all servers.
     pub is_agreed: bool,
-    /// The transactions that it has decided, and whether it has committed them.
+    /// The server's decided transactions: the request number of each, and whether it committed.
     pub decided: Vec<(u32, bool)>,
 }

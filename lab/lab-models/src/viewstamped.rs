@@ -1,18 +1,17 @@
 //! Viewstamped Replication (Oki and Liskov, 1988; Liskov and Cowling, “Viewstamped Replication
 //! Revisited”, 2012).
 //!
-//! It is older than Paxos, and close to Raft. The views are numbered, and each server leads every
-//! n-th of them: nobody has to be elected. The primary of a view orders the requests, and what a
-//! majority has is settled. When the others miss it, they change to the next view: its primary
-//! waits for the logs of a majority, and takes the one of the latest view in which a server has
-//! worked, or the longest of those.
+//! The protocol predates Paxos, and resembles Raft. Views are numbered, and the servers take turns
+//! as their primary, so there is no election. The primary orders the requests, and a request is
+//! committed when a majority has it. When the backups time out, they change to the next view. Its
+//! primary collects the logs of a majority, and adopts the log from the latest view in which a
+//! server operated normally, or the longest such log.
 //!
-//! What makes it special is that requests wait for no disk. A majority's memory keeps them: a
-//! server that comes back takes no part until it has recovered everything from the others. If a
-//! majority loses its memory at the same time, the group stops, rather than going on without what
-//! it has forgotten. (Only the view's number is on disk here, as in
-//! 1988. Without it, a server can forget that it has left a view.) Messages carry the whole log,
-//!       for brevity.
+//! Unlike in Raft, requests do not wait for a disk: they are kept in the memory of a majority. A
+//! restarted server does not take part until it has recovered the state from the others. If a
+//! majority loses its memory at the same time, the group stops rather than continue without the
+//! lost requests. (As in the paper of 1988, this model persists only the view number. Without it, a
+//! server could forget that it has left a view.) For brevity, messages carry the whole log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,16 +19,17 @@ use crate::log::{Logged, entries, respond_after};
 use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
-/// A server that comes back goes on with an empty memory.
+/// Mistake: a restarted server takes part with an empty log, without recovering first.
 pub const NO_RECOVERY: Mistake =
     Mistake { name: "no-recovery", about: "come back without a memory" };
-/// The new primary takes the longest log, whichever view it is from.
+/// Mistake: the new primary adopts the longest log, regardless of the view that it is from.
 pub const LONGEST: Mistake =
     Mistake { name: "longest", about: "take the longest log, not the latest" };
-/// The primary answers before the others know.
+/// Mistake: the primary responds before a majority has the request.
 pub const HASTY: Mistake = Mistake { name: "hasty", about: "answer before a majority knows" };
 
-/// A log, the latest view in which its server has worked, and how much of it is settled.
+/// A server's log, with the latest view in which the server operated normally and the number of
+/// committed entries.
 #[derive(Clone, Debug)]
 pub struct State {
     latest: u64,
@@ -37,52 +37,55 @@ pub struct State {
     settled: usize,
 }
 
-/// What servers say to each other. The number is that of the view.
+/// A message of Viewstamped Replication. Unless stated otherwise, its first number is the view.
 #[derive(Clone, Debug)]
 pub enum Message {
-    /// The primary: “this is the log”. Repeated as a heartbeat.
+    /// The primary's whole log, for the backups. Repeated as a heartbeat.
     Prepare(u64, State),
-    /// “I have so much of it.”
+    /// A backup's response to `Prepare`, with the length of its log.
     PrepareOk(u64, usize),
-    /// “The primary is gone. Let us begin this view.”
+    /// A proposal to change to this view, because the primary has timed out.
     StartViewChange(u64),
-    /// To the primary of the new view: “we are enough, and this is what I have”.
+    /// The sender's log, for the primary of the new view. Sent once a majority agrees to the view
+    /// change.
     DoViewChange(u64, State),
-    /// “I have lost my memory”, at that time.
+    /// A restarted server's request for the current state. The number is its restart time, which
+    /// serves as a nonce.
     Recovery(u64),
-    /// “We are in this view”, and if the sender leads it, all that it has. In response to a
-    /// question of that time.
+    /// The response to `Recovery`: the nonce, the sender's view and, if the sender is the primary,
+    /// its log.
     Recall(u64, u64, Option<State>),
-    /// A client's request, for the primary.
+    /// A client request, forwarded to the primary.
     Forward(Request),
 }
 
-/// Whether a server takes part.
+/// A server's status: normal operation, view change or recovery.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Status {
     Works,
     ChangesView,
-    /// Since that time.
+    /// The server is recovering from a restart at this time.
     Recovers(u64),
 }
 
-/// A server.
+/// A server of Viewstamped Replication.
 pub struct Replica {
     me: Id,
     status: Status,
     view: u64,
     state: State,
-    /// The primary: how much each other server has.
+    /// On the primary, the log length of each server, including its own. Empty on a backup.
     have: BTreeMap<Id, usize>,
-    /// Those that want this view.
+    /// The other servers that have sent `StartViewChange` for the current view.
     agree: BTreeSet<Id>,
-    /// What each of them has, or what each has told a server that recovers, and in which view.
+    /// The view and the log that each server has sent in `DoViewChange` or, during recovery, in
+    /// `Recall`.
     told: BTreeMap<Id, (u64, Option<State>)>,
 }
 
 impl Server for Replica {
     type Message = Message;
-    /// The latest view that it has heard of.
+    /// The highest view that the server has entered.
     type Disk = u64;
 
     fn start(view: u64, io: &mut Io<Replica>) -> Replica {
@@ -128,7 +131,8 @@ impl Server for Replica {
                 self.told.insert(from, (view, state));
                 self.recover(io);
             }
-            // It does not know what it may say.
+            // A recovering server ignores all other messages: it does not know what it acknowledged
+            // before its crash.
             (Status::Recovers(_), _) => {}
             (_, Message::Prepare(view, state)) if view >= self.view => {
                 self.follow(from, view, state, io)
@@ -160,7 +164,8 @@ impl Server for Replica {
         }
     }
 
-    /// Reads are put in order like writes.
+    /// Appends a request to the log on the primary, or forwards it there. Reads are logged like
+    /// writes.
     fn on_request(&mut self, request: Request, io: &mut Io<Replica>) {
         if self.status != Status::Works {
             io.respond(request, ClientResponse::Refused);
@@ -177,7 +182,8 @@ impl Server for Replica {
 
     fn view(&self) -> View {
         let (part, does) = match self.status {
-            // It works, and was not told to follow: see `leads`.
+            // Only the primary has itself in `have`. `leads` cannot be used here, because it needs
+            // `Io`.
             Status::Works if self.have.contains_key(&self.me) => (Part::Leads, "primary"),
             Status::Works => (Part::Follows, "backup"),
             Status::ChangesView => (Part::Tries, "changes"),
@@ -228,7 +234,7 @@ impl Server for Replica {
     }
 }
 
-/// Views are led in turn.
+/// Returns the primary of `view`. The servers take turns, starting with n1 in view 1.
 fn primary_of(view: u64, io: &Io<Replica>) -> Id {
     Id((view as usize - 1) % io.servers())
 }
@@ -238,7 +244,8 @@ impl Replica {
         self.status == Status::Works && primary_of(self.view, io) == self.me
     }
 
-    /// It works in its view.
+    /// Resets `have` and sets the timer for normal operation: for a heartbeat on the primary, and
+    /// for a view change on a backup.
     fn wait(&mut self, io: &mut Io<Replica>) {
         self.have.clear();
         if self.leads(io) {
@@ -257,7 +264,7 @@ impl Replica {
         io.wait_us(io.times().heartbeat_us);
     }
 
-    /// What a majority has is settled, and answered.
+    /// Commits the entries that a majority has, and responds to their clients.
     fn settle(&mut self, io: &mut Io<Replica>) {
         let mut have: Vec<usize> = self.have.values().copied().collect();
         have.sort_unstable_by(|one, other| other.cmp(one));
@@ -271,7 +278,7 @@ impl Replica {
 
     fn follow(&mut self, from: Id, view: u64, state: State, io: &mut Io<Replica>) {
         let is_new = view > self.view || self.status != Status::Works;
-        // Within a view, the log only grows. Messages may overtake each other.
+        // Messages may be reordered. Within a view the log only grows, so a shorter log is stale.
         if is_new || state.log.len() >= self.state.log.len() {
             self.state = state;
         }
@@ -295,7 +302,8 @@ impl Replica {
         io.set_election_timer();
     }
 
-    /// If a majority wants this view, its primary gets what this server has.
+    /// Hands this server's log to the primary of the new view, once a majority agrees to the view
+    /// change.
     fn hand_over(&mut self, io: &mut Io<Replica>) {
         if self.status != Status::ChangesView || self.agree.len() < io.servers() / 2 {
             return;
@@ -309,7 +317,7 @@ impl Replica {
         }
     }
 
-    /// The primary of the new view has the logs of a majority, its own among them.
+    /// Starts the new view on its primary, once that has the logs of a majority, including its own.
     fn begin(&mut self, io: &mut Io<Replica>) {
         let is_ready = self.told.len() > io.servers() / 2 && self.told.contains_key(&self.me);
         if self.status != Status::ChangesView || !is_ready {
@@ -334,7 +342,8 @@ impl Replica {
 
     // ---- Recovery -------------------------------------------------------------------------------
 
-    /// A majority has answered, and among them the primary of the latest view.
+    /// Completes the recovery once a majority has responded, including the primary of the latest
+    /// view.
     fn recover(&mut self, io: &mut Io<Replica>) {
         let latest = self.told.values().map(|(view, _)| *view).max().unwrap_or(0);
         let state =

@@ -1,14 +1,14 @@
-//! Elections as in ZAB, the protocol of ZooKeeper (Junqueira, Reed and Serafini, 2011): as in
-//! [`bully`](crate::bully), but the server with the newest transactions is the strongest one, and a
+//! Leader election as in ZAB, ZooKeeper's protocol (Junqueira, Reed and Serafini, 2011). It
+//! resembles [`bully`](crate::bully), but the server with the newest transactions wins, and a
 //! majority must agree.
 //!
-//! A number alone says nothing about what a server knows. If the highest one leads, it may have
-//! missed what was acknowledged, and all others take its log: [`BY_NUMBER`].
+//! A server's id says nothing about its log. If the highest id wins, the leader may lack
+//! acknowledged writes, and all other servers adopt its log: [`BY_NUMBER`].
 //!
-//! Each leader has an epoch of its own, which a majority must promise to follow; a server promises
-//! each epoch once. The leader then sends its log, and a transaction is settled when a majority has
-//! it on disk. The real protocol sends differences; this model always sends the whole log, so that
-//! there is less to read.
+//! Each leader has its own epoch, which a majority must promise to follow; a server promises each
+//! epoch only once. The leader then sends its log, and a transaction is committed when a majority
+//! has it on disk. The real protocol sends differences; this model always sends the whole log, to
+//! keep the code short.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,47 +16,48 @@ use crate::log::{Logged, entries, respond_after};
 use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
-/// The highest number wins, whatever it has missed.
+/// Mistake: the server with the highest id wins, however old its log is.
 pub const BY_NUMBER: Mistake = Mistake { name: "by-number", about: "elect by number alone" };
-/// A follower says that it has a transaction when it is only in memory.
+/// Mistake: a follower acknowledges transactions that it has only in memory.
 pub const NO_DISK: Mistake = Mistake { name: "no-disk", about: "answer before the disk has it" };
 
-/// How new a log is: the leader that sent it, and its length.
+/// The key by which elections compare logs: the epoch of the leader that sent the log, and then the
+/// log's length.
 type Newness = (u64, usize);
 
-/// What servers say to each other.
+/// A message of the ZAB model. Its first number is the epoch.
 #[derive(Clone, Debug)]
 pub enum Message {
-    /// “I want to lead this epoch, and my log is so new.”
+    /// A candidate's request for votes, with the newness of its log.
     Elect(u64, Newness),
-    /// “I follow you in it”, or “no, I know better”.
+    /// The response to `Elect`: whether the vote is granted. A stronger server refuses it.
     Vote(u64, bool),
-    /// “I lead this epoch. This is the log, and so much of it is settled.” Repeated as a heartbeat.
+    /// The leader's whole log, and the number of committed entries. Repeated as a heartbeat.
     Lead(u64, Vec<Logged>, usize),
-    /// “I have so much of it.”
+    /// A follower's response to `Lead`, with the length of its log.
     Have(u64, usize),
-    /// A client's request, for the leader.
+    /// A client request, forwarded to the leader.
     Forward(Request),
 }
 
-/// What a server keeps on its disk.
+/// The persistent state of a server.
 #[derive(Clone, Default, Debug)]
 pub struct Disk {
-    /// The latest epoch that it has promised to follow.
+    /// The latest epoch that the server has promised to follow.
     promised: u64,
     /// The epoch of the leader that sent the log.
     sent_in: u64,
     log: Vec<Logged>,
 }
 
-/// A server.
+/// A server of the ZAB model.
 pub struct Zab {
     me: Id,
     disk: Disk,
     part: Part,
     leader: Option<Id>,
     votes: BTreeSet<Id>,
-    /// How much of its log each follower has.
+    /// On the leader, the log length of each server, including its own.
     lengths: BTreeMap<Id, usize>,
     settled: usize,
 }
@@ -102,7 +103,8 @@ impl Server for Zab {
         }
     }
 
-    /// A read is a transaction, too: so it sees all that came before it.
+    /// Appends a request to the log on the leader, or forwards it there. Reads are logged too, so
+    /// that they observe all earlier writes.
     fn on_request(&mut self, request: Request, io: &mut Io<Zab>) {
         match self.leader {
             Some(leader) if leader == self.me => {
@@ -169,15 +171,16 @@ impl Zab {
         io.set_election_timer();
     }
 
-    /// Another server wants to lead. A stronger one refuses, and bullies it out of the way.
+    /// Handles a request for a vote. A server that is stronger than the candidate (it has a newer
+    /// log, or an equal log and a higher id) refuses, and starts its own election.
     fn on_elect(&mut self, from: Id, epoch: u64, newness: Newness, io: &mut Io<Zab>) {
         let is_stronger = if io.makes(BY_NUMBER) {
             self.me > from
         } else {
             (self.newness(), self.me) > (newness, from)
         };
-        // Two may want the same epoch. Then the stronger one goes on to the next, and the other one
-        // votes for it there.
+        // Two candidates may want the same epoch. The stronger one then moves on to the next epoch,
+        // in which the other votes for it.
         let is_late =
             epoch < self.disk.promised || epoch == self.disk.promised && self.part != Part::Tries;
         if is_late || (epoch == self.disk.promised && !is_stronger) {
@@ -230,7 +233,7 @@ impl Zab {
         settled: usize,
         io: &mut Io<Zab>,
     ) {
-        // An earlier leader, or a message that others have overtaken.
+        // Ignore an earlier leader, and a reordered message with a shorter log.
         let is_old = epoch < self.disk.promised
             || epoch == self.disk.sent_in && log.len() < self.disk.log.len();
         if is_old {
@@ -252,14 +255,14 @@ impl Zab {
         self.follow(Some(from), io);
     }
 
-    /// What a majority has is settled, and answered.
+    /// Commits the transactions that a majority has, and responds to their clients.
     fn settle(&mut self, io: &mut Io<Zab>) {
         let mut lengths: Vec<usize> = self.lengths.values().copied().collect();
         lengths.sort_unstable_by(|one, other| other.cmp(one));
         let settled = lengths.get(io.servers() / 2).copied().unwrap_or(0).max(self.settled);
         for at in self.settled..settled {
             let Logged { term, request } = self.disk.log[at];
-            // What earlier leaders began was for them to answer.
+            // A leader responds only to the requests that it has appended itself.
             if term == self.disk.promised {
                 io.respond(request, respond_after(&self.disk.log[..at], request));
             }

@@ -1,5 +1,5 @@
-//! The protocols keep their promises under random faults, and break them with their historical
-//! mistakes.
+//! Tests that the protocols satisfy the safety rules under random faults, and violate them when
+//! their mistakes are enabled.
 
 use tenure_lab_models::{Act, Id, Mistake, Plan, Protocol};
 use tenure_lab_models::{arbiter, chain, fault_tolerant_vm, quorums, two_phase, zab};
@@ -24,8 +24,8 @@ const ALL: [(Protocol, usize); 15] = [
     (Protocol::Quorums, 6),
 ];
 
-/// A plan that crashes, pauses and separates servers at times that the seed determines, while
-/// clients write and read.
+/// Returns a plan, generated from `seed`, that crashes, pauses and partitions servers while clients
+/// write and read.
 fn troubled(servers: usize, seed: u64) -> Plan {
     let mut state = seed;
     let mut draw = |bound: usize| {
@@ -51,7 +51,7 @@ fn troubled(servers: usize, seed: u64) -> Plan {
             _ => Act::Get(id, 'a'),
         };
         if let Act::Crash(_) | Act::Power(_) = act {
-            // Some come back before anybody has missed them.
+            // Some servers restart before the others have detected the crash.
             steps.push((at_ms + 1 + draw(500) as u64, Act::Start(id)));
         }
         steps.push((at_ms, act));
@@ -70,7 +70,8 @@ fn without_mistakes_no_rule_is_broken() {
     }
 }
 
-/// Each mistake breaks a rule in some run. A rule that nothing breaks would not be worth a switch.
+/// Each mistake violates a rule in some run. A mistake without any effect would not be worth a
+/// switch.
 #[test]
 fn each_mistake_breaks_a_rule() {
     for (protocol, servers) in ALL {
@@ -92,7 +93,8 @@ fn the_same_plan_gives_the_same_run() {
     }
 }
 
-/// What a run does without and with a mistake.
+/// Plays `steps` first without and then with `mistake`, and returns the rule that each run
+/// violates, if any.
 fn compare(
     protocol: Protocol,
     servers: usize,
@@ -109,7 +111,8 @@ fn compare(
 
 const LOST: &str = "nothing acknowledged is lost";
 
-/// n5 was away while n4 led. It has the highest number, and the oldest log.
+/// n5 is down while n4 leads and commits a write. After its restart, n5 has the highest id but the
+/// oldest log.
 #[test]
 fn b4_zab_elects_the_newest_log_and_not_the_highest_id() {
     let steps = [
@@ -124,7 +127,7 @@ fn b4_zab_elects_the_newest_log_and_not_the_highest_id() {
     assert_eq!(compare(Protocol::Zab, 5, zab::BY_NUMBER, &steps), [None, Some(LOST)]);
 }
 
-/// One machine dies, and two healthy ones with all the data serve nobody.
+/// After the arbiter crashes, two healthy replicas with all the data serve no client.
 #[test]
 fn f3_an_arbiter_is_a_single_point_of_failure() {
     let steps =

@@ -1,11 +1,12 @@
-//! B1 to B3 of docs/internals/behaviours.md.
+//! Tests of the bully algorithm: behaviours B1 to B3 of docs/internals/behaviours.md.
 
 use tenure_lab_models::bully::{ANY_WINNER, FORGETFUL, STUBBORN};
 use tenure_lab_models::{Act, Id, Protocol};
 
 use crate::common::{cut_between, heal_all, leaders_at, plan, told};
 
-/// The textbook's example, counted from 0: of 0 to 6, server 6 dies, 4 notices, and 5 takes over.
+/// The textbook example, with servers 0 to 6: server 6 crashes, server 4 notices first, and server
+/// 5 takes over.
 #[test]
 fn b1_live_server_with_the_highest_id_takes_over() {
     let steps =
@@ -16,7 +17,8 @@ fn b1_live_server_with_the_highest_id_takes_over() {
         assert_eq!(leaders_at(&run, 599), [5]);
         assert!(told(&run, "n5 hears no leader") < told(&run, "n6 hears nobody above it"));
         assert_eq!(leaders_at(&run, 1_200), [6], "it bullies its way back");
-        // As published, it leads as soon as it says so. The other one learns that later.
+        // As published, the restarted server leads at once, before the current leader receives its
+        // announcement.
         assert_eq!(run.verdict.map(|verdict| verdict.at_us), mistakes.first().map(|_| 600_000));
     }
 }
@@ -49,7 +51,8 @@ fn b3_requiring_a_majority_allows_at_most_one_leader() {
     assert!(run.verdict.is_some(), "a majority is also needed to go on");
 }
 
-/// n1 follows n3, starts again, and helps n2 to a majority, while n3 still counts on it.
+/// n1 follows n3 and then restarts. If it forgets its promise, it gives n2 a majority while n3
+/// still relies on that promise.
 #[test]
 fn b3_a_promise_outlives_a_crash() {
     let steps = vec![

@@ -1,5 +1,5 @@
-//! Paxos and Viewstamped Replication decide, beside the promises that tests/integration/beside.rs
-//! checks.
+//! Scenarios for Paxos and Viewstamped Replication. The safety rules under random faults are tested
+//! in `beside.rs`.
 
 use tenure_lab_models::{Act, Id, Plan, Protocol, Trace, paxos, viewstamped};
 
@@ -41,7 +41,7 @@ fn view_change_keeps_committed_writes() {
     assert_eq!((leaders_at(&run, 299), leaders_at(&run, 1_000)), (vec![0], vec![1]));
 }
 
-/// n3 has missed the write, and n2 has forgotten it.
+/// n3 misses the write, and n2 loses it in a crash, so only the partitioned n1 still has it.
 #[test]
 fn viewstamped_recovery_waits_for_a_server_that_has_the_state() {
     let steps = vec![
@@ -61,8 +61,8 @@ fn viewstamped_recovery_waits_for_a_server_that_has_the_state() {
     assert_eq!(responses(&run(&[viewstamped::NO_RECOVERY])), ["done", "there is no a"]);
 }
 
-/// Everybody loses its memory at once: the group stops, rather than going on without what it has
-/// acknowledged.
+/// All servers crash at once and lose their memory. The group then refuses requests rather than
+/// continue without an acknowledged write.
 #[test]
 fn viewstamped_group_stops_serving_if_all_servers_lose_their_state() {
     let all = || (0..3).map(Id);

@@ -1,7 +1,7 @@
-//! The protocol models, tested through its public interface.
+//! The protocol models, tested through the crate's public interface.
 //!
-//! All of it is one test binary: each further one would compile the helpers again, and be linked by
-//! itself.
+//! All tests are in one binary, because each additional binary would compile the helpers again and
+//! be linked separately.
 
 mod beside;
 mod bully;

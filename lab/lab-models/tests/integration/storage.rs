@@ -1,5 +1,4 @@
-//! Leases, locks and copies: what CRAQ, Frangipani, GFS, Aurora's quorums and a commit by a group
-//! do in single steps.
+//! Scripted scenarios for CRAQ, leases, Frangipani, GFS, Aurora's quorums and Paxos Commit.
 
 use tenure_lab_models::{Act, Id, Mistake, Protocol, Trace};
 use tenure_lab_models::{chain, frangipani, gfs, leases, paxos_commit};
@@ -10,7 +9,7 @@ fn run(protocol: Protocol, servers: usize, mistakes: &[Mistake], steps: &[(u64, 
     protocol.play(&plan(servers, 1_600, mistakes, steps.to_vec()))
 }
 
-/// n3 has a write that the tail, n4, does not have yet.
+/// The first read arrives at n3 while n3 has a write that the tail, n4, does not have yet.
 #[test]
 fn craq_reads_return_only_values_committed_at_the_tail() {
     let steps = [
@@ -42,7 +41,7 @@ fn a2_lease_is_reassigned_only_after_it_expires() {
     );
 }
 
-/// n3's clock is slow.
+/// The holder n3 has a slow clock, and is partitioned from the issuer.
 #[test]
 fn a3_lease_holder_stops_early_to_allow_for_clock_drift() {
     let steps = [(10, Act::EndTimer(Id(2))), (300, Act::Cut(vec![(Id(2), Id(0)), (Id(0), Id(2))]))];
@@ -82,8 +81,8 @@ fn a_replica_that_missed_a_record_is_stale() {
     );
 }
 
-/// The response to the first client is lost, and its record is appended again, after that of the
-/// second client.
+/// The response to the first client is lost, so its record is appended again, after the second
+/// client's record.
 #[test]
 fn a_record_is_appended_at_least_once() {
     let steps = [
@@ -100,7 +99,7 @@ fn a_record_is_appended_at_least_once() {
     assert_eq!(responses(&run(Protocol::Gfs, 4, &[gfs::NO_FILTER], &steps))[2], "a=1");
 }
 
-/// Two of six copies are in each zone.
+/// As in Aurora, each of three zones has two of the six copies.
 #[test]
 fn q5_data_survives_the_loss_of_a_zone_and_one_more_replica() {
     let steps = [
@@ -130,7 +129,7 @@ fn a_group_of_coordinators_does_not_block() {
     );
 }
 
-/// n1 has told n3 and n4 its decision, and neither n2 nor the other coordinators.
+/// n1 crashes after its decision has reached n3 and n4, but neither n2 nor the other coordinators.
 #[test]
 fn next_coordinator_adopts_the_recorded_decision() {
     let steps = [

@@ -1,10 +1,11 @@
-//! Plans and questions that several tests share.
+//! Helpers that build plans and query traces.
 
 use std::collections::BTreeSet;
 
 use tenure_lab_models::{Act, Health, Id, Mistake, Part, Plan, Trace};
 
-/// A run of so many milliseconds, with what is done at which millisecond.
+/// Returns a plan of `length_ms` with the default timings. The times in `steps` are in
+/// milliseconds.
 pub(crate) fn plan(
     servers: usize,
     length_ms: u64,
@@ -15,7 +16,7 @@ pub(crate) fn plan(
     Plan { mistakes: mistakes.to_vec(), acts, ..Plan::usual(servers, length_ms) }
 }
 
-/// Cuts all links between these servers and the others.
+/// Returns an act that cuts all links between the servers in `side` and the other servers.
 pub(crate) fn cut_between(servers: usize, side: &[usize]) -> Act {
     Act::Cut(
         links(servers)
@@ -24,7 +25,7 @@ pub(crate) fn cut_between(servers: usize, side: &[usize]) -> Act {
     )
 }
 
-/// Heals all links.
+/// Returns an act that heals all links.
 pub(crate) fn heal_all(servers: usize) -> Act {
     Act::Heal(links(servers).collect())
 }
@@ -33,7 +34,7 @@ fn links(servers: usize) -> impl Iterator<Item = (Id, Id)> {
     (0..servers).flat_map(move |from| (0..servers).map(move |to| (Id(from), Id(to))))
 }
 
-/// The servers that lead after everything that happened until then, counted from 0.
+/// Returns the running leaders (counted from 0) after all events up to and including `at_ms`.
 pub(crate) fn leaders_at(run: &Trace, at_ms: u64) -> Vec<usize> {
     let mut leaders = BTreeSet::new();
     for seen in run.seen.iter().take_while(|seen| seen.at_us <= at_ms * 1_000) {
@@ -46,14 +47,15 @@ pub(crate) fn leaders_at(run: &Trace, at_ms: u64) -> Vec<usize> {
     leaders.into_iter().collect()
 }
 
-/// When something was told that contains these words.
+/// Returns the time, in microseconds, of the first moment whose text contains `words`. Panics if
+/// there is none.
 pub(crate) fn told(run: &Trace, words: &str) -> u64 {
     let moment = run.moments.iter().find(|moment| moment.text.contains(words));
     moment.unwrap_or_else(|| panic!("nobody told “{words}”")).at_us
 }
 
-/// What clients were told, in the order in which they asked; nothing for those that never learned
-/// anything.
+/// Returns the responses in the order of their requests, with an empty string for a request that
+/// got no response.
 pub(crate) fn responses(run: &Trace) -> Vec<&str> {
     run.asked.iter().map(|asked| asked.response.as_str()).collect()
 }
