@@ -7,7 +7,7 @@ use tenure_api::pb::etcdserverpb as pb;
 use crate::cluster::Cluster;
 use crate::users::{auth, enable, refused, sign_in, with};
 
-/// A bcrypt hash of `secret`, in base64.
+/// A bcrypt hash of the password `secret`, in base64.
 const HASHED: &str =
     "JDJhJDA0JDhoaDVZVDNENVJnczFMZG9DLjhlOXVNeG5oSUxnMkdqaVFNYk1QcWZzTUR1cEJnc3FremIy";
 

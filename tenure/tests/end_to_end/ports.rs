@@ -1,16 +1,16 @@
-//! Free ports.
+//! Allocates free TCP ports to tests.
 //!
-//! Ports are handed out from blocks. A process owns a block for as long as it listens at the
-//! block's first port, so no port is given to two tests, also not by two test runs at a time, and
-//! also while the member that has it is stopped.
+//! Ports are handed out from blocks. A process owns a block for as long as it listens on the
+//! block's first port. So no port is given to two tests, even by concurrent test runs, and even
+//! while the member that uses it is stopped.
 
 use std::net::TcpListener;
 use std::ops::Range;
 use std::process;
 use std::sync::Mutex;
 
-/// Below the ephemeral ports of the system, which could take one between its choice here and its
-/// use.
+/// The first port of the first block. All blocks are below the ephemeral range, from which the
+/// system could take a port between its allocation here and its use.
 const FIRST_PORT: u16 = 20_000;
 const BLOCK_PORTS: u16 = 100;
 const BLOCKS: u16 = 120;
@@ -18,7 +18,7 @@ const BLOCKS: u16 = 120;
 struct Allocator {
     /// The listener of each block that this allocator owns.
     blocks: Vec<TcpListener>,
-    /// What is left of the last block.
+    /// The unallocated ports of the most recently claimed block.
     left: Range<u16>,
 }
 
@@ -29,7 +29,8 @@ fn listen(port: u16) -> Option<TcpListener> {
 impl Allocator {
     const NEW: Allocator = Allocator { blocks: Vec::new(), left: 0..0 };
 
-    /// The search for a block begins at `first_block`, and wraps around.
+    /// Allocates `count` consecutive free ports, and returns the first. If a new block is needed,
+    /// the search begins at `first_block` and wraps around.
     fn take(&mut self, count: u16, first_block: u16) -> u16 {
         assert!(count < BLOCK_PORTS, "the ports fit into a block");
         loop {
@@ -51,10 +52,11 @@ impl Allocator {
     }
 }
 
-/// The first of several consecutive free ports that no other test gets.
+/// Allocates `count` consecutive free ports that no other test gets, and returns the first.
 pub(crate) fn free_ports(count: u16) -> u16 {
     static ALLOCATOR: Mutex<Allocator> = Mutex::new(Allocator::NEW);
-    // A run does not begin at the ports that the members of the previous one may still have.
+    // Vary the first block by process, to avoid ports that members of the previous run may still
+    // hold.
     let first_block = (process::id() % u32::from(BLOCKS)) as u16;
     ALLOCATOR.lock().expect("no test has run out of ports").take(count, first_block)
 }

@@ -1,4 +1,4 @@
-//! The binary as a process.
+//! Runs the binary as a child process.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
@@ -8,25 +8,26 @@ use tenure_launcher::Signal;
 
 use crate::eventually;
 
-/// The binary, with a clean environment.
+/// Returns a command for the binary, without the environment variables that would configure it.
 pub(crate) fn tenure() -> Command {
     tenure_launcher::command(env!("CARGO_BIN_EXE_tenure"))
 }
 
-/// A process that writes its log to a file, and does not outlive the test.
+/// A child process that writes its output to a log file, and is killed when dropped.
 pub(crate) struct Process {
     child: tenure_launcher::Process,
     log_path: PathBuf,
 }
 
 impl Process {
-    /// Starts it; its output is appended to the file.
+    /// Starts `command`, and appends its output to the file at `log_path`.
     pub(crate) fn start(command: Command, log_path: &Path) -> Process {
         let child = tenure_launcher::Process::start(command, log_path).expect("the binary starts");
         Process { child, log_path: log_path.to_owned() }
     }
 
-    /// Starts it with both outputs on one pipe, which blocks when it is full.
+    /// Starts `command` with standard output and standard error on one pipe, and returns the pipe's
+    /// read end too. Writes block when the pipe is full.
     pub(crate) fn start_piped(mut command: Command) -> (Process, io::PipeReader) {
         let (reader, writer) = io::pipe().expect("a pipe");
         command.stdout(writer.try_clone().expect("another handle")).stderr(writer);
@@ -34,7 +35,7 @@ impl Process {
         (Process { child, log_path: PathBuf::new() }, reader)
     }
 
-    /// The output of this process and of earlier ones with the same file.
+    /// Returns the output of this process, and of earlier processes with the same log file.
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(&self.log_path).expect("the log can be read")
     }
@@ -51,19 +52,20 @@ impl Process {
         self.child.has_exited()
     }
 
-    /// Waits until it exits by itself.
+    /// Waits until the process exits, and returns its exit status.
     pub(crate) async fn ended(&mut self) -> ExitStatus {
         let what = format!("the process of {} ends", self.log_path.display());
         eventually(&what, async || self.child.exit_status()).await
     }
 
-    /// `kill -9`.
+    /// Kills the process, as `kill -9` does.
     pub(crate) fn kill(self) {
         drop(self);
     }
 }
 
-/// The peak memory of a process, if the system reports it.
+/// Returns the peak resident memory of the process `id` in bytes, or 0 if the system does not
+/// report it.
 pub(crate) fn resident_bytes(id: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{id}/status")).unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap_or("0 kB");

@@ -1,4 +1,4 @@
-//! Limits of the state and of its history.
+//! The space quota, automatic compaction and alarms.
 
 use std::process::Output;
 
@@ -14,7 +14,8 @@ use crate::process::tenure;
 
 const VALUE_BYTES: usize = 10_000;
 
-/// Runs a client command at one member; returns its output, or its error.
+/// Runs a client command against the member at `port`. Returns its standard output, or its standard
+/// error if it fails.
 async fn run(port: u16, words: &[&str]) -> Result<String, String> {
     let mut command = tenure();
     command.args(words).arg(format!("--endpoints=127.0.0.1:{port}"));
@@ -46,7 +47,7 @@ async fn a_full_quota_refuses_only_puts_and_recovers_automatically() {
     .await;
     let disarmed = run(ports[1], &["alarm", "disarm"]).await.expect("it is accepted");
     assert!(disarmed.contains("alarm:NOSPACE"), "{disarmed}");
-    // Reads, deletes and compactions are the way out.
+    // Reads, deletes and compactions still work, so that an operator can free space.
     run(ports[2], &["get", "k1"]).await.expect("it is read");
     run(ports[2], &["del", "k", "--prefix"]).await.expect("they are deleted");
     let revision = cluster.members[2].client().put("r", "").await;
@@ -133,7 +134,7 @@ async fn a_possibly_stale_member_does_not_report_an_empty_alarm_list() {
     assert_eq!(listed, "memberID:7 alarm:CORRUPT\n");
 }
 
-/// A put that keeps its value takes ten bytes in the log, and a whole value in the state.
+/// A put with `ignore_value` takes about ten bytes in the log, but adds a whole value to the state.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn small_writes_in_flight_do_not_take_the_state_beyond_its_quota() {
     const QUOTA_BYTES: i64 = 4 << 20;

@@ -1,4 +1,5 @@
-//! A member notifies its supervisor when it is ready, and not before; and the responses to probes.
+//! Readiness: a member notifies systemd when it is ready, and not before, and responds to health
+//! probes.
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -9,12 +10,12 @@ use crate::eventually;
 use crate::http::get;
 use crate::process::tenure;
 
-/// The next notification, as soon as there is one.
+/// Waits for the next notification on `socket`.
 async fn next(socket: &UnixDatagram) -> String {
     eventually("a notification", async || take(socket)).await
 }
 
-/// A notification that has already arrived.
+/// Returns the next notification on `socket`, if one has already arrived.
 fn take(socket: &UnixDatagram) -> Option<String> {
     let mut buffer = [0; 1024];
     let count = socket.recv(&mut buffer).ok()?;

@@ -1,4 +1,4 @@
-//! The recipes of the client crate, as several processes use them, while members are killed.
+//! The recipes of the client crate, used by several concurrent clients while members are killed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,8 @@ async fn session(cluster: &Cluster) -> Session {
     Session::begin(&client(cluster), TTL).await.expect("a session")
 }
 
-/// Kills the leader, and starts it again, until the work is done.
+/// Repeatedly kills and restarts the leader until all tasks in `work` are done, and returns their
+/// results.
 async fn under_killed_leaders<T: Send + 'static>(
     cluster: &mut Cluster,
     mut work: JoinSet<T>,
@@ -47,8 +48,8 @@ async fn under_killed_leaders<T: Send + 'static>(
     }
 }
 
-/// Behaviours L2, Z2: no addition is lost and none is made twice, though members die with the
-/// responses.
+/// Behaviours L2, Z2: no addition is lost and none is applied twice, even though members die before
+/// they respond.
 #[tokio::test]
 #[ignore = "slow"]
 async fn l2_z2_concurrent_counter_increments_each_count_once() {
@@ -115,8 +116,8 @@ async fn z3_a1_a3_a_lock_has_one_holder_while_leaders_are_killed() {
     assert!(tokens.windows(2).all(|pair| pair[0] < pair[1]), "a token was given twice: {tokens:?}");
 }
 
-/// Behaviours A2, A4, Z4: when the leader's lease ends the next one leads, and the old one can
-/// change nothing any more.
+/// Behaviours A2, A4, Z4: when the lease of an election's leader ends, the next candidate leads,
+/// and the old leader can no longer write.
 #[tokio::test]
 #[ignore = "slow"]
 async fn z4_a2_a4_a_leader_that_is_gone_is_replaced_and_fenced_off() {
@@ -133,7 +134,7 @@ async fn z4_a2_a4_a_leader_that_is_gone_is_replaced_and_fenced_off() {
     let leader = || election.leader(new.client());
     assert_eq!(leader().await.expect("a response").expect("a leader").value, "old");
     first.put("state", "1").await.expect("it leads");
-    // Its session ends behind its back.
+    // End the old leader's session without its knowledge.
     let request = LeaseRevokeRequest { id: old.lease() };
     cluster.members[0].client().lease.clone().lease_revoke(request).await.expect("it was there");
     let second = waiting.await.expect("no panic").expect("it leads now");
@@ -263,7 +264,7 @@ async fn a_barrier_opens_for_all_at_once() {
     work.join_all().await;
 }
 
-/// Does the work while others write, and compact what they have written.
+/// Runs `work` while background clients keep writing and compacting up to their latest write.
 async fn under_compactions<T>(cluster: &Cluster, work: impl Future<Output = T>) -> T {
     let mut others = JoinSet::new();
     for _ in 0..4 {
@@ -271,7 +272,7 @@ async fn under_compactions<T>(cluster: &Cluster, work: impl Future<Output = T>) 
         others.spawn(async move {
             loop {
                 let revision = client.put("busy", "v").await.expect("a put");
-                // Another one may have compacted more.
+                // This fails if another client has already compacted further.
                 let _ = client.compact(revision).await;
             }
         });
@@ -279,8 +280,8 @@ async fn under_compactions<T>(cluster: &Cluster, work: impl Future<Output = T>) 
     work.await
 }
 
-/// A recipe that waits reads first, and then asks for the changes since: they may be compacted by
-/// then.
+/// A waiting recipe reads first, and then watches from the revision of that read, which may be
+/// compacted by then.
 #[tokio::test]
 async fn waiting_for_a_value_or_a_chain_survives_a_compaction() {
     let cluster = Cluster::with_flags(1, &[]).await;
@@ -294,7 +295,7 @@ async fn waiting_for_a_value_or_a_chain_survives_a_compaction() {
         for number in 0..50 {
             let (value, next, ()) =
                 tokio::join!(queue.pop(&taker), chain.changed(taker.client(), &known), async {
-                    // By then the others wait.
+                    // These round trips give the other two calls time to start waiting.
                     for _ in 0..3 {
                         giver.client().sync().await.expect("a response");
                     }
@@ -353,7 +354,8 @@ async fn a_session_expires_locally_when_the_cluster_is_down() {
     .await;
 }
 
-/// A call with a session and a serial number.
+/// Wraps `message` in a request with the session and serial number that identify it for
+/// exactly-once execution.
 fn repeatable<T>(message: T, session: &Session, serial: &str) -> Request<T> {
     let mut request = Request::new(message);
     let lease = format!("{:x}", session.lease());
@@ -374,7 +376,7 @@ async fn an_invalid_session_is_reported_and_nothing_is_executed() {
     let again =
         client.kv.clone().put(repeatable(put(), &session, "7")).await.expect("a put").into_inner();
     assert_eq!(first, again);
-    // Another request with the same number.
+    // A different request with the same serial number is rejected.
     let delete = DeleteRangeRequest { key: "k".into(), ..DeleteRangeRequest::default() };
     let deleted = client.kv.clone().delete_range(repeatable(delete, &session, "7")).await;
     assert_eq!(refused(deleted.expect_err("the number is used")), SessionError::Invalid);

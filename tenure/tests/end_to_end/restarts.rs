@@ -1,4 +1,4 @@
-//! Members that are stopped and restarted: at once, after a while, or all together.
+//! Members that are stopped and restarted: immediately, after falling behind, or all together.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -46,8 +46,8 @@ async fn a_follower_far_behind_is_sent_a_checkpoint() {
     let load = Load::start(&cluster.clients());
     load.progress(50).await;
     cluster.members[follower].kill();
-    // The leader keeps the log for a follower that was heard within the election timeout, however
-    // much is written meanwhile.
+    // The leader retains its log for a follower that has responded within the election timeout,
+    // however much is written meanwhile.
     let killed = Instant::now();
     while killed.elapsed() <= ELECTION_TIMEOUT {
         load.progress(50).await;
@@ -60,14 +60,15 @@ async fn a_follower_far_behind_is_sent_a_checkpoint() {
     cluster.assert_equal().await;
     let installed = cluster.members[follower].metric("tenure_snapshots_installed_total", "").await;
     assert!(installed > 0, "it caught up without a checkpoint");
-    // It starts from the snapshot that it was sent.
+    // The follower restarts from the snapshot that it received.
     cluster.members[follower].kill();
     cluster.start().await;
     written.assert_kept(&cluster.members[follower].client()).await;
     cluster.assert_equal().await;
 }
 
-/// How many elections the members other than `leader` have begun because a leader told them to.
+/// Returns the number of elections that the members other than `leader` have started because of a
+/// leadership transfer.
 async fn transfers(cluster: &Cluster, leader: usize) -> u64 {
     let mut count = 0;
     for next in [1, 2] {

@@ -1,5 +1,5 @@
-//! A data directory that was restored from an older copy: a backup, a clone of a volume, a snapshot
-//! of a machine.
+//! Members whose data directory was replaced by an older copy, such as a file backup, a cloned
+//! volume or a VM snapshot.
 
 use std::fs;
 use std::path::Path;
@@ -26,7 +26,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Writes, and waits until a member has applied everything.
+/// Writes through `leader`, and waits until `follower` has applied the writes.
 async fn write(cluster: &Cluster, leader: usize, follower: usize) {
     let client = cluster.members[leader].client();
     for number in 0..PUTS {
@@ -40,8 +40,8 @@ async fn write(cluster: &Cluster, leader: usize, follower: usize) {
     .await;
 }
 
-/// Replaces the directory of a stopped member by the copy, and starts it; returns its output until
-/// it exits.
+/// Replaces a stopped member's data directory by the copy `older`, and starts the member. Asserts
+/// that it exits with code 1, and returns what it logged during this attempt.
 async fn put_back(cluster: &mut Cluster, position: usize, older: &Path) -> String {
     let member = &mut cluster.members[position];
     fs::remove_dir_all(&member.data_dir).expect("its data");
@@ -55,7 +55,8 @@ async fn put_back(cluster: &mut Cluster, position: usize, older: &Path) -> Strin
     said
 }
 
-/// The next start from the copy has a number that the member has already used since.
+/// A start from the copy has a boot number that the member has already used since the copy was
+/// made.
 #[tokio::test]
 async fn rolled_back_data_directory_is_refused_with_advice() {
     let mut cluster = Cluster::of_three().await;
@@ -67,7 +68,7 @@ async fn rolled_back_data_directory_is_refused_with_advice() {
     copy(&cluster.members[follower].data_dir, &older);
     cluster.start().await;
     let leader = cluster.leader().await;
-    // Nothing is written meanwhile, but it may have voted.
+    // Nothing was written since the copy, but the member may have voted.
     assert!(cluster.members[follower].terminate().await.success());
     let said = put_back(&mut cluster, follower, &older).await;
     assert!(
@@ -78,8 +79,8 @@ async fn rolled_back_data_directory_is_refused_with_advice() {
     eventually("the others serve", async || client.put("k", "v").await.ok()).await;
 }
 
-/// The copy was made while the member ran, so its next start has a new number: the leader knows
-/// what the member had acknowledged.
+/// The copy is made while the member runs, so a start from it has a new boot number. The rollback
+/// is detected because the leader knows which entries the member had acknowledged.
 #[tokio::test]
 async fn a_member_rolled_back_to_a_live_disk_snapshot_is_refused() {
     let mut cluster = Cluster::of_three().await;
@@ -103,8 +104,8 @@ async fn a_member_rolled_back_to_a_live_disk_snapshot_is_refused() {
     }
 }
 
-/// The only member that has the last writes is down. The one that is not must keep the copy from
-/// forming a quorum with it.
+/// The only member that still has the last write is down. The remaining intact member lacks that
+/// write, and must not form a quorum with the rolled-back member.
 #[tokio::test]
 async fn a_copy_stays_refused_however_often_it_is_started() {
     let mut cluster = Cluster::of_three().await;
@@ -112,7 +113,8 @@ async fn a_copy_stays_refused_however_often_it_is_started() {
     cluster.members[0].kill();
     copy(&cluster.members[0].data_dir, &older);
     cluster.start().await;
-    // So that the third member has certainly connected to the new process.
+    // Make the third member the leader, so that it has certainly connected to the restarted first
+    // member.
     let leader = cluster.leader().await;
     let id = crate::members::id_of(&cluster, 2).await;
     crate::members::ask(&crate::members::endpoint(&cluster, leader), &["move-leader", &id])

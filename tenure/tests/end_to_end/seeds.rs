@@ -1,4 +1,4 @@
-//! Fixed seeds of the simulation of whole servers. `.ci/nightly servers` plays thousands.
+//! Runs the whole-server simulation with a few fixed seeds. `.ci/nightly servers` runs thousands.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;

@@ -1,5 +1,5 @@
-//! A serializable read may be behind the cluster, but never behind its own member. Nor is a shared
-//! response ever stale.
+//! A serializable read may lag behind the cluster, but never behind its own member. A range
+//! response that is shared between requests is never stale either.
 
 use tenure_api::pb::etcdserverpb::RangeRequest;
 
@@ -22,7 +22,8 @@ async fn serializable_reads_are_monotonic_and_see_the_members_acknowledged_write
                 assert_eq!(revision(&client).await, written);
             }
         };
-        // With this reader the state is at hand most of the time.
+        // This reader keeps the member's snapshot for serializable reads published most of the
+        // time.
         let read = async {
             let mut seen = 0;
             loop {

@@ -1,4 +1,4 @@
-//! Unix sockets, for clients, members and probes; and a port for HTTP alone.
+//! Unix sockets for clients, peers and probes, and a separate listener for HTTP only.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -12,7 +12,8 @@ use tokio::net::UnixStream;
 use crate::eventually;
 use crate::process::{Process, tenure};
 
-/// Members without a port. Their sockets are in one directory, in which all processes work.
+/// A cluster that uses only Unix sockets. They are in one directory, which is the working directory
+/// of all processes.
 struct Members {
     directory: TempDir,
     names: &'static [&'static str],
@@ -29,7 +30,8 @@ impl Members {
         command
     }
 
-    /// Listens at `NAME:1` for clients, and at `NAME:2` for members.
+    /// Returns the command that runs the member `name`, with the socket `NAME:1` for clients and
+    /// `NAME:2` for peers.
     fn serve(&self, name: &str) -> Command {
         let member = |name: &&str| format!("{name}=unix://{name}:2");
         let members = self.names.iter().map(member).collect::<Vec<_>>().join(",");
@@ -46,7 +48,7 @@ impl Members {
         Process::start(self.serve(name), &self.directory.path().join(format!("{name}.log")))
     }
 
-    /// Runs a client command until it succeeds; returns its output.
+    /// Retries a client command until it succeeds, and returns its output.
     async fn run(&self, words: &str) -> String {
         eventually(words, async || {
             let Output { status, stdout, .. } =
@@ -61,7 +63,7 @@ impl Members {
     }
 }
 
-/// The status line and the body of a response to `GET`.
+/// Sends `GET path` over a Unix socket, and returns the whole response, including its status line.
 async fn get(socket: &Path, path: &str) -> String {
     let mut stream = UnixStream::connect(socket).await.expect("somebody listens");
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
@@ -85,7 +87,7 @@ async fn a_cluster_runs_on_unix_sockets_only() {
     let said = String::from_utf8_lossy(&second_server.stderr);
     assert!(said.contains("cannot listen for clients at unix://n1:1"), "{said}");
 
-    // What a killed member leaves is replaced.
+    // A killed member leaves its socket files behind, and replaces them at its next start.
     first.kill();
     assert!(members.has("n1:1") && members.has("n1:2"));
     let mut first = members.start("n1");

@@ -1,4 +1,4 @@
-//! Long-lived gRPC streams: their number on one connection, and when they end.
+//! Long-lived gRPC streams: how many fit on one connection, and when they end.
 
 use bytes::Bytes;
 use h2::RecvStream;
@@ -15,8 +15,8 @@ use crate::grpc::{connect, framed};
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
-/// Calls a method with `hasleader` and one message. If the request stays open, so does the returned
-/// sender.
+/// Calls a method with the metadata `hasleader` and one message, and returns the request stream and
+/// the response body. With `stays_open`, the request stream is not closed after the message.
 async fn open(
     connection: &SendRequest<Bytes>,
     path: &str,
@@ -76,7 +76,7 @@ async fn every_kind_of_stream_that_requires_a_leader_ends_when_the_quorum_is_los
         open(&connection, "/v3electionpb.Election/Observe", observe, false).await,
         open(&connection, "/grpc.health.v1.Health/Watch", framed(&()), false).await,
     ];
-    // The keep-alive has been answered, so that stream is idle like the others.
+    // After this read the keep-alive has had its response, so its stream is idle like the others.
     cluster.members[0].client().get("k").await.expect("a read");
     cluster.members[1..].iter_mut().for_each(crate::cluster::Member::kill);
     for (_sender, response) in streams {

@@ -1,5 +1,5 @@
-//! Data directories of etcd, good and bad. `tenure migrate export` makes them here; tests/migration
-//! has those of real etcd.
+//! Taking over etcd data directories, both intact and damaged. `tenure migrate export` creates them
+//! here; tests/migration uses directories of a real etcd.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -15,7 +15,7 @@ use crate::process::tenure;
 const SEGMENT: &str = "member/wal/0000000000000000-0000000000000000.wal";
 const DATABASE: &str = "member/snap/db";
 
-/// Runs `tenure migrate`; the error is what it has printed.
+/// Runs `tenure migrate`. Returns its standard output, or its standard error if it fails.
 fn migrate(command: &str, directory: &Path, more: &[&Path]) -> Result<String, String> {
     let output =
         tenure().args(["migrate", command]).arg(directory).args(more).output().expect("it runs");
@@ -23,7 +23,7 @@ fn migrate(command: &str, directory: &Path, more: &[&Path]) -> Result<String, St
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-/// A stopped cluster with one key, whose members have directories of etcd.
+/// Returns a stopped cluster with one key, whose members have data directories in etcd's format.
 async fn of_etcd(count: u16) -> Cluster {
     let mut cluster = Cluster::with_flags(count, &[]).await;
     cluster.members[0].client().put("k", &"v".repeat(20_000)).await.expect("a put");
@@ -56,7 +56,7 @@ fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     paths.flat_map(of).collect()
 }
 
-/// Adds an entry to the WAL.
+/// Appends an entry of type `kind` to an exported etcd WAL segment.
 fn append(segment: &mut Vec<u8>, kind: i32, data: &'static [u8]) {
     let mut records = Vec::new();
     Reader::default()
@@ -107,8 +107,8 @@ async fn a_cluster_keeps_its_ids_and_etcds_files_until_they_are_removed() {
         .join(Path::new(SEGMENT).file_name().expect("a name"));
     assert_eq!(fs::read(&backup).expect("it is kept"), before[&data_dir.join(SEGMENT)]);
 
-    // They are no way to rejoin: neither when they are put back, nor when Tenure's own identity is
-    // lost.
+    // etcd's files must not be taken over a second time: neither when they are copied back, nor
+    // when Tenure's identity file is lost.
     cluster.members[0].kill();
     fs::copy(&backup, data_dir.join(SEGMENT)).expect("a copy");
     refuses(&mut cluster, "cannot be used again").await;
@@ -142,7 +142,7 @@ async fn an_unmigratable_directory_is_reported_and_left_unchanged() {
             Some(|bytes| append(bytes, 2, b"")),
             "has a type that this version does not support",
         ),
-        // The field 77, which no request has.
+        // Protobuf field 77, which no request has.
         (
             SEGMENT,
             Some(|bytes| append(bytes, 0, b"\xea\x04\x00")),
@@ -176,7 +176,7 @@ async fn an_unmigratable_directory_is_reported_and_left_unchanged() {
     refuses(&mut cluster, "an etcd is running").await;
     drop(database);
 
-    // A write that a crash has interrupted was never acknowledged.
+    // A torn write at the end of the WAL was never acknowledged, so the member starts.
     let mut segment = fs::read(data_dir.join(SEGMENT)).expect("a file");
     append(&mut segment, 0, &[1; 2_000]);
     segment[1_024..].fill(0);
@@ -264,7 +264,7 @@ async fn the_peer_port_serves_the_version_and_member_list() {
         let (status, body) = crate::http::get(port, path).await;
         assert!(status == 200 && body.contains(expected), "{body}");
     }
-    // etcd 3.7.3 takes 404 for the end of the lease whose renewal it has forwarded to its former
-    // leader.
+    // When etcd 3.7.3 forwards a lease renewal to its former leader, it interprets 404 as an
+    // expired lease.
     assert_eq!(crate::http::get(port, "/leases").await.0, 503);
 }

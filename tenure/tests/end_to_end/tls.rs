@@ -17,14 +17,14 @@ use crate::cluster::Cluster;
 use crate::eventually;
 use crate::process::tenure;
 
-/// A CA, and the directory for what it signs.
+/// A test CA, and the directory to which it writes certificates, keys and CRLs.
 struct Authority {
     directory: PathBuf,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    /// Writes the CA's own certificate to `NAME.pem`.
+    /// Creates a CA, and writes its self-signed certificate to `NAME.pem`.
     fn new(directory: &Path, name: &str) -> Authority {
         let mut parameters = CertificateParams::default();
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -36,7 +36,8 @@ impl Authority {
         Authority { directory: directory.to_owned(), issuer: Issuer::new(parameters, key) }
     }
 
-    /// Writes `FILE.pem` and `FILE.key`: a certificate for this machine with the common name.
+    /// Issues a certificate for localhost with `common_name`, and writes it to `FILE.pem` and its
+    /// key to `FILE.key`.
     fn issue(&self, file: &str, common_name: &str, serial_number: u64) {
         self.issue_for(&["127.0.0.1", "localhost"], file, common_name, serial_number);
     }
@@ -45,7 +46,8 @@ impl Authority {
         let mut parameters =
             CertificateParams::new(hosts.iter().map(|&host| host.into()).collect::<Vec<_>>())
                 .expect("names");
-        // An earlier common name, as Active Directory writes it. Only the last one counts.
+        // The subject has an extra common name first, as Active Directory writes it. Only the last
+        // one counts.
         parameters.distinguished_name = rcgen::DistinguishedName::new();
         parameters.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "Users");
         parameters.distinguished_name.push(DnType::CommonName, common_name);
@@ -56,7 +58,7 @@ impl Authority {
         fs::write(self.directory.join(format!("{file}.pem")), certificate.pem()).expect("a file");
     }
 
-    /// Writes `revoked.crl`.
+    /// Writes a CRL with these serial numbers to `revoked.crl`.
     fn revoke(&self, serial_numbers: &[u64]) {
         let revoked = |&number: &u64| RevokedCertParams {
             serial_number: SerialNumber::from(number),
@@ -77,7 +79,7 @@ impl Authority {
     }
 }
 
-/// `FLAG=DIR/FILE` for each pair.
+/// Returns `--FLAG=DIRECTORY/FILE` for each pair of flag and file name.
 fn files(directory: &Path, flags: &[(&str, &str)]) -> Vec<String> {
     flags
         .iter()
@@ -85,7 +87,7 @@ fn files(directory: &Path, flags: &[(&str, &str)]) -> Vec<String> {
         .collect()
 }
 
-/// A member whose both ports are encrypted.
+/// Returns the command for a member that uses TLS on both its client port and its peer port.
 pub(crate) fn encrypted(cluster: &Cluster, position: usize, flags: &[String]) -> Command {
     let mut command = cluster.command(position);
     let member = &cluster.members[position];
@@ -103,7 +105,7 @@ pub(crate) fn encrypted(cluster: &Cluster, position: usize, flags: &[String]) ->
     command
 }
 
-/// Runs a client command: its output, or its error.
+/// Runs a client command over TLS. Returns its standard output, or its standard error if it fails.
 pub(crate) async fn run(port: u16, words: &[&str], flags: &[String]) -> Result<String, String> {
     let mut command = tenure();
     command.args(words).args(flags).arg(format!("--endpoints=https://127.0.0.1:{port}"));
@@ -166,7 +168,8 @@ async fn mutual_tls_requires_trusted_certificates_and_maps_common_names_to_users
     let client = Client::with_credentials([format!("127.0.0.1:{}", ports[1])], credentials)
         .expect("a client");
     assert_eq!(client.get("a").await.expect("a response").expect("a pair").value, "1");
-    // Nothing without a certificate, with one of another CA, or to a server of another CA.
+    // The handshake fails without a client certificate, with one from another CA, and if the client
+    // trusts another CA.
     let trusting = files(directory, &[("cacert", "clients.pem")]);
     let deceived =
         files(directory, &[("cacert", "others.pem"), ("cert", "ann.pem"), ("key", "ann.key")]);
@@ -183,7 +186,7 @@ async fn mutual_tls_requires_trusted_certificates_and_maps_common_names_to_users
             assert!(error.contains("no endpoint answers") && error.contains(reason), "{error}");
         }
     }
-    // One reason does not hide the next one from the log.
+    // Log throttling must not let one reason for a rejection hide another.
     cluster.members[1].await_log("is signed by an unknown authority").await;
     assert!(cluster.members[1].log().contains("peer sent no certificates"));
     // Without a token, the common name is the user.
@@ -238,7 +241,7 @@ async fn certificates_and_revocations_are_read_again_when_their_files_change() {
     old.revoke(&[2]);
     get("old", "first").await.expect_err("it is revoked");
     get("old", "second").await.expect("it is not");
-    // A certificate without its key: the former pair remains in force.
+    // A new certificate without its matching key: the previous pair stays in use.
     let key = fs::read(directory.join("server.key")).expect("a key");
     new.issue("server", "server", 1);
     let new_key = fs::read(directory.join("server.key")).expect("a key");
@@ -247,7 +250,7 @@ async fn certificates_and_revocations_are_read_again_when_their_files_change() {
     cluster.members[0].await_log("cannot reload TLS certificates").await;
     fs::write(directory.join("server.key"), new_key).expect("a file");
     get("old", "second").await.expect_err("the server has another CA now");
-    // Its clients' CA is still the old one.
+    // The server still trusts only the old CA for client certificates.
     let mixed =
         files(directory, &[("cacert", "new.pem"), ("cert", "second.pem"), ("key", "second.key")]);
     run(port, &["get", "health"], &mixed).await.expect("the new certificate");
@@ -276,7 +279,7 @@ async fn auto_tls_works_and_plaintext_gets_no_response() {
     assert_eq!(run(port, &["put", "a", "1"], &any).await.as_deref(), Ok("OK\n"));
     let error = run(port, &["get", "a"], &[]).await.expect_err("nobody vouches for it");
     assert!(error.contains("--cacert"), "{error}");
-    // It stays where etcd keeps it.
+    // The generated certificate is kept across restarts, at the same path as in etcd.
     let kept = cluster.members[2].data_dir.join("fixtures/client/cert.pem");
     let trusting = ["--cacert".to_owned(), kept.display().to_string()];
     let before = fs::read(&kept).expect("a file");
@@ -290,7 +293,7 @@ async fn auto_tls_works_and_plaintext_gets_no_response() {
         .await
         .expect("it reads");
     let mut response = Vec::new();
-    // A reset is an end, too.
+    // The connection may end with a reset, which is fine too.
     let _ = plain.read_to_end(&mut response).await;
     assert!(!response.starts_with(b"HTTP"), "{response:?}");
 }
@@ -359,8 +362,8 @@ async fn one_port_serves_with_and_without_tls_and_may_be_shared_with_another_pro
     assert_eq!(run(port, &["get", "k"], &any).await.as_deref(), Ok("k\nv\n"));
 }
 
-/// Two members with these files, flags and system roots; waits for the log line, or else until they
-/// serve.
+/// Starts two members with peer TLS, using `peer_files`, `flags` and the system root CAs in
+/// `roots`. Waits until the first logs `line` or, if that is `None`, until it serves requests.
 async fn pair(
     directory: &Path,
     peer_files: &[(&str, &str)],
@@ -434,7 +437,7 @@ async fn a_member_whose_certificate_the_others_refuse_cannot_force_a_new_cluster
     }
     cluster.members[0].await_log("ready to serve client requests").await;
     cluster.members[0].kill();
-    // The others refuse it; then it refuses them.
+    // First the peers reject this member's certificate; then this member rejects theirs.
     for (name, ca) in [("refused", "peers.pem"), ("member", "others.pem")] {
         let mut command = encrypted(&cluster, 0, &flags(name, ca));
         command.arg("--force-new-cluster");

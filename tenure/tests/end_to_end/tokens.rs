@@ -1,5 +1,5 @@
-//! The end of tokens: an expired one opens nothing, and does not keep its client from getting
-//! another.
+//! Token expiry: an expired token grants no access, and does not keep its client from getting a new
+//! token.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::cluster::Cluster;
 use crate::eventually;
 use crate::users::{FLAGS, auth, enable, get, put, refused, sign_in, with};
 
-/// One member with users, whose JWTs last this long.
+/// Starts one member with authentication enabled, which issues JWTs with the lifetime `ttl`.
 async fn with_jwt(ttl: &str) -> Cluster {
     let secret = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&secret, "a secret for this test").expect("it is written");
@@ -31,7 +31,7 @@ async fn with_jwt(ttl: &str) -> Cluster {
     cluster
 }
 
-/// etcd's Go client sends its old token with every call.
+/// etcd's Go client sends its old token with every call, including `Authenticate`.
 #[tokio::test]
 async fn authenticate_ignores_a_stale_token() {
     let own = Cluster::with_flags(1, &FLAGS).await;
@@ -49,7 +49,8 @@ async fn authenticate_ignores_a_stale_token() {
     }
 }
 
-/// jetcd 0.8.7 authenticates again after this response, but gives a watch up if its stream fails.
+/// The watch must be cancelled without failing the stream: jetcd 0.8.7 authenticates again after
+/// such a response, but abandons a watch whose stream fails.
 #[tokio::test]
 async fn a_new_stream_with_an_invalid_token_cancels_its_watches() {
     let cluster = Cluster::with_flags(1, &FLAGS).await;
@@ -82,7 +83,7 @@ async fn a_restart_does_not_revive_an_expired_token() {
     let port = cluster.members[0].client_port;
     enable(port).await;
     let ann = sign_in(port, "ann", "ann's").await.expect("a token");
-    // Time has to pass without any entry in the log.
+    // The token must expire without any new entry in the log.
     sleep(Duration::from_millis(2500)).await;
     cluster.members[0].kill();
     cluster.launch(0);

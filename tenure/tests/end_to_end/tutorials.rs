@@ -1,5 +1,5 @@
-//! The commands in `docs/start` do what the tutorials show. (The one for embedders is a doctest of
-//! `tenure-server`.)
+//! The commands in `docs/start` print what the tutorials show. The tutorial for embedders is a
+//! doctest of `tenure-server` instead.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -11,8 +11,8 @@ use crate::process::Process;
 const SEPARATOR: &str = "--next command--";
 const DEV_PORT: u16 = 22379;
 
-/// Runs the `$` lines of a page in one shell. Each must succeed, and print the lines below it in
-/// their order; `…` stands for the beginning of a line.
+/// Runs the `$` lines of a tutorial in one shell. Each command must succeed, and print the lines
+/// shown below it, in order. A leading `…` matches any beginning of a line.
 async fn follow(page: &str) {
     let port = free_ports(9);
     let page = page.split(&format!(":{}", DEV_PORT / 100)).collect::<Vec<_>>().join(":@");

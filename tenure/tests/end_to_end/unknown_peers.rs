@@ -1,4 +1,5 @@
-//! A process that is not a member, and knows only what every response to a client contains.
+//! Peer connections from a process that is not a member, and knows only the ids in the header of
+//! any client response.
 
 use bytes::{Bytes, BytesMut};
 use tenure_api::pb::etcdserverpb::ResponseHeader;
@@ -19,7 +20,8 @@ pub(crate) fn node(id: u64) -> NodeId {
     NodeId::new(id).expect("not zero")
 }
 
-/// The handshake of a new process to the member that has sent `header`.
+/// Returns the handshake that a new process with the id `from` would send to the member that
+/// produced `header`.
 pub(crate) fn handshake(header: &ResponseHeader, from: NodeId, lane: Lane) -> Handshake {
     let hello = Hello {
         cluster_id: header.cluster_id,
@@ -33,11 +35,12 @@ pub(crate) fn handshake(header: &ResponseHeader, from: NodeId, lane: Lane) -> Ha
         pin: None,
         is_removed: false,
     };
-    // No member must connect to this address.
+    // Nothing listens at this peer URL: no member should connect to it.
     Handshake { versions: VERSIONS, hello, lane, peer_urls: vec!["http://127.0.0.1:1".to_owned()] }
 }
 
-/// Sends the handshake of an unknown server.
+/// Connects to a peer port as the unknown peer `from`, and returns the connection once the
+/// handshake is accepted.
 pub(crate) async fn introduce(
     port: u16,
     header: &ResponseHeader,
@@ -127,7 +130,8 @@ async fn an_unknown_peer_cannot_change_the_term_or_write() {
         stream.write_all(&bytes).await.expect("nobody minds");
         connections.push(stream);
     }
-    // A second handshake ends a connection; so its end shows that the earlier messages were read.
+    // A second handshake makes the member close the connection, which proves that it has read the
+    // earlier messages.
     for (stream, header) in connections.iter_mut().zip(&headers) {
         let mut bytes = BytesMut::new();
         encode_handshake(&handshake(header, unknown_peer, Lane::Bulk), &mut bytes);

@@ -1,6 +1,7 @@
-//! A rolling upgrade: members of two versions side by side. The older one is this same binary: test
-//! builds can make it behave as if it supported less. `tests/upgrade/run` uses two real builds. And
-//! the files of earlier releases.
+//! Rolling upgrades with members of two versions, and the data files of earlier releases.
+//!
+//! The older version is this same binary: in test builds, `TENURE_TEST_FEATURE_LEVEL` lowers its
+//! feature level. `tests/upgrade/run` uses two real builds.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +15,7 @@ use crate::eventually;
 use crate::leases::grant;
 use crate::ports::free_ports;
 
-/// The feature level of the version before there were leases.
+/// The feature level that precedes leases.
 const OLDER: &str = "1";
 
 fn launch_older(cluster: &mut Cluster, position: usize) {
@@ -67,8 +68,8 @@ async fn an_older_version_refuses_a_log_with_newer_commands() {
     cluster.assert_equal().await;
 }
 
-/// Starts a member on a data directory with what `tests/upgrade/freeze` has stored, and checks that
-/// it is all there.
+/// Starts a member on `data_dir`, and asserts that it has the state that `tests/upgrade/freeze`
+/// recorded in the directory `files`.
 async fn assert_recorded_state(files: &Path, data_dir: &str) {
     let zookeeper = format!("127.0.0.1:{}", free_ports(1));
     let flags = ["--data-dir", data_dir, "--listen-zookeeper-urls", &format!("tcp://{zookeeper}")];

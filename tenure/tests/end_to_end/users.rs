@@ -21,14 +21,14 @@ use crate::cluster::{Cluster, Member};
 use crate::eventually;
 use crate::grpc::refusal;
 
-/// Passwords are hashed at the lowest cost: the tests are not about that.
+/// The flags that select the lowest bcrypt cost, to keep the tests fast.
 pub(crate) const FLAGS: [&str; 2] = ["--bcrypt-cost", "4"];
 
 pub(crate) fn auth(port: u16) -> AuthClient<Channel> {
     AuthClient::new(stream_channel(port))
 }
 
-/// The request with a token.
+/// Wraps `message` in a request that carries `token`.
 pub(crate) fn with<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("token", token.parse().expect("plain text"));
@@ -40,7 +40,8 @@ pub(crate) async fn sign_in(port: u16, name: &str, password: &str) -> Result<Str
     Ok(auth(port).authenticate(request).await?.into_inner().token)
 }
 
-/// Adds `root` and `ann`, who may read and write the keys from `a` to `m`, and enables users.
+/// Adds the users `root` and `ann`, and enables authentication. `ann` may read and write the keys
+/// from `a` to `m`. The passwords are `root's` and `ann's`.
 pub(crate) async fn enable(port: u16) {
     let mut auth = auth(port);
     for (name, role) in [("root", "root"), ("ann", "some")] {
@@ -137,7 +138,7 @@ async fn a_token_is_valid_on_every_member_and_survives_restarts() {
     cluster.members[0].client().put("z", "").await.expect("nobody is asked for a user");
 }
 
-/// The third member has only the public key.
+/// The third member has only the public key, so it can verify tokens but not issue them.
 #[tokio::test]
 async fn jwt_tokens_are_valid_on_every_member_until_users_change() {
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -186,8 +187,8 @@ async fn jwt_tokens_are_valid_on_every_member_until_users_change() {
         .expect("nobody looks at it");
 }
 
-/// An empty message to every method: without a token nothing is answered but what everybody may
-/// know. Its token ends all the time, since nothing uses it for longer than a second.
+/// The client's token keeps expiring, because the pauses between requests exceed its TTL of one
+/// second.
 #[tokio::test]
 #[ignore = "slow"]
 async fn our_client_authenticates_automatically() {
@@ -209,17 +210,19 @@ async fn our_client_authenticates_automatically() {
         session.put("a", number).await.expect("she may");
         let change = changes.next().await.expect("she may watch it");
         assert!(matches!(change, Change::Put(pair) if pair.value == number));
-        // Time has to pass, and nothing else.
+        // Let the token expire. Polling would renew it.
         tokio::time::sleep(Duration::from_millis(1500)).await;
     }
     let refused = session.put("z", "1").await.expect_err("it is not hers");
     assert!(refused.to_string().contains("permission denied"), "{refused}");
 }
 
+/// Sends an empty message without a token to every method. Only the methods in `OPEN` may get past
+/// authentication.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn no_call_is_answered_without_a_token() {
     const OPEN: [&str; 2] = ["/etcdserverpb.Auth/AuthStatus", "/etcdserverpb.Auth/Authenticate"];
-    /// These are refused once something is asked for on them.
+    /// The streaming methods that are rejected only once a request is sent on the stream.
     const STREAMS: [&str; 2] = ["/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive"];
     let cluster = Cluster::in_process(1, |_| ()).await;
     let port = cluster.members[0].client_port;
@@ -250,7 +253,7 @@ async fn no_call_is_answered_without_a_token() {
                 assert_ne!(status.message(), ApiError::UserEmpty.message(), "{path}");
                 continue;
             }
-            // What is wrong in itself may be said before.
+            // A request may be rejected as invalid before its authentication is checked.
             let is_invalid = status.code() == Code::InvalidArgument
                 || status.message() == "\"leader\" field must be provided"
                 || status.message() == ApiError::LeaseNotFound.message()
@@ -259,7 +262,8 @@ async fn no_call_is_answered_without_a_token() {
                 is_invalid || status.message() == ApiError::UserEmpty.message(),
                 "{path}: {status:?}"
             );
-            // These services of etcd lose the codes of errors.
+            // As in etcd, the lock and election services report every error with the code
+            // `Unknown`.
             let is_of_claims = ["v3lockpb", "v3electionpb"].contains(&package);
             assert_eq!(status.code() == Code::Unknown, is_of_claims, "{path}: {status:?}");
         }
@@ -282,7 +286,7 @@ async fn no_call_is_answered_without_a_token() {
     assert_eq!(refused(lease.lease_keep_alive(renewals).await), ApiError::UserEmpty);
 }
 
-/// As in etcd, a token ends when it is not used.
+/// As in etcd, a token expires when it has not been used for its TTL.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn an_unused_token_expires() {
     let cluster =
@@ -300,8 +304,8 @@ async fn an_unused_token_expires() {
     assert_eq!(refused(kv.range(read(&ann)).await), ApiError::InvalidAuthToken);
 }
 
-/// A member that has just been started does not know yet that users were enabled: that is in its
-/// log, or still elsewhere.
+/// A member that has just started does not know yet that authentication is enabled: that entry is
+/// unapplied in its log, or only on other members.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn a_starting_member_admits_no_client_before_it_knows_its_users() {
     let mut cluster = Cluster::in_process(3, |_| ()).await;
@@ -310,7 +314,7 @@ async fn a_starting_member_admits_no_client_before_it_knows_its_users() {
         cluster.members.iter_mut().for_each(Member::kill);
         (0..3).for_each(|position| cluster.launch(position));
         let port = cluster.members[0].client_port;
-        // From the first moment on in which it can be reached.
+        // Poll from the start, to catch the first response that the member gives.
         let refusal = eventually("it answers", async || {
             let mut kv = KvClient::new(stream_channel(port));
             match kv.range(get("a", "z", true)).await {

@@ -21,7 +21,8 @@ use crate::eventually;
 use crate::members::{add, await_voter};
 use crate::watches::{Watcher, prefix};
 
-/// With the smallest budget, a checkpoint is due after 512 KiB of large values.
+/// The flag for the smallest memory budget, with which a checkpoint is due after 512 KiB of large
+/// values.
 pub(crate) const SMALL_BUDGET: &[&str] = &["--memory-budget-bytes=16777216"];
 pub(crate) const KEYS: u64 = 60;
 const VALUE_BYTES: usize = 32 << 10;
@@ -30,7 +31,8 @@ pub(crate) fn key(number: u64) -> String {
     format!("k/{number:03}")
 }
 
-/// Text that does not shrink below a half.
+/// Returns a pseudo-random value of `VALUE_BYTES` hex digits, which cannot be compressed to less
+/// than half its size.
 pub(crate) fn value(seed: u64) -> String {
     let next = |state: &u64| Some(state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
     let words =
@@ -38,7 +40,8 @@ pub(crate) fn value(seed: u64) -> String {
     words.take(VALUE_BYTES / 8).collect()
 }
 
-/// Puts all keys, and waits until each member has most of them in files. Returns the last revision.
+/// Puts all `KEYS` keys, and waits until each member has moved most of the values to files. Returns
+/// the last revision.
 pub(crate) async fn fill(cluster: &Cluster, seed: u64) -> i64 {
     let client = cluster.members[0].client();
     let mut revision = 0;
@@ -60,7 +63,7 @@ pub(crate) async fn assert_filled(client: &Client, seed: u64) {
     assert!(pairs.iter().zip(seed..).all(|(pair, seed)| pair.value == value(seed)));
 }
 
-/// A member's value files, the oldest first.
+/// Returns the paths of a member's value files, oldest first.
 pub(crate) fn files(member: &Member) -> Vec<PathBuf> {
     let entries = fs::read_dir(member.data_dir.join("member/snap")).expect("a directory");
     let paths = entries.map(|entry| entry.expect("an entry").path());
@@ -70,7 +73,8 @@ pub(crate) fn files(member: &Member) -> Vec<PathBuf> {
     files
 }
 
-/// Damages the first value of the oldest file, which is that of the first key.
+/// Corrupts the first value in the oldest value file, which belongs to the first key. Returns the
+/// file's path.
 pub(crate) fn flip_a_bit(member: &Member) -> PathBuf {
     let path = files(member).remove(0);
     let file = fs::File::options().read(true).write(true).open(&path).expect("a file");
@@ -81,7 +85,7 @@ pub(crate) fn flip_a_bit(member: &Member) -> PathBuf {
     path
 }
 
-/// Replaces the first key if it has this value.
+/// Overwrites the first key if its value is `expected`, and returns whether it did.
 pub(crate) async fn swap(client: &Client, expected: String) -> bool {
     let compare = Compare {
         key: key(0).into(),
@@ -100,7 +104,8 @@ pub(crate) async fn swap(client: &Client, expected: String) -> bool {
         .succeeded
 }
 
-/// Its values are intact. Reporting them as lost would advise the operator to overwrite them.
+/// The file's values are intact, so they must not be reported as lost: that would advise the
+/// operator to overwrite them.
 #[tokio::test]
 async fn a_value_file_without_read_permission_stops_the_start() {
     let mut cluster = Cluster::with_flags(1, SMALL_BUDGET).await;
@@ -109,7 +114,7 @@ async fn a_value_file_without_read_permission_stops_the_start() {
     let path = files(&cluster.members[0]).remove(0);
     fs::set_permissions(&path, fs::Permissions::from_mode(0o000)).expect("it is ours");
     if fs::File::open(&path).is_ok() {
-        // Root is only denied by files like this write-only one of Linux.
+        // Root ignores the mode, so link to a write-only Linux file that not even root can read.
         fs::remove_file(&path)
             .and_then(|()| symlink("/proc/sys/vm/drop_caches", &path))
             .expect("a link");
@@ -203,13 +208,13 @@ async fn a_compaction_frees_the_files_of_an_idle_cluster() {
 async fn damaged_and_missing_files_are_repaired_from_the_other_members() {
     let mut cluster = Cluster::with_flags(3, SMALL_BUDGET).await;
     fill(&cluster, 0).await;
-    // A read finds the damage.
+    // Damage that a read detects.
     let damaged = flip_a_bit(&cluster.members[0]);
     let client = cluster.members[0].client();
     assert!(eventually("a read", async || client.get(&key(0)).await.ok()).await == Some(value(0)));
     eventually("the file is replaced", async || (!damaged.exists()).then_some(())).await;
 
-    // A start finds it.
+    // Missing files, which are detected at startup.
     assert!(cluster.members[1].terminate().await.success());
     files(&cluster.members[1]).into_iter().try_for_each(fs::remove_file).expect("they are removed");
     cluster.launch(1);
@@ -222,7 +227,7 @@ async fn damaged_and_missing_files_are_repaired_from_the_other_members() {
     eventually("a list", async || client.range("k/", "k0").await.ok()).await;
     assert_filled(&client, 0).await;
 
-    // Apply finds it.
+    // Damage that is detected while an entry is applied.
     flip_a_bit(&cluster.members[2]);
     assert!(swap(&cluster.members[0].client(), value(0)).await);
     let client = cluster.members[2].client();
@@ -254,7 +259,7 @@ async fn the_error_for_a_lost_value_names_its_file_and_revision() {
     let name = damaged.file_name().and_then(|name| name.to_str()).expect("a name");
     assert_eq!(error.code(), Code::Unavailable);
     assert!(error.message().contains(&format!("revision 2 from {name}")), "{error}");
-    // The way out.
+    // The remedy: overwrite the key, and compact the lost revision away.
     assert!(client.get(&key(1)).await.expect("a read") == Some(value(1)));
     client
         .compact(client.put(&key(0), &value(0)).await.expect("a put"))
@@ -301,7 +306,7 @@ async fn the_smallest_memory_budget_limits_the_index_on_all_members() {
         (limit().await == (16 << 20) / 3 * 2).then_some(())
     })
     .await;
-    // Large values do not count, and keys do, twice.
+    // Large values do not count towards the index limit, but keys count twice.
     for number in 0..10 {
         client.put(&key(number), &"v".repeat(1 << 20)).await.expect("a put");
     }
@@ -363,7 +368,7 @@ async fn small_entries_that_copy_a_large_value_wait_for_checkpoints() {
     for _ in 0..200 {
         let mut kv = client.kv.clone();
         let touch = touch.clone();
-        // On a slow machine some time out, and are applied all the same.
+        // On a slow machine some puts time out, but are still applied.
         touches.spawn(async move { drop(kv.put(touch).await) });
     }
     let mut peak_bytes = 0;
@@ -378,7 +383,7 @@ async fn small_entries_that_copy_a_large_value_wait_for_checkpoints() {
 #[ignore = "slow"]
 async fn a_stalled_watcher_is_forced_to_release_deleted_files() {
     let mut cluster = Cluster::with_flags(1, SMALL_BUDGET).await;
-    // More than fits into the buffers of a stream.
+    // Write more than fits into the buffers of a stream.
     for round in 0..6 {
         fill(&cluster, round * KEYS).await;
     }
@@ -407,7 +412,7 @@ async fn a_stalled_watcher_is_forced_to_release_deleted_files() {
     })
     .await;
 
-    // It gets its events without a gap, until the stream ends.
+    // The watcher gets its events without a gap, until the stream ends.
     while let Ok(response) = watcher.next().await {
         for pair in response.events.into_iter().filter_map(|event| event.kv) {
             assert!(pair.mod_revision == next && pair.value == value(next as u64 - 2));

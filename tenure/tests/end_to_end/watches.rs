@@ -15,7 +15,7 @@ use crate::cluster::Cluster;
 use crate::load::Load;
 use crate::{TIME_LIMIT, eventually};
 
-/// A stream of watches.
+/// The client's end of a `Watch` stream, which can carry several watches.
 pub(crate) struct Watcher {
     requests: mpsc::UnboundedSender<WatchRequest>,
     responses: Streaming<WatchResponse>,
@@ -30,7 +30,7 @@ impl Watcher {
     }
 
     fn ask(&self, request: RequestUnion) {
-        // If the member has stopped, the next response says so.
+        // If the member has stopped, reading the next response reports the error.
         let _ = self.requests.send(WatchRequest { request_union: Some(request) });
     }
 
@@ -50,7 +50,8 @@ impl Watcher {
     }
 }
 
-/// All keys under a prefix of one letter and a slash, from a revision on.
+/// Returns a request to watch all keys with the prefix `letter` and a slash, from `start_revision`
+/// on.
 pub(crate) fn prefix(letter: &str, start_revision: i64) -> WatchCreateRequest {
     let key = format!("{letter}/").into();
     let range_end = format!("{letter}0").into();
@@ -61,14 +62,14 @@ fn revision(response: &WatchResponse) -> i64 {
     response.header.as_ref().expect("a header").revision
 }
 
-/// A key, and the revision of its change.
+/// A changed key, and the revision of the change.
 type Change = (String, i64);
 
-/// The key that is written last.
+/// The key that is written last, which signals the end of the load to the watchers.
 const LAST: &str = "load/last";
 
-/// Watches the keys of the load until the last one. Whenever its stream breaks, it resumes on
-/// another member, after the last revision that it received.
+/// Watches the keys of the load until `LAST` is written, and returns the changes. Whenever the
+/// stream breaks, resumes on the next member, after the last revision received.
 async fn follow(ports: Vec<u16>, first: usize) -> Vec<Change> {
     let mut seen: Vec<Change> = Vec::new();
     let mut next = 1;
@@ -152,7 +153,7 @@ async fn a_stream_reports_the_state_of_its_watches() {
     }
     assert_eq!(values, [("1".into(), None), ("2".into(), Some("1".into()))]);
 
-    // The id is used first, and then the future is awaited.
+    // A watch on a future revision gets the next id, 1, which cannot be requested again.
     watcher.create(WatchCreateRequest { watch_id: 0, ..prefix("w", first + 10) });
     assert_eq!(watcher.expect().await.watch_id, 1);
     watcher.create(WatchCreateRequest { watch_id: 1, ..prefix("w", 0) });
@@ -183,8 +184,8 @@ async fn no_compaction_ends_a_watch_that_is_up_to_date() {
     watcher.create(prefix("w", 0));
     let created = revision(&watcher.expect().await);
     for next in created + 1..created + 300 {
-        // They arrive together, so the member often executes both before its watches know of the
-        // put.
+        // The put and the compaction arrive together, so the member often applies both before it
+        // notifies its watches of the put.
         let (put, _) = tokio::join!(client.put("w/a", "v"), client.compact(next));
         assert_eq!(put.expect("a put"), next);
         let response = watcher.expect().await;
@@ -231,7 +232,7 @@ async fn a_stream_that_needs_a_leader_ends_without_one_and_others_continue() {
     assert_eq!(revision(&patient.expect().await), put);
 }
 
-/// Puts a key until that is acknowledged.
+/// Retries a put until it is acknowledged, and returns its revision.
 async fn put_again(client: &Client, key: &str) -> i64 {
     eventually("a put", async || client.put(key, "v").await.ok()).await
 }

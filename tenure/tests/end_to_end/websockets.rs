@@ -15,7 +15,8 @@ use crate::{TIME_LIMIT, eventually};
 
 type Socket = WebSocketStream<TcpStream>;
 
-/// The socket, or the head of the refusal. The key and its hash are the example of RFC 6455 §1.3.
+/// Opens a WebSocket, or returns the status line and headers of the rejection. The handshake key
+/// and its hash are the example of RFC 6455 §1.3.
 async fn open(port: u16, path: &str, headers: &str) -> Result<Socket, String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("the member listens");
     let request = format!(

@@ -1,5 +1,5 @@
-//! Members whose data directories were emptied must not found a second cluster, however many they
-//! are. The operator of `tenure-server-sim` plays the other cases.
+//! Members whose data directories were wiped must not bootstrap a second cluster, even if they are
+//! a majority. The simulated operator of `tenure-server-sim` covers further cases.
 
 use std::fs;
 use std::time::Duration;
@@ -20,7 +20,7 @@ async fn assert_stops(member: &mut Member) {
     assert!(member.log().contains("has already been bootstrapped"), "{}", member.log());
 }
 
-/// Three members with a key, two of which were wiped and do not run.
+/// Returns a cluster of three with one key, whose second and third members are stopped and wiped.
 async fn with_two_wiped() -> Cluster {
     let mut cluster = Cluster::of_three().await;
     cluster.members[0].client().put("k", "v").await.expect("a put");
@@ -28,7 +28,8 @@ async fn with_two_wiped() -> Cluster {
     cluster
 }
 
-/// Restarts the first member as the only one, as the message of the others says, and reads the key.
+/// Restarts the first member with `--force-new-cluster`, as the wiped members' error message
+/// advises, and asserts that it still has the key.
 async fn assert_holder_has_the_key(cluster: &mut Cluster) {
     let mut command = cluster.command(0);
     command.arg("--force-new-cluster");
@@ -64,7 +65,7 @@ async fn a_wiped_member_that_claims_to_join_stops_too() {
     assert_stops(&mut cluster.members[1]).await;
 }
 
-/// As with kubeadm, whose first member names only itself in `--initial-cluster`.
+/// This is the situation with kubeadm, whose first member lists only itself in `--initial-cluster`.
 #[tokio::test]
 async fn a_wiped_sole_founder_is_stopped_by_a_member_that_was_added_later() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
@@ -82,7 +83,8 @@ async fn a_wiped_sole_founder_is_stopped_by_a_member_that_was_added_later() {
     assert_stops(&mut cluster.members[0]).await;
 }
 
-/// The first and the third founder have formed a cluster. Only the third runs, after a restart.
+/// Returns a cluster that was formed by its first and third founders, without the second. Only the
+/// third is running, after a restart.
 async fn with_one_of_two_founders() -> Cluster {
     let mut cluster = Cluster::of_tasks(3, |_| ());
     for position in [0, 2] {
@@ -97,13 +99,13 @@ async fn with_one_of_two_founders() -> Cluster {
     cluster
 }
 
-/// The founder that runs has never met the empty member, so it cannot know what that member has
-/// acknowledged to the silent one.
+/// The running founder has never been connected to the empty member, so it cannot know what that
+/// member has acknowledged to the founder that is down.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn an_empty_member_does_not_elect_a_founder_that_may_be_stale() {
     let mut cluster = with_one_of_two_founders().await;
     cluster.launch(1);
-    // The wait for silent founders, and some election timeouts.
+    // Long enough for the wait for unresponsive founders, plus several election timeouts.
     tokio::time::sleep(Duration::from_secs(7)).await;
     assert!(cluster.members[2].client().get("k").await.is_err());
     cluster.launch(0);
@@ -111,7 +113,7 @@ async fn an_empty_member_does_not_elect_a_founder_that_may_be_stale() {
     assert_eq!(cluster.members[1].client().get("k").await.expect("a read").as_deref(), Some("v"));
 }
 
-/// The same with `--initial-cluster-state=existing`.
+/// Like the previous test, but the empty member starts with `--initial-cluster-state=existing`.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn a_member_that_joins_does_not_vote_before_it_has_an_entry() {
     let mut cluster = with_one_of_two_founders().await;

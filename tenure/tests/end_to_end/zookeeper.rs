@@ -1,5 +1,5 @@
-//! The ZooKeeper port: sessions through failures, and bad input. `tests/zookeeper` has stock
-//! clients and the comparison with ZooKeeper.
+//! The ZooKeeper port: sessions across failures, and invalid input. `tests/zookeeper` runs stock
+//! clients and compares with ZooKeeper.
 
 use std::io;
 
@@ -40,7 +40,7 @@ fn read(opcode: i32, path: &str) -> Vec<u8> {
 
 struct Session {
     stream: TcpStream,
-    /// The id and the password, as they are sent.
+    /// The session id and the password, in wire format.
     credentials: Bytes,
     timeout_ms: i32,
 }
@@ -71,7 +71,7 @@ impl Session {
         self.stream.read_exact(&mut frame).await.map(|_| frame.into())
     }
 
-    /// The error code of the next response, and its body.
+    /// Reads the next response, and returns its error code and its body.
     async fn response(&mut self) -> (i32, Bytes) {
         let mut response = self.frame().await.expect("the connection is open").slice(12..);
         (response.get_i32(), response)

@@ -1,11 +1,12 @@
-//! The documents lead somewhere, and quote what the program says.
+//! Checks that links in the documents resolve, and that quoted messages and counts match the
+//! source.
 
 use std::fs;
 use std::path::Path;
 
 use crate::{PRODUCTS, files_below, root, rust_files};
 
-/// The anchor that a heading gets.
+/// Returns the URL fragment of a Markdown heading.
 fn anchor(heading: &str) -> String {
     let kept = heading
         .trim_start_matches('#')
@@ -22,7 +23,7 @@ fn every_link_has_a_target() {
     let products = PRODUCTS.map(|product| root().join(product).join("README.md"));
     let mut broken = Vec::new();
     for page in files_below(&root().join("docs")).into_iter().chain(top).chain(products) {
-        // Images are no text.
+        // Images are not UTF-8, and count as empty.
         let text = fs::read_to_string(&page).unwrap_or_default();
         let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         for link in links.filter(|link| !link.contains("://")) {
@@ -44,7 +45,7 @@ fn every_link_has_a_target() {
 #[test]
 fn the_texts_of_the_troubleshooting_page_are_in_the_source() {
     let sources = rust_files().into_iter().filter(|(file, _)| file.contains("/src/"));
-    // Long strings are continued after a backslash.
+    // Join the string literals that are continued with a backslash.
     let source: String = sources
         .map(|(_, text)| text.split("\\\n").map(str::trim_start).collect::<String>())
         .collect();

@@ -1,8 +1,8 @@
 //! Rules for every file of the workspace, checked by reading the source.
 //!
-//! The lints (`cargo clippy`) enforce most of them with type information; this test runs without
-//! lints, and also checks what they cannot: that each behaviour of docs/internals/behaviours.md has
-//! its test.
+//! The lints (`cargo clippy`) enforce most of these rules with type information. This test runs
+//! without the lints, and also checks what they cannot: that each behaviour in
+//! docs/internals/behaviours.md has a test.
 
 mod documents;
 mod structure;
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The directories of the products. Each may depend only on those before it.
+/// The directories of the products. Each product may depend only on the ones listed before it.
 const PRODUCTS: [&str; 3] = ["library", "server", "lab"];
 /// The crate that combines all products.
 const BINARY: &str = "tenure";
@@ -34,7 +34,8 @@ const REUSABLE: [&str; 12] = [
     "api", "backup", "client", "disk", "net", "peer", "raft", "replica", "runtime", "testkit",
     "tls", "wal",
 ];
-/// Sources of time, randomness, hash order, threads, or dependence on one operating system.
+/// The names that deterministic crates must not use: sources of time, randomness, hash order,
+/// threads, I/O, or dependence on one operating system.
 const BANNED: [&str; 14] = [
     "Instant::now",
     "SystemTime",
@@ -47,12 +48,12 @@ const BANNED: [&str; 14] = [
     "std::fs",
     "std::net",
     "tokio",
-    // Specific to one kind of system: the simulator compiles for wasm32 too.
+    // Platform-specific code: the simulator also compiles for wasm32.
     "std::os::",
     "rustix",
     "libc",
 ];
-/// The crates that read a clock.
+/// The crates that may read a clock.
 const WITH_CLOCK: [&str; 16] = [
     "backup",
     "server-sim",
@@ -71,22 +72,23 @@ const WITH_CLOCK: [&str; 16] = [
     "service",
     "tenure",
 ];
-/// The one module of those crates that is a real disk.
+/// The module that implements the real disk, and is therefore exempt from `BANNED`.
 const REAL_DISK: &str = "library/disk/src/real_disk";
-/// These need the speed of hash tables. They never iterate over them, and their hashers have no
-/// seed.
+/// The files that are exempt from `BANNED` because they need the speed of hash tables. They never
+/// iterate over the tables, and their hashers have no random seed.
 const LOOKUP_TABLES: [&str; 2] =
     ["lab/sim/src/exhaustive/search.rs", "server/kv/src/values/cache.rs"];
-/// Sleeps between two runs, to find state machines that read a clock.
+/// The file that is exempt from `BANNED` because it sleeps between two runs, to detect state
+/// machines that read a clock.
 const CLOCK_PROBE: &str = "library/testkit/src/simulation.rs";
-/// A longer file should be split.
+/// The maximum number of lines in a Rust file. A longer file should be split.
 const MAX_LINES: usize = 700;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().expect("the workspace is there")
 }
 
-/// The names of a product's crates, without the prefix `tenure-`, in alphabetical order.
+/// Returns the names of a product's crates, without the prefix `tenure-`, in alphabetical order.
 fn crates_of(product: &str) -> Vec<String> {
     let entries = fs::read_dir(root().join(product)).expect("a product has a directory");
     let mut names: Vec<String> = entries
@@ -98,7 +100,7 @@ fn crates_of(product: &str) -> Vec<String> {
     names
 }
 
-/// The names of all crates: those of the products, and the binary.
+/// Returns the names of all crates: the products' crates, and the binary.
 fn crates() -> Vec<String> {
     PRODUCTS.into_iter().flat_map(crates_of).chain([BINARY.to_owned()]).collect()
 }
@@ -111,12 +113,12 @@ fn crate_directory(name: &str) -> PathBuf {
     candidates.find(|path| path.exists()).unwrap_or_else(|| panic!("there is no crate {name}"))
 }
 
-/// The path and the text of each handwritten Rust file of all crates.
+/// Returns the path and the text of each handwritten Rust file in all crates.
 fn rust_files() -> Vec<(String, String)> {
     crates().iter().flat_map(|name| rust_files_below(&crate_directory(name))).collect()
 }
 
-/// All files below `dir_path`, in order.
+/// Returns the paths of all files below `dir_path`, sorted.
 fn files_below(dir_path: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     let mut directories = vec![dir_path.to_owned()];
@@ -147,7 +149,7 @@ fn rust_files_below(dir_path: &Path) -> Vec<(String, String)> {
         .collect()
 }
 
-/// The lines of code, without comment lines.
+/// Iterates over the lines of `source` that are not comments, with their line numbers.
 fn code_lines(source: &str) -> impl Iterator<Item = (usize, &str)> {
     source
         .lines()
@@ -195,7 +197,8 @@ fn only_clients_the_server_and_the_binary_read_a_clock() {
 /// A client of the API links neither Raft, nor the log, nor the store.
 #[test]
 fn clients_need_nothing_but_the_api() {
-    /// The libraries beside the API know nothing of the rest either.
+    /// The client-side crates, and the libraries that they use. They may depend only on each other,
+    /// and `api` on none of them.
     const FOR_CLIENTS: [&str; 9] =
         ["api", "bench", "bolt", "client", "console", "ctl", "discovery", "launcher", "tls"];
     for name in FOR_CLIENTS {
@@ -209,7 +212,7 @@ fn clients_need_nothing_but_the_api() {
     }
 }
 
-/// A reader of a published crate has neither the repository nor its documents.
+/// Readers of a published crate have no access to the repository's documents.
 #[test]
 fn reusable_crates_have_an_example_and_cite_nothing_outside_their_package() {
     for name in REUSABLE {
@@ -261,9 +264,10 @@ fn every_source_file_starts_with_a_module_comment() {
     }
 }
 
-/// If an error contains its cause in its text and also returns it as its source, the cause is
-/// printed twice in a chain of causes. Ours contain it, because they are often converted to text;
-/// `r#source` is a field that `thiserror` does not treat as the source.
+/// If an error includes its cause in its message and also returns it as its source, the cause is
+/// printed twice in a chain of causes. Tenure's errors include the cause in the message, because
+/// they are often converted to text. They store it in `r#source`, a field that `thiserror` does not
+/// treat as the source.
 #[test]
 fn an_error_names_its_cause_once() {
     let mut found = Vec::new();
@@ -285,7 +289,7 @@ fn an_error_names_its_cause_once() {
     assert!(found.is_empty(), "causes that are told twice:\n{}", found.join("\n"));
 }
 
-/// What makes a reader stumble, with what to say instead.
+/// Phrases that comments and documents must not use, each with a suggested replacement.
 const STUMBLES: [(&str, &str); 14] = [
     ("folder", "directory"),
     ("processor time", "CPU time"),
@@ -303,13 +307,13 @@ const STUMBLES: [(&str, &str); 14] = [
     (" be it ", "whether"),
 ];
 
-/// Comments and documents are for readers who are new here. This catches what has been found hard
-/// to read before.
+/// Comments and documents are written for newcomers. This test rejects the phrases in `STUMBLES`,
+/// which readers have found hard to understand.
 #[test]
 fn comments_and_documents_are_in_plain_english() {
     let mut found = Vec::new();
     let mut look = |file: &str, line: usize, text: &str| {
-        // The words of others, and of code.
+        // Skip text in backticks, which is code or a quotation.
         let text: String = text.split('`').step_by(2).collect();
         for (stumble, instead) in STUMBLES {
             if text.contains(stumble) {
@@ -338,7 +342,8 @@ fn comments_and_documents_are_in_plain_english() {
     assert!(found.is_empty(), "hard to read:\n{}", found.join("\n"));
 }
 
-/// The behaviours that this version promises, by their numbers in docs/internals/behaviours.md.
+/// The behaviours that this version promises, as the letters and number ranges of
+/// docs/internals/behaviours.md.
 const BEHAVIOURS: [(&str, std::ops::RangeInclusive<u32>); 11] = [
     ("m", 1..=9),
     ("q", 1..=5),

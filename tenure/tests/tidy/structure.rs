@@ -1,4 +1,5 @@
-//! The layout shows the architecture: layers, small directories, and no import cycles.
+//! Checks that the source layout follows the architecture: layered crates, small directories, and
+//! no import cycles.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,13 +9,13 @@ use crate::{
 };
 
 const MAX_FILES: usize = 21;
-/// Lists of like things.
+/// The directories that are exempt from `MAX_FILES`, because they are flat lists of similar files.
 const LISTS: [&str; 1] = ["lab/lab/src/scenes"];
 
 /// The path of a module or an item within its crate.
 type Path = Vec<String>;
 
-/// What a crate depends on, directly or through our other crates.
+/// Returns the dependencies of a crate, both direct and through other crates of the workspace.
 fn dependencies(name: &str) -> BTreeSet<String> {
     let manifest =
         fs::read_to_string(crate_directory(name).join("Cargo.toml")).expect("a manifest");
@@ -117,7 +118,7 @@ fn no_source_directory_has_too_many_files() {
     assert!(counts.is_empty(), "{counts:?}");
 }
 
-/// The paths in a use tree, such as `a::{b, c::d}`.
+/// Expands a use tree, such as `a::{b, c::d}`, into its paths.
 fn expand(tree: &str) -> Vec<Path> {
     let mut paths = Vec::new();
     let mut prefixes = Vec::<Path>::new();
@@ -137,8 +138,8 @@ fn expand(tree: &str) -> Vec<Path> {
     paths
 }
 
-/// What a module imports outside its tests, as paths from the root of the crate. Those of other
-/// crates lead nowhere.
+/// Returns the imports of a module outside its tests, as paths from the crate's root. An import
+/// from another crate becomes a path below `module`, and so cannot form a cycle.
 fn imports(module: &[String], source: &str) -> Vec<Path> {
     let lines = code_lines(source)
         .map(|(_, line)| line)
@@ -160,7 +161,7 @@ fn imports(module: &[String], source: &str) -> Vec<Path> {
     trees.flat_map(expand).map(absolute).collect()
 }
 
-/// The module that defines an item, behind all re-exports.
+/// Returns the module that defines the item at `path`, following re-exports.
 fn resolve(modules: &BTreeMap<Path, Vec<Path>>, path: &[String]) -> Path {
     let length =
         (0..=path.len()).rfind(|&length| modules.contains_key(&path[..length])).expect("the root");
@@ -174,7 +175,8 @@ fn resolve(modules: &BTreeMap<Path, Vec<Path>>, path: &[String]) -> Path {
         .map_or_else(|| module.to_vec(), |import| resolve(modules, import))
 }
 
-/// The modules on import cycles. A module and its submodules may use each other: they are one unit.
+/// Returns the imports that lie on cycles, as `from -> to`. Imports between a module and its
+/// submodules do not count: they are one unit.
 fn cycles(modules: &BTreeMap<Path, Vec<Path>>) -> BTreeSet<String> {
     let mut edges = BTreeSet::new();
     for (from, imports) in modules {
@@ -185,7 +187,7 @@ fn cycles(modules: &BTreeMap<Path, Vec<Path>>) -> BTreeSet<String> {
                 .map(|to| (from.clone(), to)),
         );
     }
-    // An edge from a source or to a sink is on no cycle.
+    // Repeatedly prune edges from a source or to a sink, which cannot be on a cycle.
     loop {
         let (froms, tos): (BTreeSet<Path>, BTreeSet<Path>) = edges.iter().cloned().unzip();
         let before = edges.len();

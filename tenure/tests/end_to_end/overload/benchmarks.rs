@@ -1,4 +1,4 @@
-//! The load generator against a member.
+//! The load generator, `tenure bench`, against a real member.
 
 use std::process::{Output, Stdio};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::cluster::Cluster;
 use crate::eventually;
 use crate::process::tenure;
 
-/// The results in the output of `bench … -w json`.
+/// Parses the output of a successful `bench … -w json`, which has one result per line.
 fn results(Output { status, stdout, stderr }: Output) -> Vec<Value> {
     let text = String::from_utf8(stdout).expect("text");
     assert!(status.success(), "{status}\n{text}{}", String::from_utf8_lossy(&stderr));
@@ -57,7 +57,7 @@ async fn every_workload_runs_against_a_member() {
             command.args(["--key-space", "500"]);
         }
         command.args(["-w", "json"]);
-        // One slow sync can take the whole second that is measured.
+        // Retry if nothing was completed: one slow fsync can take the whole measured second.
         let output = eventually(load, async || {
             let output = command.output().expect("it starts");
             let said = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat())
@@ -84,8 +84,8 @@ async fn every_workload_runs_against_a_member() {
     assert!(picture.starts_with("<svg") && picture.contains(">p99.99<"), "{picture}");
 }
 
-/// A member that stands still for a second keeps every request of that second waiting, not only one
-/// of each client.
+/// When a member stalls for a second, the latencies must include every request that was due in that
+/// second, not only one per client (coordinated omission).
 #[tokio::test]
 #[ignore = "overload"]
 async fn an_open_loop_counts_every_request_scheduled_during_a_stall() {
@@ -115,7 +115,7 @@ async fn an_open_loop_counts_every_request_scheduled_during_a_stall() {
     let [result] = &results(output.expect("no panic").expect("it ends"))[..] else {
         panic!("one load")
     };
-    // A third of the 1,500 requests fell due in that second; a closed loop would know of four.
+    // A third of the 1,500 requests were due in that second; a closed loop would count only four.
     let latency_us = |name: &str| result["latency_us"][name].as_u64().expect("a number");
     assert!(latency_us("p90") >= 500_000, "{result}");
     assert!(latency_us("max") >= 900_000, "{result}");

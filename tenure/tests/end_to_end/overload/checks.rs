@@ -1,4 +1,4 @@
-//! The command `check`.
+//! The commands `check perf` and `check datascale`.
 
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -27,7 +27,7 @@ async fn check_commands_print_a_verdict_and_leave_no_keys() {
     ] {
         assert!(scale.log().contains(said), "{said}: {}", scale.log());
     }
-    // A signal ends it before its minute.
+    // A signal will end this check before its full minute has passed.
     let mut perf = start("perf", "perf");
     let keys = async || client.range("/etcdctl-check", "/etcdctl-checl").await.ok();
     eventually("it puts keys", async || keys().await.filter(|keys| keys.len() > 20)).await;

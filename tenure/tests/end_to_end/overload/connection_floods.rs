@@ -1,4 +1,5 @@
-//! More connections than a member has descriptors for, and a log that nobody reads.
+//! Floods of connections that exceed a member's file descriptors, and a log output that is never
+//! read.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -34,7 +35,7 @@ async fn idle_connections_take_no_descriptor_that_the_member_needs() {
     let idle = hold_all(&cluster.members[0]).await;
     let mut puts: JoinSet<Result<_, tonic::Status>> = JoinSet::new();
     for number in 0..200 {
-        // If more were sent at a time, some would have to wait too long for the others.
+        // With more puts in flight, some would wait too long behind the others.
         if puts.len() == 12 {
             puts.join_next().await.expect("it is there").expect("no panic").expect("a put");
         }
@@ -58,7 +59,8 @@ async fn idle_connections_take_no_descriptor_that_the_member_needs() {
     assert!(cluster.members[0].terminate().await.success());
 }
 
-/// Connections with one request each, until there is no place for another.
+/// Opens connections with one request each until the member's connection limit is reached. They
+/// stay open until the result is dropped.
 async fn hold_all(member: &Member) -> impl Sized + use<> {
     let begin = [PREFACE, &frame(SETTINGS, 0, 0, &[]), &get_frame(1)].concat();
     let mut idle = Vec::new();
@@ -66,8 +68,8 @@ async fn hold_all(member: &Member) -> impl Sized + use<> {
     while Scrape::over(&scraper).await.sum(OVER_LIMIT, "") == 0 {
         let connection = TcpStream::connect(("127.0.0.1", member.client_port)).await;
         let mut connection = connection.expect("it listens");
-        // Before its request was seen it would have to go for the next one. The last connection has
-        // no response: it waits.
+        // Wait for the response: until the member has seen the request, it would evict this
+        // connection for the next one. The last connection is over the limit, and gets no response.
         let _ = connection.write_all(&begin).await;
         let _ = timeout(Duration::from_secs(1), respond(&mut connection)).await;
         idle.push(connection);
@@ -75,7 +77,7 @@ async fn hold_all(member: &Member) -> impl Sized + use<> {
     (idle, scraper)
 }
 
-/// Reads frames until a response begins.
+/// Reads HTTP/2 frames up to and including the first HEADERS frame, which begins a response.
 async fn respond(connection: &mut TcpStream) -> std::io::Result<()> {
     let mut head = [0; 9];
     while head[3] != HEADERS {
@@ -115,8 +117,8 @@ async fn one_host_cannot_monopolize_connections() {
     first.put("k", "v").await.expect("who was there first stays");
 }
 
-/// Connections that ask for nothing, opened again whenever one is closed, at the ports for clients
-/// and for probes.
+/// The client port and the probe port are flooded with connections that send no request, and that
+/// are reopened whenever the member closes them.
 #[tokio::test]
 #[ignore = "overload"]
 async fn silent_connections_make_space_for_clients_and_probes() {
@@ -134,7 +136,7 @@ async fn silent_connections_make_space_for_clients_and_probes() {
                 loop {
                     let _ = connection.write_all(PREFACE).await;
                     let _ = connection.read(&mut [0]).await;
-                    // Slower than a client that has something to say.
+                    // Reconnect more slowly than a real client sends its first request.
                     tokio::time::sleep(Duration::from_secs(1)).await;
                     connection = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
                 }
@@ -156,7 +158,7 @@ async fn an_unread_log_delays_neither_requests_nor_the_exit() {
     let mut child = command.stderr(Stdio::piped()).spawn().expect("the binary starts");
     let client = cluster.members[0].client();
     eventually("it serves", async || client.get("k").await.ok()).await;
-    // Each causes a line, all together more than fits into a pipe.
+    // Each connection can cause a log line; together they would overflow a pipe.
     for _ in 0..1500 {
         let mut noise = TcpStream::connect(("127.0.0.1", cluster.members[0].peer_port))
             .await
@@ -171,7 +173,7 @@ async fn an_unread_log_delays_neither_requests_nor_the_exit() {
     assert!(status.success());
 }
 
-/// Reconnects as soon as it is disconnected.
+/// Holds a connection to a peer port as an unknown peer, and reconnects whenever it is closed.
 async fn besiege(port: u16, header: ResponseHeader, number: u64) {
     loop {
         if let Ok(mut stream) =
@@ -186,7 +188,8 @@ async fn besiege(port: u16, header: ResponseHeader, number: u64) {
 #[tokio::test]
 #[ignore = "overload"]
 async fn reconnecting_unknown_peers_do_not_block_members() {
-    /// More than the slots of members and unknown peers together.
+    /// The number of unknown peers per member: more than the connection limits for members and
+    /// unknown peers together.
     const UNKNOWN_PEERS: u64 = 300;
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;

@@ -1,5 +1,6 @@
-//! Greedy clients: each takes whatever it gets, again and again. Others are served all the same,
-//! soon, by a member whose memory stays within what docs/reference/limits.md says.
+//! Greedy clients, which keep taking all the resources that they can get. Other clients must still
+//! be served promptly, and the member's memory must stay within the bounds in
+//! docs/reference/limits.md.
 
 use std::time::{Duration, Instant};
 
@@ -22,26 +23,27 @@ use crate::grpc::framed;
 use crate::process::resident_bytes;
 use crate::users::{enable, sign_in};
 
-/// How long a request of an honest client may take. (The machine may be busy with other tests.)
+/// The timeout for a request of a well-behaved client. It is generous, because the machine may be
+/// busy.
 const SOON: Duration = Duration::from_secs(10);
-/// The memory for clients, with what they may take until others are closed; and as much as that
-/// again for what the allocator does not give back, and for the member itself.
+/// The limit on a member's peak memory: the budget for clients (512 MiB) plus its burst (64 MiB),
+/// doubled for memory that the allocator retains and for the member itself.
 const MAX_MEMBER_BYTES: u64 = 2 * (576 << 20);
 
-/// What a greedy client does on each of its connections.
+/// The requests that a greedy client sends on each of its connections.
 #[derive(Clone)]
 struct Greed {
     path: &'static str,
-    /// What it sends of each request.
+    /// The bytes that are sent as the body of each request.
     data: Bytes,
-    /// Whether that is all of it.
+    /// Whether the request ends after `data`. If not, its stream stays open.
     is_whole: bool,
-    /// How many requests it has at a time.
+    /// The number of concurrent requests on each connection.
     requests: usize,
 }
 
 impl Greed {
-    /// Starts with so many connections, each of which is opened again when it is closed.
+    /// Starts `connections` greedy connections, each of which is reopened when it is closed.
     fn begin(&self, port: u16, connections: usize) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         for _ in 0..connections {
@@ -49,7 +51,7 @@ impl Greed {
             tasks.spawn(async move {
                 loop {
                     let _ = greed.connect(port).await;
-                    // It is greedy for memory, not for the processor.
+                    // The client is meant to exhaust memory, not CPU time.
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
             });
@@ -57,7 +59,7 @@ impl Greed {
         tasks
     }
 
-    /// Has all requests in flight at once, on a connection that stays open.
+    /// Sends all requests on one new connection. They stay in flight until the result is dropped.
     async fn ask(&self, port: u16) -> impl Sized + use<> {
         let greedy = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
         let (sender, connection) = h2::client::handshake(greedy).await.expect("it speaks HTTP/2");
@@ -69,7 +71,8 @@ impl Greed {
         (connection, held)
     }
 
-    /// Takes what one connection gets, and reads no response, until the connection is closed.
+    /// Sends all requests on one new connection, reads no response, and waits until the connection
+    /// is closed.
     async fn connect(&self, port: u16) -> Result<(), h2::Error> {
         let stream =
             TcpStream::connect(("127.0.0.1", port)).await.map_err(|_| h2::Reason::CANCEL)?;
@@ -97,7 +100,8 @@ impl Greed {
     }
 }
 
-/// Somebody else puts and gets, on new connections and on an old one.
+/// Asserts that a well-behaved client can put and get promptly, both on new connections and on a
+/// long-lived one.
 async fn assert_served(member: &Member) {
     let old = member.client();
     for number in 0..5 {
@@ -110,14 +114,15 @@ async fn assert_served(member: &Member) {
     }
 }
 
-/// A greedy client fills the memory for clients, and has to let others have some.
+/// Lets a greedy client exhaust the memory budget for clients. Then asserts that other clients are
+/// still served, and that the member's memory stays bounded.
 async fn assert_unimpressed(cluster: &mut Cluster, greed: Greed, connections: usize) {
     let member = &mut cluster.members[0];
     let mut greedy = Vec::new();
     let began = Instant::now();
     eventually("the memory is full", async || {
-        // On a slow machine the first requests time out before the last ones have arrived. Then
-        // more are needed.
+        // On a slow machine the first requests time out before the last ones have arrived, so keep
+        // adding connections.
         if began.elapsed() >= 3 * SOON * greedy.len() as u32 {
             greedy.push(greed.begin(member.client_port, connections));
         }
@@ -218,7 +223,7 @@ async fn long_lists_of_one_client_do_not_starve_other_clients() {
     assert_eq!(list.expect("a list").get_ref().keys.len(), 1000 * KEYS_OF_TXN);
 }
 
-/// Each stream is held up, because nobody reads its responses, and its further requests stay in the
+/// Each stream is blocked because its responses are never read, so its further requests stay in the
 /// member's memory.
 #[tokio::test]
 #[ignore = "overload"]
@@ -230,8 +235,8 @@ async fn requests_behind_unread_responses_do_not_starve_other_clients() {
     assert_unimpressed(&mut cluster, greed, 160).await;
 }
 
-/// Without a quorum nothing is answered, so the renewals of one client pile up: more than a member
-/// takes at a time.
+/// Without a quorum no renewal completes, so the renewals of one client pile up beyond the number
+/// that a member admits at a time.
 #[tokio::test]
 #[ignore = "overload"]
 async fn lease_renewals_of_one_client_do_not_starve_other_renewals() {
@@ -242,7 +247,7 @@ async fn lease_renewals_of_one_client_do_not_starve_other_renewals() {
     let greed =
         Greed { path: "/etcdserverpb.Lease/LeaseKeepAlive", data, is_whole: false, requests: 40 };
     let _held = greed.ask(member.client_port).await;
-    // Somebody else tries again and again, until the first of the tries ends.
+    // Another client keeps starting renewals until one of them ends.
     let mut tries = JoinSet::new();
     let end = eventually("a renewal ends", async || {
         let mut lease = member.client().lease;
@@ -275,7 +280,7 @@ async fn large_writes_of_one_client_do_not_starve_other_writes() {
             greedy.spawn(async move {
                 loop {
                     if kv.put(put.clone()).await.is_err() {
-                        // It is greedy for the log, not for the processor.
+                        // The client is meant to saturate the log, not the CPU.
                         tokio::time::sleep(Duration::from_secs(1)).await;
                     }
                 }
@@ -297,7 +302,7 @@ async fn large_writes_of_one_client_do_not_starve_other_writes() {
 #[ignore = "overload"]
 async fn a_large_write_that_cannot_be_queued_is_refused_before_its_body_arrives() {
     let mut cluster = Cluster::with_default_timeout().await;
-    // Nothing gets done without a quorum.
+    // Without a quorum no write completes, so the queue of writes fills up.
     cluster.members[1..].iter_mut().for_each(Member::kill);
     let port = cluster.members[0].client_port;
     let put = PutRequest {

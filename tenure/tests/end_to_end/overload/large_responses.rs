@@ -1,4 +1,4 @@
-//! Large responses cost a member next to no memory, however many clients ask for them, and however
+//! Large responses cost a member almost no memory, however many clients request them and however
 //! slowly they read.
 
 use std::time::Duration;
@@ -20,9 +20,9 @@ use crate::process::resident_bytes;
 
 const KEYS: usize = 12_800;
 const VALUE_BYTES: usize = 1_000;
-/// All keys, without what there is besides their values.
+/// The approximate size of a response with all keys, counting only their values.
 const RESPONSE_BYTES: usize = KEYS * VALUE_BYTES;
-/// What a client lets the member send before it has read it.
+/// The client's HTTP/2 flow-control window: the most that the member may send ahead of the reader.
 const WINDOW_BYTES: u32 = 64 << 10;
 
 async fn fill(member: &Member) {
@@ -39,7 +39,7 @@ async fn fill(member: &Member) {
     }
 }
 
-/// Asks for everything, on a new connection.
+/// Requests all keys on a new connection, and returns the unread body of the response.
 async fn ask(port: u16) -> RecvStream {
     let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
     let mut client = h2::client::Builder::new();
@@ -57,7 +57,8 @@ async fn ask(port: u16) -> RecvStream {
     response.await.expect("a response").into_body()
 }
 
-/// Reads the response; after each tenth of it there is a pause. Returns its length.
+/// Reads a response, passes each chunk to `take`, and sleeps for `pause` after each tenth. Returns
+/// the response's length in bytes.
 async fn read(mut response: RecvStream, pause: Duration, mut take: impl FnMut(&[u8])) -> usize {
     let mut bytes = 0;
     let mut next_pause = RESPONSE_BYTES / 10;
@@ -94,7 +95,7 @@ async fn a_large_response_takes_little_memory_of_the_member() {
         assert!(response.kvs.is_sorted_by(|one, other| one.key < other.key));
     }
     let more = resident_bytes(process) - before;
-    // Most of it is the allocator's, once and for all.
+    // Most of the growth is a one-time overhead of the allocator.
     assert!(more < RESPONSE_BYTES as u64 * 2 / 3, "{} KiB for one at a time", more >> 10);
 
     let mut readers = JoinSet::new();

@@ -1,6 +1,6 @@
-//! Tests that saturate the CPUs, or fill a member's memory or descriptors. Beside other tests they
-//! would cause elections there, so they are all ignored, and `.ci/nightly overload` runs them one
-//! at a time.
+//! Tests that saturate the CPUs, or exhaust a member's memory or file descriptors. They would cause
+//! elections in tests that run at the same time, so they are all ignored, and
+//! `.ci/nightly overload` runs them one at a time.
 
 mod benchmarks;
 mod checks;
