@@ -16,8 +16,9 @@ const MAX_MACHINES: u64 = 9;
 /// the final phases of a run are never recorded.
 const BEYOND_US: u64 = 10_000_000;
 
-/// The checker rule that is disabled in runs with interventions. It expects no elections or failed
-/// requests in a run without random faults, but interventions cause both.
+/// The checker rule that is disabled in scenes and in runs with interventions. In a run without
+/// random faults it expects a stable leader and a response to every request, which an intervention
+/// may prevent.
 pub(crate) const UNCHECKED: &str = "calm";
 
 /// The settings of a scene. Times are in milliseconds.
