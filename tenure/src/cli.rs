@@ -22,7 +22,12 @@ use crate::stdout;
 
 /// A replicated, strictly serializable key-value store that speaks the etcd v3 API.
 #[derive(Debug, Parser)]
-#[command(name = "tenure", version = tenure_server::VERSION, args_override_self = true, arg_required_else_help = true)]
+#[command(
+    name = "tenure",
+    version = tenure_server::VERSION,
+    args_override_self = true,
+    arg_required_else_help = true
+)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -83,10 +88,9 @@ pub(crate) enum Command {
     },
 }
 
-const SERVE_ENVIRONMENT: &str = "Every flag has an environment variable: TENURE_DATA_DIR or ETCD_DATA_DIR \
-                                 for --data-dir. If a flag is repeated, the last value wins. With \
-                                 --config-file FILE, etcd's YAML configuration is read instead of all flags \
-                                 and variables.";
+const SERVE_ENVIRONMENT: &str = "Every flag has an environment variable: TENURE_DATA_DIR or \
+    ETCD_DATA_DIR for --data-dir. If a flag is repeated, the last value wins. With \
+    --config-file FILE, etcd's YAML configuration is read instead of all flags and variables.";
 
 /// Parses the arguments into a command.
 ///
@@ -173,7 +177,8 @@ fn version_lines() -> String {
     // commit.
     let commit = option_env!("TENURE_GIT_SHA").unwrap_or("none");
     format!(
-        "etcd Version: {}\nGit SHA: {commit}\nGo Version: none\nGo OS/Arch: {os}/{architecture}\nTenure Version: {}\n",
+        "etcd Version: {}\nGit SHA: {commit}\nGo Version: none\n\
+         Go OS/Arch: {os}/{architecture}\nTenure Version: {}\n",
         tenure_server::API_VERSION,
         tenure_server::VERSION
     )

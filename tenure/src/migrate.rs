@@ -77,7 +77,8 @@ fn run(command: &MigrateCommand) -> Result<String, MigrateError> {
             let is_running = matches!(EtcdLock::take(&layout), Err(MigrateError::Locked { .. }));
             if is_running {
                 eprintln!(
-                    "etcd is running on this directory: its files change while they are read, so retry if the check fails"
+                    "etcd is running on this directory: its files change while they are read, \
+                     so retry if the check fails"
                 );
             }
             let report = tenure_migrate::check(
@@ -86,7 +87,8 @@ fn run(command: &MigrateCommand) -> Result<String, MigrateError> {
                 tenure_server::available_memory_bytes(),
             )?;
             format!(
-                "{report}It can be taken over: stop etcd, and run `tenure serve` with the same flags.\n"
+                "{report}It can be taken over: stop etcd, and run `tenure serve` with the \
+                 same flags.\n"
             )
         }
         MigrateCommand::Export {

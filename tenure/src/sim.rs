@@ -25,10 +25,8 @@ const DEFAULT_SEEDS: u64 = 100;
 
 /// The arguments of `sim`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Without --seed, it runs --seeds consecutive seeds from a random starting point, and \
-                        stops at the first failure."
-)]
+#[command(after_help = "Without --seed, it runs --seeds consecutive seeds from a random \
+        starting point, and stops at the first failure.")]
 pub(crate) struct SimArguments {
     /// Run this seed
     #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "from"])]
@@ -37,7 +35,7 @@ pub(crate) struct SimArguments {
     #[arg(long, value_name = "SCENARIO", exclusive = true)]
     exhaustive: Option<String>,
     #[command(flatten)]
-    told: Told,
+    trace_arguments: TraceArguments,
     /// Run this many seeds, on all cores
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
@@ -59,7 +57,7 @@ pub(crate) struct SimArguments {
 
 /// The level of detail of a trace.
 #[derive(Clone, Copy, Debug, Args)]
-struct Told {
+struct TraceArguments {
     /// Print everything that happens: every message, every write, every fault
     #[arg(long, requires = "seed")]
     trace: bool,
@@ -175,7 +173,8 @@ fn search_all(name: &str) -> ExitCode {
         let began = Instant::now();
         match search(&scenario) {
             Ok(Explored { states, transitions, most_committed }) => tell(&format!(
-                "{name}: {states} states, {transitions} transitions, commit index up to {most_committed}, {:.1} s",
+                "{name}: {states} states, {transitions} transitions, \
+                 commit index up to {most_committed}, {:.1} s",
                 began.elapsed().as_secs_f64()
             )),
             Err(counterexample) => {
@@ -191,7 +190,7 @@ fn play_one(arguments: &SimArguments, seed: u64) -> ExitCode {
     let plan = arguments.changes.plan(seed);
     tell(&format!("seed {seed}: {}", plan.summary()));
     let began = Instant::now();
-    let Told { trace, short } = arguments.told;
+    let TraceArguments { trace, short } = arguments.trace_arguments;
     let outcome = if trace || short {
         let detail = if trace { Detail::Full } else { Detail::Short };
         let mut out = std::io::BufWriter::new(std::io::stdout());
@@ -235,9 +234,10 @@ fn print_report(report: &Report, took: Duration) {
     let Report { trace_hash, coverage, .. } = report;
     let seconds = *simulated_us as f64 / 1e6;
     let text = format!(
-        "no rule was broken in {seconds:.1} simulated seconds ({:.0} a second): {events} events, {operations} \
-         operations, {answered} answered, {committed} entries committed, {checkpoint_bytes} bytes of \
-         checkpoints, trace {trace_hash:016x}\n{coverage}",
+        "no rule was broken in {seconds:.1} simulated seconds ({:.0} a second): \
+         {events} events, {operations} operations, {answered} answered, \
+         {committed} entries committed, {checkpoint_bytes} bytes of checkpoints, \
+         trace {trace_hash:016x}\n{coverage}",
         seconds / took.as_secs_f64()
     );
     tell(text.trim_end());
@@ -270,8 +270,8 @@ impl Totals {
         let simulated_s = self.simulated_us as f64 / 1e6;
         let took_s = took.as_secs_f64().max(1e-9);
         format!(
-            "{}/{of} seeds in {took_s:.0} s, {:.1} a second; {:.0} simulated seconds a second, {:.0} operations \
-             in each",
+            "{}/{of} seeds in {took_s:.0} s, {:.1} a second; \
+             {:.0} simulated seconds a second, {:.0} operations in each",
             self.runs,
             self.runs as f64 / took_s,
             simulated_s / took_s,
@@ -297,7 +297,9 @@ fn play_many(arguments: &SimArguments) -> ExitCode {
     for failure in &totals.failures {
         tell(&format!("{failure}\n{}", arguments.changes.how_to_see(failure.seed)));
     }
-    if let Some(failure) = totals.failures.first().filter(|_| arguments.shrink) {
+    if arguments.shrink
+        && let Some(failure) = totals.failures.first()
+    {
         shrink_failure(arguments, failure.clone());
     }
     if !totals.failures.is_empty() {
@@ -363,8 +365,10 @@ fn play_seeds(
 ) {
     while !stop.load(Ordering::Relaxed) {
         let number = next.fetch_add(1, Ordering::Relaxed);
-        let seed = first.checked_add(number);
-        let Some(seed) = seed.filter(|_| number < count) else { return };
+        if number >= count {
+            return;
+        }
+        let Some(seed) = first.checked_add(number) else { return };
         if outcomes.send(run(changes.plan(seed))).is_err() {
             return;
         }
@@ -411,7 +415,7 @@ mod tests {
             "cargo run --release -- sim --seed 17 --trace --mix typical --members 3"
         );
         let again = parse(replay.split_once("-- ").unwrap().1).unwrap();
-        assert!(again.told.trace && again.seed == Some(17));
+        assert!(again.trace_arguments.trace && again.seed == Some(17));
         assert_eq!(again.changes.plan(17).members, 3);
         let set = parse("sim --seed 4 --set clients=1 --set loss-ppm=0").unwrap().changes.replay(4);
         assert_eq!(

@@ -189,7 +189,8 @@ fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
     let tls = Tls::for_urls(&settings, &TlsProtocol::default(), &[])?;
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let mut client = Client::connect(server, &tls).await.context(
-            "cannot open a session (check --server; the cluster may have no leader, or be importing)",
+            "cannot open a session (check --server; the cluster may have no leader, \
+             or be importing)",
         )?;
         if let Some(credentials) = digest {
             client.authenticate(credentials).await?;
@@ -263,9 +264,12 @@ pub(crate) fn for_console(servers: Vec<Address>) -> ReadZnode {
         let (data, stat) = node?;
         let mut children = children?;
         let more = children.drain(MAX_CHILDREN.min(children.len())..).count();
-        Ok(
-            json!({ "data": String::from_utf8_lossy(&data), "stat": describe(&stat), "children": children, "more": more }),
-        )
+        Ok(json!({
+            "data": String::from_utf8_lossy(&data),
+            "stat": describe(&stat),
+            "children": children,
+            "more": more,
+        }))
     };
     Box::new(move |path| {
         let found = read(servers.clone(), path);
@@ -292,8 +296,9 @@ fn describe(stat: &Stat) -> String {
         pzxid,
     } = stat;
     format!(
-        "cZxid = {czxid:#x}\nctime = {ctime}\nmZxid = {mzxid:#x}\nmtime = {mtime}\npZxid = {pzxid:#x}\ncversion = {cversion}\n\
-         dataVersion = {version}\naclVersion = {aversion}\nephemeralOwner = {ephemeral_owner:#x}\ndataLength = {data_length}\n\
-         numChildren = {num_children}"
+        "cZxid = {czxid:#x}\nctime = {ctime}\nmZxid = {mzxid:#x}\nmtime = {mtime}\n\
+         pZxid = {pzxid:#x}\ncversion = {cversion}\ndataVersion = {version}\n\
+         aclVersion = {aversion}\nephemeralOwner = {ephemeral_owner:#x}\n\
+         dataLength = {data_length}\nnumChildren = {num_children}"
     )
 }

@@ -177,7 +177,8 @@ fn target(text: &str) -> Result<Target, String> {
 fn explain(error: ArchiveError) -> String {
     let advice = match &error {
         ArchiveError::Ambiguous(candidates) if is_one_timeline(candidates) => {
-            ". Two copies of a cluster have written to this timeline: give one of these points to --to"
+            ". Two copies of a cluster have written to this timeline: give one of these \
+             points to --to"
         }
         ArchiveError::Ambiguous(_) => ". Add --timeline, or give one of these points to --to",
         ArchiveError::Object { why: ObjectError::WrongKey(_), .. } => {

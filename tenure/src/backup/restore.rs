@@ -23,9 +23,23 @@ const PAGE_KEYS: i64 = 256;
 
 /// The arguments of `backup restore`.
 #[derive(Debug, Args)]
-#[command(group = ArgGroup::new("destination").required(true).args(["data_dir", "output", "prefix"]))]
-#[command(group = ArgGroup::new("of_keys").multiple(true).args(["apply", "only_missing", "prune"]).conflicts_with_all(["data_dir", "output"]))]
-#[command(group = ArgGroup::new("of_member").multiple(true).args(["keep_revisions", "keep_leases", "wal_dir", "initial_cluster"]).conflicts_with_all(["prefix", "output"]))]
+#[command(
+    group = ArgGroup::new("destination")
+        .required(true)
+        .args(["data_dir", "output", "prefix"])
+)]
+#[command(
+    group = ArgGroup::new("of_keys")
+        .multiple(true)
+        .args(["apply", "only_missing", "prune"])
+        .conflicts_with_all(["data_dir", "output"])
+)]
+#[command(
+    group = ArgGroup::new("of_member")
+        .multiple(true)
+        .args(["keep_revisions", "keep_leases", "wal_dir", "initial_cluster"])
+        .conflicts_with_all(["prefix", "output"])
+)]
 pub(crate) struct RestoreArguments {
     /// A time like 2026-12-28T14:05:00Z, a revision, `latest`, or TIMELINE@INDEX as printed by an
     /// earlier restore

@@ -85,7 +85,8 @@ async fn run(arguments: &DevArguments) -> anyhow::Result<()> {
             death = members.next_death() => {
                 display.note(&death);
                 if members.are_all_dead() && !arguments.restart {
-                    bail!("all members have exited: see their logs in {}", arguments.data.display());
+                    let data = arguments.data.display();
+                    bail!("all members have exited: see their logs in {data}");
                 }
             }
             _ = tick.tick() => {

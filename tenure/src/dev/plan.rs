@@ -47,8 +47,8 @@ impl Plan {
             for port in [member.client_port, member.peer_port, member.zookeeper_port] {
                 if let Err(error) = TcpListener::bind(("127.0.0.1", port)) {
                     bail!(
-                        "cannot listen on port {port}: {error}. Is another `tenure dev` running? --base-port \
-                         selects other ports, and --data another directory"
+                        "cannot listen on port {port}: {error}. Is another `tenure dev` running? \
+                         --base-port selects other ports, and --data another directory"
                     );
                 }
             }
@@ -68,7 +68,8 @@ impl Plan {
         match fs::read_to_string(&file) {
             Ok(kept) if kept.trim() == base_port.to_string() => Ok(()),
             Ok(kept) => bail!(
-                "the data in {data} was created with --base-port {}: use that port, or another --data directory for a new cluster",
+                "the data in {data} was created with --base-port {}: use that port, \
+                 or another --data directory for a new cluster",
                 kept.trim()
             ),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {

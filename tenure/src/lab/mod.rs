@@ -17,21 +17,20 @@ use tokio::net::TcpListener;
 
 use crate::stdout::{tell, write};
 
-const USUAL_PORT: u16 = 22333;
+const DEFAULT_PORT: u16 = 22333;
 
 /// Returns the URL of the laboratory's page on the default port.
 pub(crate) fn usual_address() -> String {
-    format!("http://{}:{USUAL_PORT}/", Ipv4Addr::LOCALHOST)
+    format!("http://{}:{DEFAULT_PORT}/", Ipv4Addr::LOCALHOST)
 }
 
 /// `tenure lab`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(
-    after_help = "A run is a scene name (see --list, or the page's URL), or a number: a seed, as in `tenure sim`."
-)]
+#[command(after_help = "A run is a scene name (see --list, or the page's URL), or a number: \
+        a seed, as in `tenure sim`.")]
 pub(crate) struct LabArguments {
     /// The local port; 0 for any free port
-    #[arg(long, default_value_t = USUAL_PORT)]
+    #[arg(long, default_value_t = DEFAULT_PORT)]
     port: u16,
     /// Record a run as a self-contained HTML file, instead of starting the server
     #[arg(long, value_name = "SCENE|SEED", requires = "output")]

@@ -38,7 +38,7 @@ const IGNORED_VARIABLE: &str = "ETCD_UNSUPPORTED_ARCH";
 
 /// A flag's classification by which of the two servers, Tenure and etcd, defines it.
 #[derive(Clone, Copy)]
-enum Incarnation {
+enum FlagSupport {
     /// `serve` defines the flag. `etcds` is etcd's flag of the same name, if there is one.
     Ours { is_switch: bool, etcds: Option<&'static EtcdFlag> },
     /// Only etcd defines the flag.
@@ -47,15 +47,15 @@ enum Incarnation {
     Unknown,
 }
 
-impl Incarnation {
+impl FlagSupport {
     fn is_switch(self) -> bool {
         match self {
             // A boolean flag that defaults to true takes a value in clap, but not in etcd.
-            Incarnation::Ours { is_switch, etcds } => {
+            FlagSupport::Ours { is_switch, etcds } => {
                 is_switch || etcds.is_some_and(EtcdFlag::is_switch)
             }
-            Incarnation::Etcds(flag) => flag.is_switch(),
-            Incarnation::Unknown => false,
+            FlagSupport::Etcds(flag) => flag.is_switch(),
+            FlagSupport::Unknown => false,
         }
     }
 }
@@ -133,11 +133,11 @@ impl Parser<'_> {
         if ["h", "help"].contains(&name) {
             return Ok(Next::Help(if name == "h" { "-h" } else { "--help" }.into()));
         }
-        let standing = self.standing(name);
+        let support = self.support(name);
         let value = match value {
             Some(value) => value,
-            None if standing.is_switch() => "true".to_owned(),
-            None if matches!(standing, Incarnation::Unknown) => String::new(),
+            None if support.is_switch() => "true".to_owned(),
+            None if matches!(support, FlagSupport::Unknown) => String::new(),
             None => {
                 let missing = format!("flag needs an argument: --{name}");
                 let next =
@@ -152,15 +152,15 @@ impl Parser<'_> {
     /// Validates and records a flag's value. `source` names the flag, variable or key that gave it,
     /// for error messages.
     fn flag(&mut self, name: &str, value: &str, source: &str) -> Result<(), clap::Error> {
-        let read = match self.standing(name) {
-            Incarnation::Ours { etcds: Some(flag), .. } | Incarnation::Etcds(flag) => {
+        let read = match self.support(name) {
+            FlagSupport::Ours { etcds: Some(flag), .. } | FlagSupport::Etcds(flag) => {
                 flag.read(value)
             }
-            Incarnation::Ours { is_switch: true, .. } => go::boolean(value)
+            FlagSupport::Ours { is_switch: true, .. } => go::boolean(value)
                 .map(|value| value.to_string())
                 .ok_or_else(|| "expected a boolean".to_owned()),
-            Incarnation::Ours { .. } => Ok(value.to_owned()),
-            Incarnation::Unknown => {
+            FlagSupport::Ours { .. } => Ok(value.to_owned()),
+            FlagSupport::Unknown => {
                 let message = format!("flag provided but not defined: -{name}");
                 return Err(self.error(ErrorKind::UnknownArgument, &message));
             }
@@ -195,12 +195,13 @@ impl Parser<'_> {
                     continue;
                 }
                 // Container images set ETCD_VERSION to the version that they contain.
-                if flag == "version" || matches!(self.standing(&flag), Incarnation::Unknown) {
+                if flag == "version" || matches!(self.support(&flag), FlagSupport::Unknown) {
                     self.warnings.push(format!("unrecognized environment variable {variable}"));
                 } else if seen.contains(&flag) {
                     let message = format!(
-                        "conflicting environment variable is shadowed by corresponding command-line flag \
-                         (either unset environment variable or disable flag)): {variable}"
+                        "conflicting environment variable is shadowed by corresponding \
+                         command-line flag (either unset environment variable or disable flag)): \
+                         {variable}"
                     );
                     return Err(self.error(ErrorKind::ArgumentConflict, &message));
                 } else if taken.insert(flag.clone()) {
@@ -222,15 +223,15 @@ impl Parser<'_> {
             ));
         }
         let text = fs::read_to_string(path).map_err(|error| error.to_string());
-        let is_flag = |name: &str| !matches!(self.standing(name), Incarnation::Unknown);
+        let is_flag = |name: &str| !matches!(self.support(name), FlagSupport::Unknown);
         let settings = text.and_then(|text| config_file::read(&text, &is_flag));
         let Settings { flags, mut ignored } =
             settings.map_err(|why| self.error(ErrorKind::Io, &format!("{path}: {why}")))?;
         for (name, value) in flags {
-            match self.standing(&name) {
+            match self.support(&name) {
                 // A file is often generated or shared with etcd, so a key for an unsupported
                 // feature only causes a warning.
-                Incarnation::Etcds(_) => ignored.push(name),
+                FlagSupport::Etcds(_) => ignored.push(name),
                 _ => self.flag(&name, &value, &format!("{name} in {path}"))?,
             }
         }
@@ -260,13 +261,13 @@ impl Parser<'_> {
         }
         let mut words = Vec::new();
         for (name, value) in values.iter().filter(|(name, _)| *name != "version") {
-            match self.standing(name) {
-                Incarnation::Ours { is_switch: true, .. } => {
+            match self.support(name) {
+                FlagSupport::Ours { is_switch: true, .. } => {
                     words.extend((value == "true").then(|| format!("--{name}").into()));
                 }
-                Incarnation::Ours { .. } => words.push(format!("--{name}={value}").into()),
-                Incarnation::Etcds(flag) => self.without_effect(flag, value)?,
-                Incarnation::Unknown => {}
+                FlagSupport::Ours { .. } => words.push(format!("--{name}={value}").into()),
+                FlagSupport::Etcds(flag) => self.without_effect(flag, value)?,
+                FlagSupport::Unknown => {}
             }
         }
         Ok(Rewritten { words, warnings: self.warnings, wants_version })
@@ -283,15 +284,15 @@ impl Parser<'_> {
             Effect::NoneIf(asks_for_nothing) if asks_for_nothing(value) => Ok(()),
             Effect::NoneIf(_) => {
                 let message = format!(
-                    "--{name}={value} asks for a feature of etcd that Tenure does not support: remove the flag \
-                     if you do not need that feature"
+                    "--{name}={value} asks for a feature of etcd that Tenure does not support: \
+                     remove the flag if you do not need that feature"
                 );
                 Err(self.error(ErrorKind::UnknownArgument, &message))
             }
         }
     }
 
-    fn standing(&self, name: &str) -> Incarnation {
+    fn support(&self, name: &str) -> FlagSupport {
         let etcds = EtcdFlag::named(name);
         let named = self.serve.get_arguments().find(|argument| argument.get_long() == Some(name));
         let is_switch = named.and_then(|argument| match argument.get_action() {
@@ -301,9 +302,9 @@ impl Parser<'_> {
             _ => None,
         });
         match (is_switch, etcds) {
-            (Some(is_switch), etcds) => Incarnation::Ours { is_switch, etcds },
-            (None, Some(flag)) => Incarnation::Etcds(flag),
-            (None, None) => Incarnation::Unknown,
+            (Some(is_switch), etcds) => FlagSupport::Ours { is_switch, etcds },
+            (None, Some(flag)) => FlagSupport::Etcds(flag),
+            (None, None) => FlagSupport::Unknown,
         }
     }
 
@@ -394,8 +395,8 @@ mod tests {
     #[test]
     fn setting_both_variable_and_flag_gives_etcds_error() {
         let error = rewritten("--name a", &[("ETCD_NAME", "a")]).expect_err("a conflict");
-        let text = "conflicting environment variable is shadowed by corresponding command-line flag (either unset \
-                    environment variable or disable flag))";
+        let text = "conflicting environment variable is shadowed by corresponding command-line \
+            flag (either unset environment variable or disable flag))";
         assert!(error.contains(text) && error.contains("ETCD_NAME"), "{error}");
     }
 
@@ -462,7 +463,8 @@ mod tests {
 
     #[test]
     fn etcd_flags_without_effect_are_accepted() {
-        let words = "--backend-batch-limit 9 --experimental-initial-corrupt-check=true --pre-vote -max-wals=5 --name a";
+        let words = "--backend-batch-limit 9 --experimental-initial-corrupt-check=true \
+            --pre-vote -max-wals=5 --name a";
         let rewritten =
             rewritten(words, &[("ETCD_MAX_SNAPSHOTS", "5")]).unwrap_or_else(|e| panic!("{e}"));
         assert_eq!(rewritten.words, ["--name=a"]);
@@ -471,7 +473,8 @@ mod tests {
 
     #[test]
     fn old_flag_names_map_to_current_ones() {
-        let words = "--enable-v2=false --proxy off --experimental-enable-lease-checkpoint --experimental-max-learners 3";
+        let words = "--enable-v2=false --proxy off --experimental-enable-lease-checkpoint \
+            --experimental-max-learners 3";
         assert_eq!(
             rewritten(words, &[]).unwrap_or_else(|e| panic!("{e}")).words,
             ["--max-learners=3"]

@@ -27,10 +27,20 @@ pub(super) struct BackupArguments {
     #[arg(long)]
     backup_unencrypted: bool,
     /// Retention period for point-in-time restores, such as 36h or 30d
-    #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = |text: &str| duration(text, Duration::from_secs(10)))]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = "7d",
+        value_parser = |text: &str| duration(text, Duration::from_secs(10))
+    )]
     backup_retention: Duration,
     /// How often new writes are uploaded
-    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = |text: &str| duration(text, Duration::from_millis(100)))]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = "5s",
+        value_parser = |text: &str| duration(text, Duration::from_millis(100))
+    )]
     backup_interval: Duration,
     /// How much of the log is kept while the bucket is unreachable, in bytes; beyond that the
     /// backup gets a gap
@@ -53,8 +63,9 @@ impl BackupArguments {
             };
         }
         if self.backup_key_file.is_none() && !self.backup_unencrypted {
-            return Err("--backup-url needs --backup-key-file (make one with `openssl rand -hex 32`, and keep a copy elsewhere), or \
-                        --backup-unencrypted"
+            return Err("--backup-url needs --backup-key-file (make one with \
+                `openssl rand -hex 32`, and keep a copy elsewhere), \
+                or --backup-unencrypted"
                 .to_owned());
         }
         let mut settings = Settings::default();

@@ -245,7 +245,8 @@ discovery-config: {client: {auth: {username: ann}}}
 
     #[test]
     fn keys_that_etcd_ignores_are_ignored_and_reported() {
-        let text = "{1: 2, auto-tls: true, debug: {a: [b]}, discovery-fallback: proxy, socket-options: {frob: 1}}";
+        let text = "{1: 2, auto-tls: true, debug: {a: [b]}, discovery-fallback: proxy, \
+            socket-options: {frob: 1}}";
         let ignored = ["1", "auto-tls", "debug", "discovery-fallback", "socket-options.frob"];
         assert_eq!(
             settings(text),

@@ -126,7 +126,13 @@ pub(crate) struct ServeArguments {
     quota_backend_bytes: i64,
     /// Memory for this member, in bytes; puts are refused with NOSPACE before it runs out. 0 for
     /// the limit of its cgroup or the machine's memory, -1 for no limit
-    #[arg(long, value_name = "BYTES", default_value_t = 0, allow_negative_numbers = true, value_parser = memory_budget)]
+    #[arg(
+        long,
+        value_name = "BYTES",
+        default_value_t = 0,
+        allow_negative_numbers = true,
+        value_parser = memory_budget
+    )]
     memory_budget_bytes: i64,
     /// Unit of --auto-compaction-retention: time or revisions
     #[arg(long, value_name = "MODE", default_value = "periodic")]
@@ -136,10 +142,15 @@ pub(crate) struct ServeArguments {
     #[arg(long, value_name = "RETENTION", default_value = "0", value_parser = retention)]
     auto_compaction_retention: Retention,
     /// Interval between corruption checks of memory and files; 0 checks only files, every 6 hours
-    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = keepalive)]
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = go_duration)]
     corrupt_check_time: Duration,
     /// The cost of hashing a password with bcrypt; each step doubles the time
-    #[arg(long, value_name = "COST", default_value_t = 10, value_parser = clap::value_parser!(u32).range(4..=31))]
+    #[arg(
+        long,
+        value_name = "COST",
+        default_value_t = 10,
+        value_parser = clap::value_parser!(u32).range(4..=31)
+    )]
     bcrypt_cost: u32,
     /// The token type: `simple`, or jwt,sign-method=METHOD,priv-key=FILE,pub-key=FILE,ttl=DURATION.
     /// If it is empty, no password is accepted
@@ -161,10 +172,10 @@ pub(crate) struct ServeArguments {
     #[arg(long, value_name = "COUNT", default_value_t = DEFAULT_CONCURRENT_STREAMS)]
     max_concurrent_streams: u32,
     /// How long a client's connection may be idle before the server sends a ping; 0 disables pings
-    #[arg(long, value_name = "DURATION", default_value = "2h", value_parser = keepalive)]
+    #[arg(long, value_name = "DURATION", default_value = "2h", value_parser = go_duration)]
     grpc_keepalive_interval: Duration,
     /// How long the response to a ping may take before the connection is closed; 0 disables pings
-    #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = keepalive)]
+    #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = go_duration)]
     grpc_keepalive_timeout: Duration,
     /// How often watches that asked for it get progress notifications; at least 100ms
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = notify_interval)]
@@ -183,7 +194,7 @@ pub(crate) struct ServeArguments {
     #[arg(long, value_name = "DETAIL", default_value = "basic")]
     metrics: String,
     /// Log requests that take longer than this
-    #[arg(long, value_name = "DURATION", default_value = "300ms", value_parser = keepalive)]
+    #[arg(long, value_name = "DURATION", default_value = "300ms", value_parser = go_duration)]
     warning_unary_request_duration: Duration,
     /// The format of the log [default: console; json if this program is called `etcd`]
     #[arg(long, value_name = "FORMAT")]
@@ -225,7 +236,7 @@ fn retention(text: &str) -> Result<Retention, String> {
     if text.bytes().all(|byte| byte.is_ascii_digit()) {
         return text.parse().map(Retention::Number).map_err(|error| error.to_string());
     }
-    keepalive(text).map(Retention::Duration)
+    go_duration(text).map(Retention::Duration)
 }
 
 /// `--auto-compaction-mode`.
@@ -256,7 +267,7 @@ fn auto_compaction(mode: CompactionMode, retention: Retention) -> AutoCompaction
 
 /// Parses a duration in Go's notation. A negative duration becomes zero, which for the keepalive
 /// flags disables pings, as in etcd.
-fn keepalive(text: &str) -> Result<Duration, String> {
+fn go_duration(text: &str) -> Result<Duration, String> {
     let ns =
         tenure_ctl::duration::parse_ns(text).ok_or_else(|| format!("invalid duration {text:?}"))?;
     Ok(Duration::from_nanos(u64::try_from(ns).unwrap_or(0)))
@@ -266,9 +277,9 @@ fn keepalive(text: &str) -> Result<Duration, String> {
 /// default, and the minimum is 100 ms.
 fn notify_interval(text: &str) -> Result<Duration, String> {
     const DEFAULT: Duration = Duration::from_mins(10);
-    const LEAST: Duration = Duration::from_millis(100);
-    let given = keepalive(text)?;
-    Ok(if given.is_zero() { DEFAULT } else { given.max(LEAST) })
+    const MIN: Duration = Duration::from_millis(100);
+    let given = go_duration(text)?;
+    Ok(if given.is_zero() { DEFAULT } else { given.max(MIN) })
 }
 
 impl ServeArguments {
@@ -292,7 +303,7 @@ impl ServeArguments {
         }
         let has_members = self.initial_cluster.as_ref().is_some_and(|members| !members.is_empty());
         let is_discovered = self.discovery.is_used(has_members)?;
-        let initial_cluster = self.initial_cluster.clone().filter(|_| !is_discovered);
+        let initial_cluster = if is_discovered { None } else { self.initial_cluster.clone() };
         let client_urls =
             |urls: &Option<Urls>| urls.as_ref().map_or_else(Vec::new, |urls| urls.0.clone());
         // An empty value keeps the default.

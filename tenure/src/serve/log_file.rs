@@ -30,7 +30,7 @@ impl LogFile {
         Ok(LogFile { path: path.to_owned(), file, length, rotation })
     }
 
-    fn replace(&mut self, rotation: Rotation) -> io::Result<()> {
+    fn rotate(&mut self, rotation: Rotation) -> io::Result<()> {
         fs::rename(&self.path, self.old_path(&now()))?;
         *self = LogFile::open(&self.path, Some(rotation))?;
         self.remove_old(rotation)
@@ -86,7 +86,7 @@ impl Write for LogFile {
             && self.length + line.len() as u64 > rotation.file_bytes
         {
             // If the rotation fails, keep writing: an oversized file is better than no log.
-            let _ = self.replace(rotation);
+            let _ = self.rotate(rotation);
         }
         let written = self.file.write(line)?;
         self.length += written as u64;

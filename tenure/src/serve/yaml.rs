@@ -78,7 +78,9 @@ impl Loader<'_> {
         if self.deepest > MAX_DEPTH {
             return too_deep();
         }
-        if let Some(value) = value.as_ref().filter(|_| anchor != 0) {
+        if anchor != 0
+            && let Some(value) = &value
+        {
             self.anchors.insert(anchor, (value.clone(), self.deepest - depth));
         }
         self.deepest = self.deepest.max(outer);

@@ -11,17 +11,33 @@ use tenure_zookeeper::{Address, Options, Scheme};
 pub(super) struct ZooKeeperArguments {
     /// Where to listen for ZooKeeper's clients, separated by commas: tcp://HOST:PORT, or
     /// tls://HOST:PORT with the certificates of the client port [default: none]
-    #[arg(long, value_name = "URLS", default_value = "", hide_default_value = true, value_parser = addresses)]
+    #[arg(
+        long,
+        value_name = "URLS",
+        default_value = "",
+        hide_default_value = true,
+        value_parser = addresses
+    )]
     pub(super) listen_zookeeper_urls: Addresses,
     /// A client address to list in /zookeeper/config. Curator replaces its connect string with
     /// these, and before 5.6 loses its chroot [default: none]
     #[arg(long, value_name = "URL")]
     pub(super) advertise_zookeeper_url: Option<Address>,
     /// Minimum session timeout, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 4_000, value_parser = clap::value_parser!(i32).range(100..))]
+    #[arg(
+        long,
+        value_name = "MS",
+        default_value_t = 4_000,
+        value_parser = clap::value_parser!(i32).range(100..)
+    )]
     zookeeper_min_session_timeout: i32,
     /// Maximum session timeout, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 40_000, value_parser = clap::value_parser!(i32).range(100..))]
+    #[arg(
+        long,
+        value_name = "MS",
+        default_value_t = 40_000,
+        value_parser = clap::value_parser!(i32).range(100..)
+    )]
     zookeeper_max_session_timeout: i32,
     /// Largest request to accept, in bytes, as jute.maxbuffer; from 128 KiB to 16 MiB
     #[arg(long, value_name = "BYTES", default_value_t = 0xf_ffff, value_parser = request_bytes)]
@@ -31,7 +47,12 @@ pub(super) struct ZooKeeperArguments {
     zookeeper_linearizable_reads: bool,
     /// The four-letter words to respond to, separated by commas, as 4lw.commands.whitelist; * adds
     /// cons, wchs and dump
-    #[arg(long, value_name = "WORDS", value_delimiter = ',', default_value = tenure_zookeeper::DEFAULT_WORDS)]
+    #[arg(
+        long,
+        value_name = "WORDS",
+        value_delimiter = ',',
+        default_value = tenure_zookeeper::DEFAULT_WORDS
+    )]
     zookeeper_4lw_whitelist: Vec<String>,
     /// The hash function of the digest scheme, the same on all members: SHA-1, SHA-256, SHA-384,
     /// SHA-512, SHA3-256, SHA3-384 or SHA3-512

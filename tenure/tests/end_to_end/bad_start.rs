@@ -90,7 +90,8 @@ fn invalid_flags_are_named_in_the_error() {
         ),
         (
             &["--name", "a", "--initial-cluster", "a=http://127.0.0.1:2389"],
-            "--initial-cluster has a=http://127.0.0.1:2389 but missing from --initial-advertise-peer-urls",
+            "--initial-cluster has a=http://127.0.0.1:2389 but missing from \
+             --initial-advertise-peer-urls",
         ),
         (&["--name=a", "--initial-cluster=a"], "--initial-cluster: \"a\": expected name=url"),
         (

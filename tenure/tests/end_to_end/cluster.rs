@@ -201,7 +201,8 @@ impl Cluster {
                 }
                 leaders.push((status.leader, status.raft_term));
             }
-            position.filter(|_| leaders.windows(2).all(|pair| pair[0] == pair[1]))
+            let all_agree = leaders.windows(2).all(|pair| pair[0] == pair[1]);
+            if all_agree { position } else { None }
         });
         unless_exited(&self.members, agreed).await
     }

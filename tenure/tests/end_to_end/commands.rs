@@ -299,6 +299,7 @@ async fn an_interactive_watch_takes_one_line_after_the_other() {
     assert_eq!(output.by_ref().take(2).collect::<Vec<_>>(), ["progress notify: 2"; 2]);
     drop(input);
     let Output { status, stderr, .. } = child.wait_with_output().expect("it ends");
-    let errors = "Invalid command what? (only support watch)\nError: error reading watch request line: EOF\n";
+    let errors = "Invalid command what? (only support watch)\n\
+        Error: error reading watch request line: EOF\n";
     assert_eq!((status.code(), String::from_utf8_lossy(&stderr).as_ref()), (Some(3), errors));
 }

@@ -19,9 +19,9 @@ fn queries(value: &Value) -> Vec<String> {
     match value {
         Value::Object(fields) => fields
             .iter()
-            .flat_map(|(name, value)| match value.as_str().filter(|_| name == "expr") {
-                Some(query) => vec![query.to_owned()],
-                None => queries(value),
+            .flat_map(|(name, value)| match value.as_str() {
+                Some(query) if name == "expr" => vec![query.to_owned()],
+                _ => queries(value),
             })
             .collect(),
         Value::Array(values) => values.iter().flat_map(queries).collect(),

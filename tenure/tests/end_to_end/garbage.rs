@@ -97,8 +97,8 @@ async fn garbage_at_the_client_port_does_no_harm() {
         send(port, &bytes).await;
     }
     // Invalid gRPC: a message that claims 4 GiB, and one with an unknown compression.
-    let grpc = "POST /etcdserverpb.KV/Put HTTP/1.1\nConnection: close\nContent-Type: application/grpc\n\
-                Content-Length: 5\n\n";
+    let grpc = "POST /etcdserverpb.KV/Put HTTP/1.1\nConnection: close\n\
+        Content-Type: application/grpc\nContent-Length: 5\n\n";
     for message in [[0, 0xff, 0xff, 0xff, 0xff], [9, 0, 0, 0, 0]] {
         send(port, &[&http(grpc)[..], &message].concat()).await;
     }

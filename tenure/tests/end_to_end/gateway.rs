@@ -77,7 +77,8 @@ async fn json_responses_match_grpc_responses() {
     assert_eq!((status, &put["header"]["revision"]), (200, &json!("2")));
     let (_, read) = post(port, "/v3/kv/range", &json!({ "key": "aw==", "unknown": [1] })).await;
     let pair = json!({
-        "key": "aw==", "create_revision": "2", "mod_revision": "2", "version": "1", "value": "dg==", "lease": "7"
+        "key": "aw==", "create_revision": "2", "mod_revision": "2", "version": "1",
+        "value": "dg==", "lease": "7"
     });
     assert_eq!((&read["kvs"], &read["count"]), (&json!([pair]), &json!("1")));
     let txn = json!({

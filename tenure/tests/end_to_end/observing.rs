@@ -182,7 +182,13 @@ async fn every_member_counts_the_operations_that_it_applies() {
     let cluster = Cluster::of_three().await;
     let put = serde_json::json!({ "key": "aw==" });
     let delete = serde_json::json!({ "key": "bA==" });
-    let txn = serde_json::json!({ "success": [{ "request_put": put }, { "request_delete_range": delete }, { "request_range": put }] });
+    let txn = serde_json::json!({
+        "success": [
+            { "request_put": put },
+            { "request_delete_range": delete },
+            { "request_range": put },
+        ],
+    });
     let counts = async |position: usize| {
         let scrape = Scrape::of(cluster.members[position].client_port).await;
         ["put", "delete", "txn", "range"]

@@ -108,7 +108,8 @@ async fn probes_are_answered_as_by_etcd() {
     let mut cluster = Cluster::with_default_timeout().await;
     let leader = cluster.leader().await;
     let port = cluster.members[leader].client_port;
-    let all = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\nok\n";
+    let all = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n\
+        [+]non_learner ok\nok\n";
     let some = "[+]data_corruption ok\n[+]serializable_read ok\n[+]non_learner ok\nok\n";
     for (path, body) in [
         ("/livez", "ok\n"),

@@ -400,7 +400,9 @@ async fn pair(
 async fn peer_tls_verifies_server_names_and_client_addresses() {
     let directory = TempDir::new().expect("a directory");
     let directory = directory.path();
-    let (peers, _) = (Authority::new(directory, "peers"), Authority::new(directory, "others"));
+    let peers = Authority::new(directory, "peers");
+    // Of the second CA, only the certificate file is needed.
+    Authority::new(directory, "others");
     peers.issue("member", "member", 1);
     peers.issue_for(&["192.0.2.1"], "far", "member", 2);
     pair(directory, &[], &[], "peers.pem", None).await;

@@ -20,7 +20,8 @@ type Socket = WebSocketStream<TcpStream>;
 async fn open(port: u16, path: &str, headers: &str) -> Result<Socket, String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("the member listens");
     let request = format!(
-        "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: keep-alive, Upgrade\r\nUpgrade: websocket\r\n\
+        "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: keep-alive, Upgrade\r\n\
+         Upgrade: websocket\r\n\
          Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n{headers}\r\n"
     );
     stream.write_all(request.as_bytes()).await.expect("it reads");
