@@ -314,7 +314,9 @@ impl Replica {
     /// Sends the whole log to the backup, if this replica is the primary. A real system would send
     /// only the new entries; this keeps the model short.
     fn copy(&mut self, io: &mut Io<Machine>) {
-        if let Some(backup) = self.roles.backup.filter(|_| self.roles.primary == self.me) {
+        if self.roles.primary == self.me
+            && let Some(backup) = self.roles.backup
+        {
             io.send(backup, Message::Copy(self.roles.number, self.log.clone()));
         }
     }

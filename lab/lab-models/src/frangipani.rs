@@ -307,10 +307,12 @@ impl Disk {
             self.shared.logs.get_mut(&id).map(|(_, log)| std::mem::take(log)).unwrap_or_default();
         let files = &mut self.shared.files;
         let before = files.version;
-        for (version, key, value) in log.into_iter().filter(|_| !io.makes(NO_RECOVERY)) {
-            if version > files.version || io.makes(REPLAY_ALL) {
-                files.values.insert(key, value);
-                files.version = files.version.max(version);
+        if !io.makes(NO_RECOVERY) {
+            for (version, key, value) in log {
+                if version > files.version || io.makes(REPLAY_ALL) {
+                    files.values.insert(key, value);
+                    files.version = files.version.max(version);
+                }
             }
         }
         if files.version > before {
@@ -415,7 +417,9 @@ impl Cache {
     /// revoked lock between requests.
     fn work(&mut self, io: &mut Io<Machine>) {
         while self.change.is_none() {
-            if let Some(number) = self.lock.filter(|_| self.is_revoked) {
+            if self.is_revoked
+                && let Some(number) = self.lock
+            {
                 self.release(number, io);
             }
             let Some(&request) = self.waiting.front() else { return };

@@ -277,7 +277,8 @@ impl Paxos {
             return;
         };
         proposal.responses.insert(from);
-        if let Some(value) = proposal.value.filter(|_| proposal.responses.len() > io.servers() / 2)
+        if let Some(value) = proposal.value
+            && proposal.responses.len() > io.servers() / 2
         {
             io.tell("log", format!("a majority has accepted “{value}”: it is chosen"));
             io.send_all(&Message::Chosen(ballot, value));
@@ -291,7 +292,8 @@ impl Paxos {
         let (_, value) = *self.chosen.get_or_insert((ballot, value));
         for request in self.waiting.drain(..) {
             let response = match request.value {
-                None => ClientResponse::Value(value.value.filter(|_| value.key == request.key)),
+                None if value.key == request.key => ClientResponse::Value(value.value),
+                None => ClientResponse::Value(None),
                 Some(_) if request == value => ClientResponse::Done,
                 Some(_) => ClientResponse::Refused,
             };

@@ -325,9 +325,10 @@ impl Member {
         let Some(attempt) = self.attempts.get_mut(&request).filter(is_it) else { return };
         attempt.responses.insert(from);
         let enough = if io.makes(ALONE) { 1 } else { majority(io) };
-        let Some(commits) = attempt.value.filter(|_| attempt.responses.len() >= enough) else {
+        if attempt.responses.len() < enough {
             return;
-        };
+        }
+        let Some(commits) = attempt.value else { return };
         self.attempts.remove(&request);
         self.set(request, if commits { Phase::Committed } else { Phase::Aborted }, io);
         io.tell("log", format!("“{request}” {}", if commits { "commits" } else { "aborts" }));

@@ -346,10 +346,14 @@ impl Replica {
     /// view.
     fn recover(&mut self, io: &mut Io<Replica>) {
         let latest = self.told.values().map(|(view, _)| *view).max().unwrap_or(0);
-        let state =
-            self.told.values().find_map(|(view, state)| state.clone().filter(|_| *view == latest));
-        if let Some(state) =
-            state.filter(|_| self.told.len() > io.servers() / 2 && latest >= self.view)
+        let state = self
+            .told
+            .values()
+            .filter(|(view, _)| *view == latest)
+            .find_map(|(_, state)| state.clone());
+        if let Some(state) = state
+            && self.told.len() > io.servers() / 2
+            && latest >= self.view
         {
             io.tell(
                 "log",

@@ -13,12 +13,12 @@ use crate::play::{begin, play};
 /// The number of branch points, evenly spaced between the start of the run and its failure.
 const MOMENTS: u64 = 48;
 /// The divisor for a branch's extra time: a branch may fail later than the original run, so it runs
-/// `failed_us / LONGER` beyond the original failure.
-const LONGER: u64 = 4;
+/// `failed_us / EXTRA_TIME_DIVISOR` beyond the original failure.
+const EXTRA_TIME_DIVISOR: u64 = 4;
 /// The event budget for one round of branches of a Raft run: a few seconds of work.
 const MAX_EVENTS: u64 = 4_000_000;
 /// The simulated time between two checks of the event budget, in microseconds.
-const LOOK_US: u64 = 50_000;
+const CHECK_INTERVAL_US: u64 = 50_000;
 
 /// The result of one round of [`decide`]: the outcome of one branch from each branch point.
 #[derive(Debug, Serialize)]
@@ -44,21 +44,21 @@ pub fn decide(order: &Order, round: u64) -> Option<Branches> {
             let fails = |at_us| beside::fails_from(order, protocol, at_us, seed(at_us));
             moments.map(|at_us| (at_us, fails(at_us))).collect()
         }
-        _ => of_raft(order, failed_us, moments, seed),
+        _ => raft_branches(order, failed_us, moments, seed),
     };
     Some(Branches { failed_us, branches })
 }
 
 /// Plays the branches of a Raft run, and returns the start time of each and whether it failed. The
 /// original run is played only once, and cloned at each of `moments`.
-fn of_raft(
+fn raft_branches(
     order: &Order,
     failed_us: u64,
     moments: impl Iterator<Item = u64>,
     seed: impl Fn(u64) -> u64,
 ) -> Vec<(u64, bool)> {
     let (mut trunk, _, length_us) = begin(order);
-    let end_us = (failed_us + failed_us / LONGER).min(length_us);
+    let end_us = (failed_us + failed_us / EXTRA_TIME_DIVISOR).min(length_us);
     let mut branches = Vec::new();
     let mut events = 0;
     for at_us in moments {
@@ -77,7 +77,7 @@ fn of_raft(
 fn fails(run: &mut Run, end_us: u64, max_events: u64) -> bool {
     while run.now_us() < end_us && run.events() < max_events {
         let before_us = run.now_us();
-        if run.play_until((before_us + LOOK_US).min(end_us)).is_err() {
+        if run.play_until((before_us + CHECK_INTERVAL_US).min(end_us)).is_err() {
             return true;
         }
         if run.now_us() == before_us {
@@ -121,7 +121,7 @@ mod tests {
     fn raft_passes_on_every_random_branch() {
         let order = order(&[("scene", "old-leader"), ("set", "loss:20")]);
         let branches =
-            of_raft(&order, 900_000, (0..9).map(|moment| moment * 100_000), |at_us| at_us);
+            raft_branches(&order, 900_000, (0..9).map(|moment| moment * 100_000), |at_us| at_us);
         let expected: Vec<(u64, bool)> = (0..9).map(|moment| (moment * 100_000, false)).collect();
         assert_eq!(branches, expected);
     }

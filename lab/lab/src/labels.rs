@@ -113,13 +113,15 @@ impl Names {
             Payload::Configuration(configuration) => format!("members {}", members(configuration)),
             Payload::Command(bytes) => {
                 let Some(bytes) = command_bytes(bytes) else { return "version".to_owned() };
-                Command::decode(&bytes)
-                    .map_or_else(|_| "unreadable".to_owned(), |command| self.of_command(&command))
+                Command::decode(&bytes).map_or_else(
+                    |_| "unreadable".to_owned(),
+                    |command| self.command_label(&command),
+                )
             }
         }
     }
 
-    fn of_command(&self, command: &Command) -> String {
+    fn command_label(&self, command: &Command) -> String {
         let text = match command {
             Command::Keys(KeyCommand::Put(PutRequest { key, value, .. })) => {
                 return format!("{}={}", key_name(key), self.number(value));
@@ -127,7 +129,7 @@ impl Names {
             Command::Keys(KeyCommand::DeleteRange(request)) => {
                 return format!("delete {}", key_name(&request.key));
             }
-            Command::Keys(KeyCommand::Txn(txn)) => return self.of_transaction(txn),
+            Command::Keys(KeyCommand::Txn(txn)) => return self.transaction_label(txn),
             Command::Keys(KeyCommand::Compact { .. }) => "compaction",
             Command::Leases(LeaseCommand::Grant { ttl_s, .. }) if *ttl_s > SESSION_S => "session",
             Command::Leases(LeaseCommand::Grant { id, .. }) => return format!("lease {id}"),
@@ -136,15 +138,15 @@ impl Names {
             Command::Users(_) => "users",
             Command::Znodes(command) => return crate::znodes::entry(command),
             Command::Cluster(_) => "version",
-            Command::Sessions(inner) => return self.of_command(&inner.command),
-            Command::AsUser(inner) => return self.of_command(&inner.command),
+            Command::Sessions(inner) => return self.command_label(&inner.command),
+            Command::AsUser(inner) => return self.command_label(&inner.command),
         };
         text.to_owned()
     }
 
     /// Returns the label of a transaction. Recognises the shapes that scripts produce, including
     /// the steps of a lock.
-    fn of_transaction(&self, txn: &TxnRequest) -> String {
+    fn transaction_label(&self, txn: &TxnRequest) -> String {
         let pair = |put: &PutRequest| format!("{}={}", key_name(&put.key), self.number(&put.value));
         let is_named =
             |put: &PutRequest| writer_of(&put.value).is_some_and(|id| self.0.contains_key(&id));

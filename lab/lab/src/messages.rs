@@ -18,7 +18,7 @@ const MAX_SHOWN_ENTRIES: usize = 3;
 pub(crate) fn of(message: &PeerMessage, names: &Names) -> Option<(&'static str, u64, String)> {
     let (kind, text) = match message {
         PeerMessage::Raft(Envelope { term, message, .. }) => {
-            let (kind, text) = of_raft(message, names);
+            let (kind, text) = describe_raft(message, names);
             return Some((kind, term.0, text));
         }
         PeerMessage::Forward(forward) => {
@@ -54,7 +54,7 @@ pub(crate) fn of(message: &PeerMessage, names: &Names) -> Option<(&'static str, 
 
 /// Returns the kind and the description of a Raft message. Fields are named as in figures 2 and 13
 /// of the Raft paper.
-fn of_raft(message: &Message, names: &Names) -> (&'static str, String) {
+fn describe_raft(message: &Message, names: &Names) -> (&'static str, String) {
     let last_log =
         |last: &EntryId| format!("lastLogIndex={} lastLogTerm={}", last.index, last.term);
     match message {
@@ -69,9 +69,10 @@ fn of_raft(message: &Message, names: &Names) -> (&'static str, String) {
             if *granted { "RequestVote yes" } else { "RequestVote no" },
             format!("voteGranted={granted}"),
         ),
-        Message::AppendEntries { slice, leader_commit } => {
-            ("AppendEntries", format!("{} leaderCommit={leader_commit}", of_slice(slice, names)))
-        }
+        Message::AppendEntries { slice, leader_commit } => (
+            "AppendEntries",
+            format!("{} leaderCommit={leader_commit}", describe_slice(slice, names)),
+        ),
         Message::AppendEntriesReply(AppendReply::Accepted { match_index }) => {
             ("AppendEntries yes", format!("success=true matchIndex={match_index}"))
         }
@@ -114,7 +115,7 @@ fn of_raft(message: &Message, names: &Names) -> (&'static str, String) {
     }
 }
 
-fn of_slice(slice: &LogSlice, names: &Names) -> String {
+fn describe_slice(slice: &LogSlice, names: &Names) -> String {
     let prev = slice.prev();
     let entries = slice.entries();
     let shown = match entries {

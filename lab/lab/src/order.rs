@@ -86,7 +86,7 @@ impl Order {
             }
         }
         match source.ok_or(OrderError::Nothing)? {
-            Source::Scene(scene) => Order::of_scene(scene, set, added),
+            Source::Scene(scene) => Order::from_scene(scene, set, added),
             Source::Seed(seed) => {
                 let plan = Plan::of_seed(seed);
                 let added = script::parse(added, plan.machines(), u64::MAX)?;
@@ -96,7 +96,7 @@ impl Order {
         }
     }
 
-    fn of_scene(scene: &'static Scene, set: &str, added: &str) -> Result<Order, OrderError> {
+    fn from_scene(scene: &'static Scene, set: &str, added: &str) -> Result<Order, OrderError> {
         let mut settings = scene.settings;
         let known = settings_of(settings.protocol);
         for word in set.split(',').filter(|word| !word.is_empty()) {

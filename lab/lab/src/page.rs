@@ -31,7 +31,11 @@ pub struct PageFile {
 
 macro_rules! files {
     ($content_type:literal: $($name:literal)*) => {
-        [$(PageFile { name: $name, content_type: $content_type, content: include_str!(concat!("../page/", $name)) },)*]
+        [$(PageFile {
+            name: $name,
+            content_type: $content_type,
+            content: include_str!(concat!("../page/", $name)),
+        },)*]
     };
 }
 
@@ -44,7 +48,10 @@ const STYLE: &str = include_str!("../page/lab.css");
 /// The page's JavaScript modules.
 const MODULES: [PageFile; 27] = files!(
     "text/javascript; charset=utf-8":
-    "address.js" "changes.js" "dom.js" "engine.js" "etcdctl.js" "futures.js" "glyphs.js" "guide.js" "lanes.js" "list.js" "logs.js" "main.js" "now.js" "panel.js" "player.js" "prompt.js" "recording.js" "ring.js" "settings.js" "source.js" "strip.js" "text.js" "theme.js" "timeline.js" "tours.js" "twin.js" "verdict.js"
+    "address.js" "changes.js" "dom.js" "engine.js" "etcdctl.js" "futures.js" "glyphs.js" "guide.js"
+    "lanes.js" "list.js" "logs.js" "main.js" "now.js" "panel.js" "player.js" "prompt.js"
+    "recording.js" "ring.js" "settings.js" "source.js" "strip.js" "text.js" "theme.js" "timeline.js"
+    "tours.js" "twin.js" "verdict.js"
 );
 
 /// Returns the static file with this name, if there is one. The empty name is the HTML page.
@@ -151,7 +158,8 @@ fn one_file(more: &str) -> String {
         .collect();
     let imports = serde_json::json!({ "imports": modules });
     let scripts = format!(
-        "<script type=\"importmap\">{imports}</script>\n{more}\n<script type=\"module\">import 'lab/main.js'</script>"
+        "<script type=\"importmap\">{imports}</script>\n{more}\n\
+         <script type=\"module\">import 'lab/main.js'</script>"
     );
     INDEX.replace(STYLE_LINK, &format!("<style>{STYLE}</style>")).replace(MAIN_SCRIPT, &scripts)
 }
@@ -191,7 +199,7 @@ struct ShownSetting {
 }
 
 impl ShownSetting {
-    fn of(setting: &Setting, scene: &Scene, order: &Order) -> ShownSetting {
+    fn new(setting: &Setting, scene: &Scene, order: &Order) -> ShownSetting {
         let Setting { name, about, least, most, .. } = *setting;
         ShownSetting {
             name,
@@ -250,7 +258,7 @@ pub fn shown(order: &Order) -> String {
             captions: scene.captions,
             settings: settings_of(scene.settings.protocol)
                 .iter()
-                .map(|setting| ShownSetting::of(setting, scene, order))
+                .map(|setting| ShownSetting::new(setting, scene, order))
                 .collect(),
             beside: beside::same_faults(scene),
             term_name: scene.settings.protocol.map_or(TERM_NAME, Protocol::term_name),

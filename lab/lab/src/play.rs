@@ -14,7 +14,7 @@ use crate::settings::UNCHECKED;
 /// The maximum length of the recording of a seed, in simulated microseconds.
 const MAX_LENGTH_US: u64 = 120_000_000;
 /// The simulated time between two checks of the recording's size limit, in microseconds.
-const LOOK_US: u64 = 10_000;
+const CHECK_INTERVAL_US: u64 = 10_000;
 
 /// Sets up the simulator for a Raft run, and schedules the interventions. Returns the run before
 /// its first event, its plan, and the length to record in microseconds.
@@ -53,7 +53,7 @@ pub fn play(order: &Order) -> Recording {
     let mut verdict = None;
     while run.now_us() < length_us && !recorder.borrow().is_full() {
         let before_us = run.now_us();
-        if let Err(failure) = run.play_until((before_us + LOOK_US).min(length_us)) {
+        if let Err(failure) = run.play_until((before_us + CHECK_INTERVAL_US).min(length_us)) {
             let at_us = failure.at_us;
             let violation = failure.violation;
             verdict = Some(Verdict { at_us, checker: violation.checker, cause: violation.cause });

@@ -218,12 +218,12 @@ impl Words<'_> {
                 };
                 Intervention::Drift { machine: self.machine(0)?, rate_ppm: percent as u64 * 10_000 }
             }
-            _ => self.of_client(verb)?,
+            _ => self.client_intervention(verb)?,
         })
     }
 
     /// Parses a step that is a request of a client or an operator, as opposed to a fault.
-    fn of_client(&self, verb: &str) -> Result<Intervention, String> {
+    fn client_intervention(&self, verb: &str) -> Result<Intervention, String> {
         Ok(match verb {
             "put" => self.request(|key| Action::Put { key })?,
             "get" => self.request(|key| Action::Get { key })?,
@@ -307,13 +307,19 @@ impl Words<'_> {
             ["connect", _] => ZooKeeperAction::Connect(self.number(3)?.clamp(1, 10) as u32 * 1_000),
             ["create", it] => ZooKeeperAction::Create { path: path(it)?, is_ephemeral: false },
             ["ephemeral", it] => ZooKeeperAction::Create { path: path(it)?, is_ephemeral: true },
-            ["set", it, data] => ZooKeeperAction::Set(path(it)?, data.chars().take(MAX_NAME).collect()),
+            ["set", it, data] => {
+                ZooKeeperAction::Set(path(it)?, data.chars().take(MAX_NAME).collect())
+            }
             ["delete", it] => ZooKeeperAction::Delete(path(it)?),
             ["get", it] => ZooKeeperAction::Get(path(it)?),
             ["watch", it] => ZooKeeperAction::Watch(path(it)?),
             ["sync"] => ZooKeeperAction::Sync,
             ["freeze"] => ZooKeeperAction::Freeze,
-            _ => return Err("expected a member, a client, and connect, create, ephemeral, set, delete, get, watch, sync or freeze".to_owned()),
+            _ => {
+                let why = "expected a member, a client, and connect, create, ephemeral, set, \
+                           delete, get, watch, sync or freeze";
+                return Err(why.to_owned());
+            }
         };
         let client = u8::try_from(self.number(1)?).map_err(|_| "clients are numbered up to 255")?;
         Ok(Intervention::ZooKeeper { machine: self.machine(0)?, client, action })
@@ -439,9 +445,9 @@ impl Words<'_> {
     /// Parses the argument at position `at` as a number from 0 to 9,999, such as a client id, a TTL
     /// or a revision.
     fn number(&self, at: usize) -> Result<i64, String> {
-        const MOST: i64 = 9_999;
-        let number = self.words[at].parse().ok().filter(|number| (0..=MOST).contains(number));
-        number.ok_or_else(|| format!("{} is no number up to {MOST}", self.words[at]))
+        const MAX_NUMBER: i64 = 9_999;
+        let number = self.words[at].parse().ok().filter(|number| (0..=MAX_NUMBER).contains(number));
+        number.ok_or_else(|| format!("{} is no number up to {MAX_NUMBER}", self.words[at]))
     }
 
     /// Parses a lease or lock step with `words` arguments: a member, a client id and, if there are

@@ -115,9 +115,11 @@ impl State {
 
     /// Returns the term of the entry at `index`, or `None` if the log does not contain that index.
     pub fn term_at(&self, index: u64) -> Option<u64> {
-        let is_there = self.start < index && index <= self.last;
+        if index <= self.start || index > self.last {
+            return None;
+        }
         let run = self.terms.iter().rev().find(|(first, _)| *first <= index);
-        run.filter(|_| is_there).map(|(_, term)| *term)
+        run.map(|(_, term)| *term)
     }
 }
 

@@ -19,13 +19,15 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             0,
-            "n1 is the arbiter: it alone decides who is the primary of two replicas. So two can never lead.",
+            "n1 is the arbiter: it alone decides who is the primary of two replicas. So two can \
+             never lead.",
         ),
         (400, "n2 is the primary. It writes, and answers when n3 has it, too."),
         (500, "The arbiter dies. n2 and n3 are well, hear each other, and have all data."),
         (
             650,
-            "But n2 may only serve while the arbiter says so. It has to stop: for all it knows, n3 has been chosen.",
+            "But n2 may only serve while the arbiter says so. It has to stop: for all it knows, n3 \
+             has been chosen.",
         ),
         (1000, "A client is refused. Raft has no such machine: any one of three may die."),
     ],

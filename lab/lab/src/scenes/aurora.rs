@@ -16,17 +16,21 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             140,
-            "Six copies in three zones: n1 n2, n3 n4, n5 n6. A write is done when four have it. To find it again, three must be asked, for four and three are more than six.",
+            "Six copies in three zones: n1 n2, n3 n4, n5 n6. A write is done when four have it. To \
+             find it again, three must be asked, for four and three are more than six.",
         ),
         (300, "A zone loses power. Four copies are left: writes go on."),
         (
             600,
-            "While it is gone, one more dies. Three are left, and no write can be done. But nothing is lost: one of any three has each write that was done, so new copies can be made.",
+            "While it is gone, one more dies. Three are left, and no write can be done. But \
+             nothing is lost: one of any three has each write that was done, so new copies can be \
+             made.",
         ),
         (900, "With the fourth one back, everything goes on."),
         (
             1000,
-            "Three copies, of which two must have a write, would be cheaper. Then a zone and one more leave one copy, which may have missed the last write.",
+            "Three copies, of which two must have a write, would be cheaper. Then a zone and one \
+             more leave one copy, which may have missed the last write.",
         ),
     ],
     settings: Settings {
@@ -35,7 +39,8 @@ pub(super) const SCENE: Scene = Scene {
         protocol: Some(Protocol::Quorums),
         ..Settings::USUAL
     },
-    script: "150 put n1 a, 300 power n5, 300 power n6, 400 put n1 b, 600 power n4, 700 put n1 c, 900 start n4, 1000 get n2 b",
+    script: "150 put n1 a, 300 power n5, 300 power n6, 400 put n1 b, 600 power n4, 700 put n1 c, \
+             900 start n4, 1000 get n2 b",
     facts,
 };
 

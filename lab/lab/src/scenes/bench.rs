@@ -13,7 +13,8 @@ pub(super) const SCENE: Scene = Scene {
     source: "Yours",
     captions: &[(
         0,
-        "Three members, a machine that could join them, and nothing planned. Choose a member or a link, and do something to it.",
+        "Three members, a machine that could join them, and nothing planned. Choose a member or a \
+         link, and do something to it.",
     )],
     settings: Settings { spares: 1, length: 5_000, ..Settings::USUAL },
     script: "",

@@ -19,12 +19,14 @@ pub(super) const SCENE: Scene = Scene {
         (200, "n7 dies."),
         (
             250,
-            "n5 notices first. It asks the higher ones: is anybody above me alive? n6 says yes, and asks n7 in turn.",
+            "n5 notices first. It asks the higher ones: is anybody above me alive? n6 says yes, \
+             and asks n7 in turn.",
         ),
         (291, "n7 has not answered n6 in time. So n6 is the highest, and tells everybody."),
         (
             600,
-            "n7 comes back and takes the lead again: hence the name. Until n6 hears it, both lead. The algorithm trusts that messages arrive in time.",
+            "n7 comes back and takes the lead again: hence the name. Until n6 hears it, both lead. \
+             The algorithm trusts that messages arrive in time.",
         ),
     ],
     settings: Settings {

@@ -19,7 +19,8 @@ pub(super) const SCENE: Scene = Scene {
         (300, "The same cut. n7 has two followers left."),
         (
             420,
-            "n7 hears no majority for 150 ms, and stops. The others have promised to follow nobody else for as long, so n4 can only begin after that.",
+            "n7 hears no majority for 150 ms, and stops. The others have promised to follow nobody \
+             else for as long, so n4 can only begin after that.",
         ),
         (700, "n7 refuses to write, and n4 does it."),
         (1000, "The network heals. n7 is the highest, asks for followers, and n4 gives way."),

@@ -23,7 +23,8 @@ pub(super) const SCENE: Scene = Scene {
         (300, "The network breaks: n5, n6 and n7 on one side, the other four on the other."),
         (
             450,
-            "To n4, three dead servers and three that cannot be reached look the same. Nobody above it answers, so it leads. n7 still does, too.",
+            "To n4, three dead servers and three that cannot be reached look the same. Nobody \
+             above it answers, so it leads. n7 still does, too.",
         ),
         (700, "Both accept what clients write. What is the truth now?"),
         (1000, "The network heals, and n4 gives way. What its client was told is forgotten."),

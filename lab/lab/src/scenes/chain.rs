@@ -16,12 +16,14 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             0,
-            "Writes go to the head, n2, and down the chain. What the tail, n4, has, all have. So the tail answers, and it answers reads.",
+            "Writes go to the head, n2, and down the chain. What the tail, n4, has, all have. So \
+             the tail answers, and it answers reads.",
         ),
         (300, "n3 dies, in the middle."),
         (
             450,
-            "n1 has not heard it for a while, and numbers a new chain: n2 → n4. n1 stands for a group such as Tenure: chains are fast, but cannot decide who belongs to them.",
+            "n1 has not heard it for a while, and numbers a new chain: n2 → n4. n1 stands for a \
+             group such as Tenure: chains are fast, but cannot decide who belongs to them.",
         ),
         (700, "Writes go on."),
     ],

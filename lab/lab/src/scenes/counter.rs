@@ -14,15 +14,18 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             0,
-            "To count is to read a number, add one, and write it. If two read 0 and both write 1, one of them is lost.",
+            "To count is to read a number, add one, and write it. If two read 0 and both write 1, \
+             one of them is lost.",
         ),
         (
             150,
-            "So each says what it has read: “from 0 to 1”. The three requests reach the leader, n1, in some order, and all members execute them in that order.",
+            "So each says what it has read: “from 0 to 1”. The three requests reach the leader, \
+             n1, in some order, and all members execute them in that order.",
         ),
         (
             220,
-            "The first one finds 0, and makes it 1. The others do not find 0 any more. They change nothing, and are told the number.",
+            "The first one finds 0, and makes it 1. The others do not find 0 any more. They change \
+             nothing, and are told the number.",
         ),
         (300, "They try again, with what they know now."),
         (450, "One is still left. When it is done, three have counted, and the number is 3."),

@@ -16,16 +16,19 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             200,
-            "A chain again: n2, n3, n4. A write goes down the chain, and is done when the tail has it.",
+            "A chain again: n2, n3, n4. A write goes down the chain, and is done when the tail has \
+             it.",
         ),
         (
             300,
-            "The next write of a is on its way. n3 has it, and the tail not yet. If n3 answered with it, the next read, at the tail, would see the older value.",
+            "The next write of a is on its way. n3 has it, and the tail not yet. If n3 answered \
+             with it, the next read, at the tail, would see the older value.",
         ),
         (316, "So n3 asks the tail how much is done, and answers a=1."),
         (
             400,
-            "Now nothing is on its way. n2 and n3 answer at once, without a word to anybody: three times as many reads as in a plain chain.",
+            "Now nothing is on its way. n2 and n3 answer at once, without a word to anybody: three \
+             times as many reads as in a plain chain.",
         ),
     ],
     settings: Settings {

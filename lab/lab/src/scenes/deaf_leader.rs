@@ -15,11 +15,13 @@ pub(super) const SCENE: Scene = Scene {
         (0, "n1 leads."),
         (
             300,
-            "Two links break in one direction only: n1 still speaks to the others, but hears nobody. Its heartbeats keep the others quiet, and nothing can be committed.",
+            "Two links break in one direction only: n1 still speaks to the others, but hears \
+             nobody. Its heartbeats keep the others quiet, and nothing can be committed.",
         ),
         (
             434,
-            "No majority has answered for an election timeout, so n1 gives up. Otherwise it would block the others forever.",
+            "No majority has answered for an election timeout, so n1 gives up. Otherwise it would \
+             block the others forever.",
         ),
         (575, "Now the others time out, and elect n2."),
         (

@@ -15,13 +15,15 @@ pub(super) const SCENE: Scene = Scene {
         (200, "The disks of both followers stall, one for longer than the other."),
         (
             220,
-            "A client writes. Both followers have the entry in memory within 10 ms, and say nothing: if the power failed now, it would be gone.",
+            "A client writes. Both followers have the entry in memory within 10 ms, and say \
+             nothing: if the power failed now, it would be gone.",
         ),
         (350, "n2's disk is done, and n2 answers. Two of three disks: committed."),
         (700, "One slow disk alone delays nobody."),
     ],
     settings: Settings { length: 900, ..Settings::USUAL },
-    script: "20 timeout n1, 200 stall n2 150, 200 stall n3 300, 220 put n1 a, 700 stall n3 200, 710 put n1 b",
+    script: "20 timeout n1, 200 stall n2 150, 200 stall n3 300, 220 put n1 a, 700 stall n3 200, \
+             710 put n1 b",
     facts,
 };
 

@@ -19,12 +19,14 @@ pub(super) const SCENE: Scene = Scene {
         (0, "n1 becomes leader first."),
         (
             200,
-            "A client writes at n2 and is told that it is done: the entry is on the disks of a majority.",
+            "A client writes at n2 and is told that it is done: the entry is on the disks of a \
+             majority.",
         ),
         (300, "The leader dies. Nobody is told; the others only hear nothing any more."),
         (
             497,
-            "n2 has waited long enough, and wins. A winner has every committed entry, for a majority has it and a majority must vote.",
+            "n2 has waited long enough, and wins. A winner has every committed entry, for a \
+             majority has it and a majority must vote.",
         ),
         (700, "A read finds what was written."),
         (800, "n1 comes back as a follower, and is sent what it missed."),

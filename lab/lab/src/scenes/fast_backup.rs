@@ -15,20 +15,24 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             150,
-            "n1 is cut off, and takes eight writes that nobody else gets. The others go on with writes of their own.",
+            "n1 is cut off, and takes eight writes that nobody else gets. The others go on with \
+             writes of their own.",
         ),
         (750, "n1 is back. n3 leads now, and does not know how far their logs agree."),
         (
             780,
-            "The slow way is to go back by one entry at each refusal: nine round trips here. But n1 says which term it has there, and n3 skips all that cannot match.",
+            "The slow way is to go back by one entry at each refusal: nine round trips here. But \
+             n1 says which term it has there, and n3 skips all that cannot match.",
         ),
         (819, "The second try fits. n1 drops its eight entries, and takes those of the leader."),
     ],
     settings: Settings { length: 1_100, ..Settings::USUAL },
     script: "20 timeout n1, 150 cut n1, \
-             160 put n1 a, 165 put n1 a, 170 put n1 a, 175 put n1 a, 180 put n1 a, 185 put n1 a, 190 put n1 a, 195 put n1 a, \
+             160 put n1 a, 165 put n1 a, 170 put n1 a, 175 put n1 a, 180 put n1 a, 185 put n1 a, \
+             190 put n1 a, 195 put n1 a, \
              330 timeout n2, \
-             450 put n2 b, 455 put n2 b, 460 put n2 b, 465 put n2 b, 470 put n2 b, 475 put n2 b, 480 put n2 b, 485 put n2 b, \
+             450 put n2 b, 455 put n2 b, 460 put n2 b, 465 put n2 b, 470 put n2 b, 475 put n2 b, \
+             480 put n2 b, 485 put n2 b, \
              600 crash n1, 600 heal, 610 transfer n2 n3, 750 start n1",
     facts,
 };

@@ -19,30 +19,39 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             1345,
-            "Seven terms have left these logs: each row is one of the paper's figure 7. (Go back to see how it came to that.) n1 asks for votes in term 8.",
+            "Seven terms have left these logs: each row is one of the paper's figure 7. (Go back \
+             to see how it came to that.) n1 asks for votes in term 8.",
         ),
         (
             1396,
-            "n5 and n6 refuse: their own logs are more up to date. The four others agree, which is enough.",
+            "n5 and n6 refuse: their own logs are more up to date. The four others agree, which is \
+             enough.",
         ),
         (
             1408,
-            "n1 leads. Its first message names the entry before its own. Those that lack it refuse, and say what they have; the two with more drop it.",
+            "n1 leads. Its first message names the entry before its own. Those that lack it \
+             refuse, and say what they have; the two with more drop it.",
         ),
         (
             1430,
-            "From there the leader sends what is missing. n7 had eight entries that nobody else has: they were never committed.",
+            "From there the leader sends what is missing. n7 had eight entries that nobody else \
+             has: they were never committed.",
         ),
         (1470, "All logs are equal. The leader has not changed a single entry of its own."),
     ],
     settings: Settings { members: 7, spread: 500, seed: 2, length: 1_700, ..Settings::USUAL },
     script: "20 timeout n1, 130 put n1 a, \
-             200 transfer n1 n7, 228 mute n7, 245 put n7 b, 250 put n7 b, 300 crash n7, 310 heal, 315 start n7, \
-             375 timeout n7, 411 mute n7, 425 put n7 b, 430 put n7 b, 435 put n7 b, 440 put n7 b, 470 crash n7, 480 heal, \
-             550 crash n3, 560 put n4 c, 600 mute n4, 605 put n4 c, 610 put n4 c, 660 crash n4, 670 heal, \
-             756 timeout n1, 850 put n1 d, 910 transfer n1 n5, 1000 put n5 e, 1050 crash n2, 1060 put n5 e, \
+             200 transfer n1 n7, 228 mute n7, 245 put n7 b, 250 put n7 b, 300 crash n7, 310 heal, \
+             315 start n7, \
+             375 timeout n7, 411 mute n7, 425 put n7 b, 430 put n7 b, 435 put n7 b, 440 put n7 b, \
+             470 crash n7, 480 heal, \
+             550 crash n3, 560 put n4 c, 600 mute n4, 605 put n4 c, 610 put n4 c, 660 crash n4, \
+             670 heal, \
+             756 timeout n1, 850 put n1 d, 910 transfer n1 n5, 1000 put n5 e, 1050 crash n2, \
+             1060 put n5 e, \
              1085 mute n5, 1090 put n5 e, 1130 crash n5, 1140 heal, 1150 start n2, 1150 start n3, \
-             1245 timeout n6, 1284 mute n6, 1300 put n6 f, 1340 crash n6, 1345 heal, 1350 start n4, \
+             1245 timeout n6, 1284 mute n6, 1300 put n6 f, 1340 crash n6, 1345 heal, \
+             1350 start n4, \
              1360 timeout n1, 1390 start n5, 1390 start n6, 1390 start n7, 1600 put n2 g",
     facts,
 };

@@ -15,15 +15,18 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             190,
-            "This begins like the scene before: a=1 reaches only n2, n5 has another entry in its place, n1 returns and leads term 3.",
+            "This begins like the scene before: a=1 reaches only n2, n5 has another entry in its \
+             place, n1 returns and leads term 3.",
         ),
         (
             570,
-            "(e) This time n1 lives long enough to bring an entry of its own term to a majority. With it everything before it is committed, a=1 too.",
+            "(e) This time n1 lives long enough to bring an entry of its own term to a majority. \
+             With it everything before it is committed, a=1 too.",
         ),
         (
             640,
-            "n1 dies, n5 returns and asks for votes. But now a majority has an entry of term 3, later than n5's: they refuse.",
+            "n1 dies, n5 returns and asks for votes. But now a majority has an entry of term 3, \
+             later than n5's: they refuse.",
         ),
         (900, "Every further leader has a=1. A read finds it."),
     ],
@@ -35,8 +38,10 @@ pub(super) const SCENE: Scene = Scene {
         length: 1_500,
         ..Settings::USUAL
     },
-    script: "20 timeout n1, 190 cut n1>n3, 190 cut n1>n4, 190 cut n1>n5, 200 put n1 a, 235 crash n1, 300 heal, \
-             386 timeout n5, 424 cut n5, 450 crash n5, 460 heal, 470 start n1, 480 timeout n1, 510 timeout n1, \
+    script: "20 timeout n1, 190 cut n1>n3, 190 cut n1>n4, 190 cut n1>n5, 200 put n1 a, \
+             235 crash n1, 300 heal, \
+             386 timeout n5, 424 cut n5, 450 crash n5, 460 heal, 470 start n1, 480 timeout n1, \
+             510 timeout n1, \
              640 crash n1, 650 start n5, 660 timeout n5, 760 timeout n5, 1300 get n3 a",
     facts,
 };

@@ -15,20 +15,24 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             0,
-            "Nobody leads yet. Each member waits for a leader, each for another random time: watch the rings run down.",
+            "Nobody leads yet. Each member waits for a leader, each for another random time: watch \
+             the rings run down.",
         ),
         (
             230,
-            "n3 has waited long enough. It asks the others whether they would vote for it, then begins term 1 and asks for their votes.",
+            "n3 has waited long enough. It asks the others whether they would vote for it, then \
+             begins term 1 and asks for their votes.",
         ),
         (
             278,
-            "Two of three votes are a majority. The winner makes itself known at once, so that nobody else campaigns.",
+            "Two of three votes are a majority. The winner makes itself known at once, so that \
+             nobody else campaigns.",
         ),
         (330, "From now on heartbeats wind up the others' timers again and again."),
         (
             500,
-            "A client writes at n1, which passes it on to the leader. One round of messages to a majority commits the entry.",
+            "A client writes at n1, which passes it on to the leader. One round of messages to a \
+             majority commits the entry.",
         ),
     ],
     settings: Settings { length: 900, ..Settings::USUAL },

@@ -16,17 +16,20 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             100,
-            "n1 is a disk that n2 and n3 share, and it has a lock. n2 gets the lock, and writes: what has changed goes to its log on the disk, and the file stays in its cache.",
+            "n1 is a disk that n2 and n3 share, and it has a lock. n2 gets the lock, and writes: \
+             what has changed goes to its log on the disk, and the file stays in its cache.",
         ),
         (
             300,
-            "A client reads at n3, which wants the lock. n2 first writes back what it has changed, and then gives it up.",
+            "A client reads at n3, which wants the lock. n2 first writes back what it has changed, \
+             and then gives it up.",
         ),
         (450, "Now n3 has the lock, and writes. Its client is told that it is done."),
         (500, "n3 dies. Its cache is gone, and it still has the lock."),
         (
             600,
-            "A client waits for the file at n2. When the lease of n3 is over, n1 plays back its log, and only then gives its lock away.",
+            "A client waits for the file at n2. When the lease of n3 is over, n1 plays back its \
+             log, and only then gives its lock away.",
         ),
     ],
     settings: Settings { length: 800, protocol: Some(Protocol::Frangipani), ..Settings::USUAL },

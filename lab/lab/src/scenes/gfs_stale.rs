@@ -16,23 +16,29 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             150,
-            "n1 is the master, and the others have copies of a file's chunk. n2 has a lease: it is the primary, and puts all records in order.",
+            "n1 is the master, and the others have copies of a file's chunk. n2 has a lease: it is \
+             the primary, and puts all records in order.",
         ),
         (
             300,
-            "n4 dies. The next record cannot be done, since a record is done when all replicas have it.",
+            "n4 dies. The next record cannot be done, since a record is done when all replicas \
+             have it.",
         ),
         (
             450,
-            "n1 drops the silent replica, and gives the chunk version 2. Now the record can be done.",
+            "n1 drops the silent replica, and gives the chunk version 2. Now the record can be \
+             done.",
         ),
         (
             700,
-            "n4 is back, with version 1. It has missed a record, and version 1 gives that away: nobody reads there.",
+            "n4 is back, with version 1. It has missed a record, and version 1 gives that away: \
+             nobody reads there.",
         ),
         (
             1000,
-            "The client that asks n4 gets its response from the primary. Let it read at stale replicas, below. And if n1 dies? In the first years of GFS, a person had to replace it.",
+            "The client that asks n4 gets its response from the primary. Let it read at stale \
+             replicas, below. And if n1 dies? In the first years of GFS, a person had to replace \
+             it.",
         ),
     ],
     settings: Settings {

@@ -19,11 +19,14 @@ pub(super) const SCENE: Scene = Scene {
         (270, "Another client appends a=2."),
         (
             400,
-            "n3 has heard nothing, and appends its record again. Now it is there twice, the second time after a=2.",
+            "n3 has heard nothing, and appends its record again. Now it is there twice, the second \
+             time after a=2.",
         ),
         (
             600,
-            "What is a? Records have numbers, and readers ignore copies: it is 2. Let them take copies for new records, below. Tenure's members do this for their clients: see “Send it again: it is done once”.",
+            "What is a? Records have numbers, and readers ignore copies: it is 2. Let them take \
+             copies for new records, below. Tenure's members do this for their clients: see “Send \
+             it again: it is done once”.",
         ),
     ],
     settings: Settings {

@@ -17,16 +17,18 @@ pub(super) const SCENE: Scene = Scene {
         (300, "This time n2 times out first, and wins with its longer log."),
         (
             392,
-            "It sends the first entry of its term. The others refuse: they lack the one before it, and say what they have. One answer is enough to find the place.",
+            "It sends the first entry of its term. The others refuse: they lack the one before it, \
+             and say what they have. One answer is enough to find the place.",
         ),
         (
             435,
-            "The old entry is committed together with the new leader's own. The client's write is done after all, though nobody has told it.",
+            "The old entry is committed together with the new leader's own. The client's write is \
+             done after all, though nobody has told it.",
         ),
     ],
     settings: Settings { members: 5, length: 800, ..Settings::USUAL },
-    script: "20 timeout n1, 190 cut n1>n3, 190 cut n1>n4, 190 cut n1>n5, 200 put n1 a, 215 crash n1, \
-             300 timeout n2, 300 heal, 600 start n1",
+    script: "20 timeout n1, 190 cut n1>n3, 190 cut n1>n4, 190 cut n1>n5, 200 put n1 a, \
+             215 crash n1, 300 timeout n2, 300 heal, 600 start n1",
     facts,
 };
 

@@ -15,22 +15,25 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             190,
-            "Three links of the leader break, and a client writes: the entry reaches n2 alone. Then the leader dies.",
+            "Three links of the leader break, and a client writes: the entry reaches n2 alone. \
+             Then the leader dies.",
         ),
         (225, "The client does not know whether its write is done. Neither does anybody else."),
         (
             300,
-            "n3 times out first. n2 refuses it, since its own log is longer; n4 and n5 agree. Three votes are enough.",
+            "n3 times out first. n2 refuses it, since its own log is longer; n4 and n5 agree. \
+             Three votes are enough.",
         ),
         (430, "n3 does not have the entry, so n2 drops it. It was never committed."),
         (
             600,
-            "n1 returns, and drops it too. Had n2 won, everybody would have it: try it with “end its timer”.",
+            "n1 returns, and drops it too. Had n2 won, everybody would have it: try it with “end \
+             its timer”.",
         ),
     ],
     settings: Settings { members: 5, length: 800, ..Settings::USUAL },
-    script: "20 timeout n1, 190 cut n1>n3, 190 cut n1>n4, 190 cut n1>n5, 200 put n1 a, 215 crash n1, \
-             300 timeout n3, 300 heal, 600 start n1",
+    script: "20 timeout n1, 190 cut n1>n3, 190 cut n1>n4, 190 cut n1>n5, 200 put n1 a, \
+             215 crash n1, 300 timeout n3, 300 heal, 600 start n1",
     facts,
 };
 

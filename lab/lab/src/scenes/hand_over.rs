@@ -16,7 +16,8 @@ pub(super) const SCENE: Scene = Scene {
         (0, "n1 leads."),
         (
             400,
-            "An operator wants n3 to lead, because n1's machine has to restart. n1 makes sure that n3 has everything, and tells it to campaign at once (!).",
+            "An operator wants n3 to lead, because n1's machine has to restart. n1 makes sure that \
+             n3 has everything, and tells it to campaign at once (!).",
         ),
         (411, "n3 needs no election timeout and no PreVote. n1 votes for it as well."),
         (437, "After 40 ms the leader is another one. After a crash it takes five times as long."),

@@ -16,7 +16,8 @@ pub(super) const SCENE: Scene = Scene {
         (0, "n1 leads, and everything is well."),
         (
             200,
-            "n2's timer ends though the leader is alive. It asks first whether it would win. The others have a leader, and refuse.",
+            "n2's timer ends though the leader is alive. It asks first whether it would win. The \
+             others have a leader, and refuse.",
         ),
         (240, "The next heartbeat calms n2 down. No term was lost, and nobody had to wait."),
         (260, "A client's write is not disturbed."),

@@ -16,19 +16,23 @@ pub(super) const SCENE: Scene = Scene {
         (200, "n4 is to join n1, n2 and n3."),
         (
             266,
-            "The leader n1 has just begun the step in which both groups count: the old three, and the new four.",
+            "The leader n1 has just begun the step in which both groups count: the old three, and \
+             the new four.",
         ),
         (
             276,
-            "The network breaks. n1 and n4 on one side know the new group, n2 and n3 on the other only the old one.",
+            "The network breaks. n1 and n4 on one side know the new group, n2 and n3 on the other \
+             only the old one.",
         ),
         (
             434,
-            "n1 stops leading: it has two of the new four, and one of the old three. That is no majority of either.",
+            "n1 stops leading: it has two of the new four, and one of the old three. That is no \
+             majority of either.",
         ),
         (
             600,
-            "n4 asks in vain for the same reason. Without this step, each side could have elected a leader of its own, one by the old count and one by the new.",
+            "n4 asks in vain for the same reason. Without this step, each side could have elected \
+             a leader of its own, one by the old count and one by the new.",
         ),
         (900, "The network heals, and the next leader completes the change."),
     ],

@@ -16,21 +16,25 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             0,
-            "n1 gives a lease to one of the others, for 150 ms. n2's clock is a fifth too fast, and n3's a fifth too slow. n3 asks first, and renews it.",
+            "n1 gives a lease to one of the others, for 150 ms. n2's clock is a fifth too fast, \
+             and n3's a fifth too slow. n3 asks first, and renews it.",
         ),
         (300, "n3 can no longer reach n1, which cannot know why. It waits until the time is over."),
         (
             419,
-            "n3 stops by itself. Its slow clock says that only 120 ms are over, but it knows how slow it may be.",
+            "n3 stops by itself. Its slow clock says that only 120 ms are over, but it knows how \
+             slow it may be.",
         ),
         (436, "n1 gives the lease to n2. Let n3 trust its clock, below, and both have it."),
         (
             700,
-            "n2 dies, and the network is whole again. n3 gets the lease when that of n2 is over, and not before.",
+            "n2 dies, and the network is whole again. n3 gets the lease when that of n2 is over, \
+             and not before.",
         ),
     ],
     settings: Settings { length: 1_100, protocol: Some(Protocol::Leases), ..Settings::USUAL },
-    script: "10 timeout n3, 200 put n3 a, 300 cut n1 n3, 600 put n2 a, 700 crash n2, 700 heal, 750 put n3 a, 1000 put n3 a",
+    script: "10 timeout n3, 200 put n3 a, 300 cut n1 n3, 600 put n2 a, 700 crash n2, 700 heal, \
+             750 put n3 a, 1000 put n3 a",
     facts,
 };
 

@@ -14,25 +14,29 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             200,
-            "A client takes a lease of 2 s, and a lock with it. It never renews. The clocks of n2 and n3 run slow.",
+            "A client takes a lease of 2 s, and a lock with it. It never renews. The clocks of n2 \
+             and n3 run slow.",
         ),
         (
             1200,
-            "The leader dies, half-way through the lease. Its entries and heartbeats have carried its time to the others.",
+            "The leader dies, half-way through the lease. Its entries and heartbeats have carried \
+             its time to the others.",
         ),
         (
             1430,
-            "The new leader goes on from the latest time that it has heard. What its own clock shows does not matter, only how fast it runs.",
+            "The new leader goes on from the latest time that it has heard. What its own clock \
+             shows does not matter, only how fast it runs.",
         ),
         (2150, "Just before the two seconds are over, the client still has the lock."),
         (
             2760,
-            "The lease ends: late by the election and by the slow clock, but long before two more seconds have passed.",
+            "The lease ends: late by the election and by the slow clock, but long before two more \
+             seconds have passed.",
         ),
     ],
     settings: Settings { length: 3_100, ..Settings::USUAL },
-    script: "20 timeout n1, 100 drift n2 90, 100 drift n3 80, 200 lease n2 1 2, 300 claim n2 1, 1200 crash n1, 2150 look n2 1, \
-             2950 renew n2 1",
+    script: "20 timeout n1, 100 drift n2 90, 100 drift n3 80, 200 lease n2 1 2, 300 claim n2 1, \
+             1200 crash n1, 2150 look n2 1, 2950 renew n2 1",
     facts,
 };
 

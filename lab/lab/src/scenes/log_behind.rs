@@ -16,16 +16,19 @@ pub(super) const SCENE: Scene = Scene {
         (400, "The leader dies, and n3 can talk to n2 again."),
         (
             440,
-            "n3 is the first to ask for a vote. n2 refuses: at first because it has heard a leader recently, then because its own log is more up to date.",
+            "n3 is the first to ask for a vote. n2 refuses: at first because it has heard a leader \
+             recently, then because its own log is more up to date.",
         ),
         (642, "n2 asks, and wins. The committed entry is safe."),
         (
             700,
-            "n3 refuses the first entry of the term, since the one before it is missing. It gets both.",
+            "n3 refuses the first entry of the term, since the one before it is missing. It gets \
+             both.",
         ),
     ],
     settings: Settings { length: 900, ..Settings::USUAL },
-    script: "20 timeout n1, 200 cut n3, 250 put n1 a, 400 crash n1, 420 heal, 440 timeout n3, 580 timeout n3",
+    script: "20 timeout n1, 200 cut n3, 250 put n1 a, 400 crash n1, 420 heal, 440 timeout n3, \
+             580 timeout n3",
     facts,
 };
 

@@ -17,13 +17,15 @@ pub(super) const SCENE: Scene = Scene {
         (0, "n2 keeps its state in memory, and n3 is its backup."),
         (
             300,
-            "The backup dies. n2 sets the flag on the shared disk and goes on alone, as a master that never had a backup.",
+            "The backup dies. n2 sets the flag on the shared disk and goes on alone, as a master \
+             that never had a backup.",
         ),
         (700, "It is quick: it waits for nobody before it says that a write is done."),
         (800, "Then it dies, too."),
         (
             850,
-            "Its machine comes back at once, and knows nothing. Whoever worked with it has to begin again.",
+            "Its machine comes back at once, and knows nothing. Whoever worked with it has to \
+             begin again.",
         ),
     ],
     settings: Settings {

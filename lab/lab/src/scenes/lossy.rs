@@ -16,11 +16,13 @@ pub(super) const SCENE: Scene = Scene {
         (300, "Clients write one key again and again. Some wait longer than others."),
         (
             1200,
-            "All members have executed the same entries in the same order. An entry that comes too early is kept until the one before it is there.",
+            "All members have executed the same entries in the same order. An entry that comes too \
+             early is kept until the one before it is there.",
         ),
     ],
     settings: Settings { loss: 10, length: 2_500, seed: 3, ..Settings::USUAL },
-    script: "20 timeout n1, 300 put n1 a, 400 put n2 a, 500 put n3 a, 600 put n1 a, 700 put n2 a, 800 put n3 a",
+    script: "20 timeout n1, 300 put n1 a, 400 put n2 a, 500 put n3 a, 600 put n1 a, 700 put n2 a, \
+             800 put n3 a",
     facts,
 };
 

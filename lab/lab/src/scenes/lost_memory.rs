@@ -10,8 +10,8 @@ use crate::settings::Settings;
 
 /// The script of this scene and of `raft_remembers`: n3 misses a write, then n2 crashes and
 /// restarts, and n1 is cut off.
-pub(super) const SCRIPT: &str = "20 timeout n1, 90 cut n3, 100 put n1 a, 200 crash n2, 210 cut n1, 210 heal n2 n3, \
-                                 220 start n2, 800 get n3 a";
+pub(super) const SCRIPT: &str = "20 timeout n1, 90 cut n3, 100 put n1 a, 200 crash n2, 210 cut n1, \
+                                 210 heal n2 n3, 220 start n2, 800 get n3 a";
 
 pub(super) const SCENE: Scene = Scene {
     name: "lost-memory",
@@ -26,19 +26,23 @@ pub(super) const SCENE: Scene = Scene {
         ),
         (
             200,
-            "n2 crashes, and is back at once, without its memory. This one makes the mistake of going on as if nothing had been.",
+            "n2 crashes, and is back at once, without its memory. This one makes the mistake of \
+             going on as if nothing had been.",
         ),
         (
             210,
-            "At the same time n1 is cut off, and n3 is back. Never has more than one of them been missing.",
+            "At the same time n1 is cut off, and n3 is back. Never has more than one of them been \
+             missing.",
         ),
         (
             395,
-            "n2 and n3 are a majority, and begin view 2. One has never heard of the write, and the other one has forgotten it.",
+            "n2 and n3 are a majority, and begin view 2. One has never heard of the write, and the \
+             other one has forgotten it.",
         ),
         (
             800,
-            "It is gone. Switch the mistake off: then n2 waits for somebody who remembers. Raft writes to a disk instead, before it answers.",
+            "It is gone. Switch the mistake off: then n2 waits for somebody who remembers. Raft \
+             writes to a disk instead, before it answers.",
         ),
     ],
     settings: Settings {

@@ -15,15 +15,18 @@ pub(super) const SCENE: Scene = Scene {
         (200, "Three of five members die at once."),
         (
             300,
-            "A client writes at n4. No response: the two that are left cannot know what the others would say.",
+            "A client writes at n4. No response: the two that are left cannot know what the others \
+             would say.",
         ),
         (
             410,
-            "They ask again and again whether they would win. Two votes of five never suffice. A majority is one of all members, not of those alive.",
+            "They ask again and again whether they would win. Two votes of five never suffice. A \
+             majority is one of all members, not of those alive.",
         ),
         (
             1000,
-            "One member returns. Three of five: a leader is elected, and the waiting write is done.",
+            "One member returns. Three of five: a leader is elected, and the waiting write is \
+             done.",
         ),
     ],
     settings: Settings { members: 5, length: 1_450, ..Settings::USUAL },

@@ -15,18 +15,21 @@ pub(super) const SCENE: Scene = Scene {
         (300, "n4 is to join. First it is only sent the log, and has no vote."),
         (
             365,
-            "When it has caught up, both groups count for a moment: a decision needs a majority of the old three and one of the new four.",
+            "When it has caught up, both groups count for a moment: a decision needs a majority of \
+             the old three and one of the new four.",
         ),
         (387, "That is committed, so the new group can decide alone."),
         (
             800,
-            "Now the leader itself is to leave. It manages the change to the end, without counting itself.",
+            "Now the leader itself is to leave. It manages the change to the end, without counting \
+             itself.",
         ),
         (863, "The change is committed: n1 stops leading, and has told n4 to take over at once."),
         (950, "Clients notice nothing."),
     ],
     settings: Settings { spares: 1, length: 1_250, ..Settings::USUAL },
-    script: "20 timeout n1, 200 put n1 a, 300 add n1 n4, 600 put n1 b, 800 remove n1 n1, 950 put n2 c",
+    script: "20 timeout n1, 200 put n1 a, 300 add n1 n4, 600 put n1 b, 800 remove n1 n1, \
+             950 put n2 c",
     facts,
 };
 

@@ -16,20 +16,24 @@ pub(super) const SCENE: Scene = Scene {
         (0, "n1 leads five members."),
         (
             300,
-            "The network breaks. n1 and n2 are on one side, three members on the other. n1 cannot know whether the others are dead or unreachable.",
+            "The network breaks. n1 and n2 are on one side, three members on the other. n1 cannot \
+             know whether the others are dead or unreachable.",
         ),
         (
             350,
-            "A client writes at n1. The entry gets to two disks, and two of five are no majority: no response.",
+            "A client writes at n1. The entry gets to two disks, and two of five are no majority: \
+             no response.",
         ),
         (438, "After an election timeout without responses from a majority, n1 stops leading."),
         (
             440,
-            "The other side elects a leader, after some split votes. It can commit: here are three of five.",
+            "The other side elects a leader, after some split votes. It can commit: here are three \
+             of five.",
         ),
         (
             900,
-            "The network heals. n1 and n2 hear of the later term and follow. Their entry, which was promised to nobody, gives way; n1 then asks the new leader to write it.",
+            "The network heals. n1 and n2 hear of the later term and follow. Their entry, which \
+             was promised to nobody, gives way; n1 then asks the new leader to write it.",
         ),
     ],
     settings: Settings { members: 5, length: 1_150, ..Settings::USUAL },

@@ -16,23 +16,28 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             0,
-            "n2 executes what clients ask, and n3 executes the same inputs in the same order. n1 is their shared disk.",
+            "n2 executes what clients ask, and n3 executes the same inputs in the same order. n1 \
+             is their shared disk.",
         ),
         (
             200,
-            "This primary answers at once, before its backup has the input. It is faster, and seems to work.",
+            "This primary answers at once, before its backup has the input. It is faster, and \
+             seems to work.",
         ),
         (
             300,
-            "An input gets lost on the way to n3. The client is told that it is done, and then n2 dies.",
+            "An input gets lost on the way to n3. The client is told that it is done, and then n2 \
+             dies.",
         ),
         (
             450,
-            "n3 hears nobody. It sets a flag on the shared disk, so that never two go on, and takes over.",
+            "n3 hears nobody. It sets a flag on the shared disk, so that never two go on, and \
+             takes over.",
         ),
         (
             900,
-            "It has never heard of b. With the output rule, nobody would have been told: switch the mistake off.",
+            "It has never heard of b. With the output rule, nobody would have been told: switch \
+             the mistake off.",
         ),
     ],
     settings: Settings {

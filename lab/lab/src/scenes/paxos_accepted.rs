@@ -16,16 +16,19 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             90,
-            "n1 cannot reach n2. It proposes a=1, and n3 accepts. With n1 that is a majority: a=1 is chosen.",
+            "n1 cannot reach n2. It proposes a=1, and n3 accepts. With n1 that is a majority: a=1 \
+             is chosen.",
         ),
         (134, "n1 dies before it can tell anybody. Now nobody knows that it is chosen."),
         (
             200,
-            "A client asks n2 to write a=2. n2 prepares a ballot, and hears from n3 that it has accepted a=1.",
+            "A client asks n2 to write a=2. n2 prepares a ballot, and hears from n3 that it has \
+             accepted a=1.",
         ),
         (
             225,
-            "That may have been chosen, so n2 proposes it instead of its own. Its client is refused. Let it insist on its own value, below, and see.",
+            "That may have been chosen, so n2 proposes it instead of its own. Its client is \
+             refused. Let it insist on its own value, below, and see.",
         ),
     ],
     settings: Settings { length: 500, protocol: Some(Protocol::Paxos), ..Settings::USUAL },

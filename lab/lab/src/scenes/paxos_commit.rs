@@ -17,13 +17,17 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             100,
-            "n2, n3 and n4 have the data. The coordinators are n1, n5 and n6. When all have said yes, n1 lets the two others record that the transaction commits, and then tells everybody.",
+            "n2, n3 and n4 have the data. The coordinators are n1, n5 and n6. When all have said \
+             yes, n1 lets the two others record that the transaction commits, and then tells \
+             everybody.",
         ),
         (300, "The next transaction. All get ready, and lock what it touches."),
         (318, "n1 dies while their responses are on the way."),
         (
             390,
-            "n4 has waited for long enough, and asks another coordinator. That one asks the group. A majority has recorded nothing, so nobody can have committed: it records that the transaction is aborted.",
+            "n4 has waited for long enough, and asks another coordinator. That one asks the group. \
+             A majority has recorded nothing, so nobody can have committed: it records that the \
+             transaction is aborted.",
         ),
         (600, "b is free again, and n1 is still dead. It learns what was decided when it is back."),
     ],

@@ -20,19 +20,23 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             390,
-            "There is one decision to make, and any server may propose. n1 prepares a ballot: will the others ignore all lower ones?",
+            "There is one decision to make, and any server may propose. n1 prepares a ballot: will \
+             the others ignore all lower ones?",
         ),
         (
             425,
-            "n2 does the same before n1 has the votes. Of two ballots with one number, that of n2 is the higher one.",
+            "n2 does the same before n1 has the votes. Of two ballots with one number, that of n2 \
+             is the higher one.",
         ),
         (
             455,
-            "So n1 is refused, and prepares a higher ballot. Now n2 is too late. Nothing is ever wrong, and nothing is ever decided.",
+            "So n1 is refused, and prepares a higher ballot. Now n2 is too late. Nothing is ever \
+             wrong, and nothing is ever decided.",
         ),
         (
             800,
-            "Let them wait for a random time before they try again, below: 200 ms are enough. Or have one leader, as Raft does.",
+            "Let them wait for a random time before they try again, below: 200 ms are enough. Or \
+             have one leader, as Raft does.",
         ),
     ],
     settings: Settings {

@@ -19,7 +19,8 @@ pub(super) const SCENE: Scene = Scene {
         (200, "n5 is back."),
         (
             250,
-            "A client asks n5, which asks nobody else: a quorum of one. One and three are not more than five, so the two need not meet. The read misses what was done long ago.",
+            "A client asks n5, which asks nobody else: a quorum of one. One and three are not more \
+             than five, so the two need not meet. The read misses what was done long ago.",
         ),
         (300, "Switch the mistake off: then a read asks three, and one of them has the write."),
     ],

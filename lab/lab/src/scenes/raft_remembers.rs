@@ -18,7 +18,8 @@ pub(super) const SCENE: Scene = Scene {
         (210, "At the same time n1 is cut off, and n3 is back."),
         (
             335,
-            "n2 and n3 are a majority. n3 has missed the write, so n2 does not vote for it. Only n2 can lead, and it has the write.",
+            "n2 and n3 are a majority. n3 has missed the write, so n2 does not vote for it. Only \
+             n2 can lead, and it has the write.",
         ),
         (800, "The write is still there."),
     ],

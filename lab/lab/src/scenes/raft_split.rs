@@ -17,11 +17,13 @@ pub(super) const SCENE: Scene = Scene {
         (300, "The network breaks: n5, n6 and n7 on one side, the other four on the other."),
         (
             450,
-            "n7 hears no majority, and stops leading. The other side has four of seven votes, and elects.",
+            "n7 hears no majority, and stops leading. The other side has four of seven votes, and \
+             elects.",
         ),
         (
             700,
-            "A client asks n7 to write, and another one asks n4. Only the side with a majority can say that it is done.",
+            "A client asks n7 to write, and another one asks n4. Only the side with a majority can \
+             say that it is done.",
         ),
         (1000, "The network heals. The write at n7, which had to wait, is done now."),
     ],

@@ -19,11 +19,13 @@ pub(super) const SCENE: Scene = Scene {
         ),
         (
             415,
-            "Only the leader proposes. A member that is asked passes the write on to it, and it puts them in order.",
+            "Only the leader proposes. A member that is asked passes the write on to it, and it \
+             puts them in order.",
         ),
         (
             480,
-            "One round of messages is enough for each. The ballot was settled when the leader was elected.",
+            "One round of messages is enough for each. The ballot was settled when the leader was \
+             elected.",
         ),
     ],
     settings: Settings { length: 1_000, sync: 20, ..Settings::USUAL },

@@ -17,13 +17,15 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             0,
-            "A primary and a backup, n2 and n3. If they lose each other, the first to set a flag on the disk of n1 goes on.",
+            "A primary and a backup, n2 and n3. If they lose each other, the first to set a flag \
+             on the disk of n1 goes on.",
         ),
         (300, "The disk dies. Nobody notices: the two hear each other."),
         (500, "Now the link between them breaks. Both live, and both ask for the flag."),
         (
             900,
-            "Neither may answer its clients: the one thing that could decide is gone. A flag has to be replicated, too, and that takes a majority.",
+            "Neither may answer its clients: the one thing that could decide is gone. A flag has \
+             to be replicated, too, and that takes a majority.",
         ),
     ],
     settings: Settings {

@@ -15,15 +15,18 @@ pub(super) const SCENE: Scene = Scene {
         (200, "Two of five members stop: paused, not dead."),
         (
             220,
-            "Writes are committed as fast as before. Three of five are enough, and the leader waits for no one in particular.",
+            "Writes are committed as fast as before. Three of five are enough, and the leader \
+             waits for no one in particular.",
         ),
         (
             600,
-            "They go on as if nothing had happened, and are sent what they have missed, in the same order.",
+            "They go on as if nothing had happened, and are sent what they have missed, in the \
+             same order.",
         ),
     ],
     settings: Settings { members: 5, length: 900, ..Settings::USUAL },
-    script: "20 timeout n1, 200 pause n4, 200 pause n5, 220 put n1 a, 300 put n1 b, 600 resume n4, 700 resume n5",
+    script: "20 timeout n1, 200 pause n4, 200 pause n5, 220 put n1 a, 300 put n1 b, 600 resume n4, \
+             700 resume n5",
     facts,
 };
 

@@ -14,12 +14,14 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             0,
-            "In this cluster two of five members are enough to commit an entry. So that every leader knows it, four must elect a leader: two and four of five always meet.",
+            "In this cluster two of five members are enough to commit an entry. So that every \
+             leader knows it, four must elect a leader: two and four of five always meet.",
         ),
         (220, "Three members are paused, and a write is done all the same."),
         (
             500,
-            "The leader dies. Three others live, a majority! It is not enough here, and they ask in vain.",
+            "The leader dies. Three others live, a majority! It is not enough here, and they ask \
+             in vain.",
         ),
         (
             900,
@@ -27,7 +29,8 @@ pub(super) const SCENE: Scene = Scene {
         ),
     ],
     settings: Settings { members: 5, commit: 2, length: 1_350, ..Settings::USUAL },
-    script: "20 timeout n1, 200 pause n3, 200 pause n4, 200 pause n5, 220 put n1 a, 400 resume n3, 500 crash n1, 550 resume n4, 900 resume n5",
+    script: "20 timeout n1, 200 pause n3, 200 pause n4, 200 pause n5, 220 put n1 a, 400 resume n3, \
+             500 crash n1, 550 resume n4, 900 resume n5",
     facts,
 };
 

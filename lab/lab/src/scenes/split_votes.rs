@@ -14,19 +14,23 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             0,
-            "Here all election timeouts are equal: 150 ms. In the first scene, chance kept them apart.",
+            "Here all election timeouts are equal: 150 ms. In the first scene, chance kept them \
+             apart.",
         ),
         (
             150,
-            "All three time out at once, and each begins term 1 with a vote for itself. One vote a term: nobody can get a second one.",
+            "All three time out at once, and each begins term 1 with a vote for itself. One vote a \
+             term: nobody can get a second one.",
         ),
         (
             190,
-            "Term 1 has no leader, and never will. Each waits for a random time again, and one is the first.",
+            "Term 1 has no leader, and never will. Each waits for a random time again, and one is \
+             the first.",
         ),
         (
             275,
-            "Term 2 has a leader. In the settings below a spread of 150 ms would have saved a term.",
+            "Term 2 has a leader. In the settings below a spread of 150 ms would have saved a \
+             term.",
         ),
     ],
     settings: Settings { spread: 0, length: 500, ..Settings::USUAL },

@@ -16,16 +16,19 @@ pub(super) const SCENE: Scene = Scene {
         (300, "n1 is cut off. The others elect a new leader, and a client writes a=2 there."),
         (
             600,
-            "Somebody reads from n1's own state, unchecked. The response is a=1, though a=2 was written before.",
+            "Somebody reads from n1's own state, unchecked. The response is a=1, though a=2 was \
+             written before.",
         ),
         (
             620,
-            "The next read is checked: n1 must learn from a leader with a majority how far it has to see. It cannot, so there is no response.",
+            "The next read is checked: n1 must learn from a leader with a majority how far it has \
+             to see. It cannot, so there is no response.",
         ),
         (900, "The network heals, and the waiting read is answered: a=2."),
     ],
     settings: Settings { length: 1_150, ..Settings::USUAL },
-    script: "20 timeout n1, 200 put n1 a, 300 split n1, 520 put n2 a, 600 peek n1 a, 620 get n1 a, 900 heal",
+    script: "20 timeout n1, 200 put n1 a, 300 split n1, 520 put n2 a, 600 peek n1 a, 620 get n1 a, \
+             900 heal",
     facts,
 };
 

@@ -15,7 +15,8 @@ pub(super) const SCENE: Scene = Scene {
         (150, "A client writes a=1, and a little later a=2, at the leader n1."),
         (
             330,
-            "Spinnaker lets clients choose. A timeline read asks the nearest member, here n3, for what it has. n3 does not know yet that a=2 is committed: it says a=1.",
+            "Spinnaker lets clients choose. A timeline read asks the nearest member, here n3, for \
+             what it has. n3 does not know yet that a=2 is committed: it says a=1.",
         ),
         (
             336,
@@ -23,7 +24,8 @@ pub(super) const SCENE: Scene = Scene {
         ),
         (
             450,
-            "The next timeline read at n3 sees a=2. All members execute the same writes in the same order, so one member never goes back.",
+            "The next timeline read at n3 sees a=2. All members execute the same writes in the \
+             same order, so one member never goes back.",
         ),
     ],
     settings: Settings { length: 600, ..Settings::USUAL },

@@ -17,7 +17,8 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             0,
-            "The same primary and backup, but nobody decides between them: each may go on alone when it no longer hears the other one.",
+            "The same primary and backup, but nobody decides between them: each may go on alone \
+             when it no longer hears the other one.",
         ),
         (300, "The network breaks around n2. Both replicas live."),
         (450, "Each takes the other one for dead, and goes on."),

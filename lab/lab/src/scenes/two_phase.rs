@@ -21,17 +21,20 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             100,
-            "n1 coordinates. It asks all to prepare, each says yes, and then all commit: all or nothing.",
+            "n1 coordinates. It asks all to prepare, each says yes, and then all commit: all or \
+             nothing.",
         ),
         (300, "The next transaction. All get ready, and lock what it touches."),
         (318, "n1 dies while their responses are on the way."),
         (
             450,
-            "n2, n3 and n4 have said yes. They may not abort, for n1 may have committed; and not commit, for it may have aborted.",
+            "n2, n3 and n4 have said yes. They may not abort, for n1 may have committed; and not \
+             commit, for it may have aborted.",
         ),
         (
             600,
-            "So they wait, and b stays locked. Let them give up, below, and cut n1 → n4 at 126 ms: then one aborts what the others have committed.",
+            "So they wait, and b stays locked. Let them give up, below, and cut n1 → n4 at 126 ms: \
+             then one aborts what the others have committed.",
         ),
         (1000, "n1 is back. It finds no decision on its disk, so there was none: all abort."),
     ],

@@ -17,20 +17,24 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             0,
-            "Views are numbered, and led in turn: n1 leads view 1, n2 view 2. Nobody has to be elected.",
+            "Views are numbered, and led in turn: n1 leads view 1, n2 view 2. Nobody has to be \
+             elected.",
         ),
         (
             200,
-            "A client writes. When a majority has it in memory, it is done. No disk is needed for that.",
+            "A client writes. When a majority has it in memory, it is done. No disk is needed for \
+             that.",
         ),
         (300, "n1 dies."),
         (
             470,
-            "n2 misses it, and calls for view 2. It leads when it has the logs of a majority, and takes the latest of them.",
+            "n2 misses it, and calls for view 2. It leads when it has the logs of a majority, and \
+             takes the latest of them.",
         ),
         (
             800,
-            "n1 comes back without its memory. It takes no part until it has everything from the others.",
+            "n1 comes back without its memory. It takes no part until it has everything from the \
+             others.",
         ),
     ],
     settings: Settings { length: 1_100, protocol: Some(Protocol::Viewstamped), ..Settings::USUAL },

@@ -17,17 +17,20 @@ pub(super) const SCENE: Scene = Scene {
         (0, "n5 leads, as in Bully. Each leader has an epoch of its own."),
         (
             200,
-            "n5 dies. The others compare their logs, which are equal, and then their numbers: n4 leads.",
+            "n5 dies. The others compare their logs, which are equal, and then their numbers: n4 \
+             leads.",
         ),
         (500, "A client writes, and is told that it is done. n5 has missed it."),
         (700, "n4 dies, and n5 comes back: the highest number, with the oldest log."),
         (
             812,
-            "n1 asks first. n2 and n3 know as much and have higher numbers, so n3 leads. n5 follows, and gets what it has missed.",
+            "n1 asks first. n2 and n3 know as much and have higher numbers, so n3 leads. n5 \
+             follows, and gets what it has missed.",
         ),
         (
             1200,
-            "The write is still there. Let them elect by number alone, below, and see what happens to it.",
+            "The write is still there. Let them elect by number alone, below, and see what happens \
+             to it.",
         ),
     ],
     settings: Settings {

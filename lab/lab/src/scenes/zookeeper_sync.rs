@@ -16,13 +16,15 @@ pub(super) const SCENE: Scene = Scene {
         (500, "Client 2 reads from n3's own tree. That is fast, and stale."),
         (
             540,
-            "It sends a sync, and the same read behind it. Both wait: the sync has to go through the log.",
+            "It sends a sync, and the same read behind it. Both wait: the sync has to go through \
+             the log.",
         ),
         (600, "n3 catches up, and the read returns the new value."),
     ],
     settings: Settings { length: 900, ..Settings::USUAL },
-    script: "20 timeout n1, 150 zk n1 1 connect 10, 150 zk n3 2 connect 10, 260 zk n1 1 create /a, 260 zk n1 1 set /a old, \
-             420 cut n1>n3, 425 zk n1 1 set /a new, 500 zk n3 2 get /a, 540 zk n3 2 sync, 540 zk n3 2 get /a, 600 heal",
+    script: "20 timeout n1, 150 zk n1 1 connect 10, 150 zk n3 2 connect 10, 260 zk n1 1 create /a, \
+             260 zk n1 1 set /a old, 420 cut n1>n3, 425 zk n1 1 set /a new, 500 zk n3 2 get /a, \
+             540 zk n3 2 sync, 540 zk n3 2 get /a, 600 heal",
     facts,
 };
 
