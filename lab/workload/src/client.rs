@@ -1,5 +1,5 @@
-//! One connection to one member: converts the operations on a group to etcd's requests, and checks
-//! the responses.
+//! A gRPC client on one connection to one member. It converts the workload's operations to etcd
+//! requests, and validates the responses.
 
 use std::io;
 use std::pin::Pin;
@@ -29,36 +29,37 @@ use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::history::{Ask, ClientResponse, Guard, KEYS, KeyState, Operation, Scope, Seen};
 
-/// A few values are long, so that the log and the checkpoints grow.
+/// One in this many operations writes a long value, so that the log and the checkpoints grow.
 const LONG_VALUE_EVERY: u64 = 40;
 const LONG_VALUE_BYTES: u64 = 16 << 10;
 
-/// Why there is no response.
+/// The reason why an operation has no valid response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Failure {
-    /// It was certainly not executed.
+    /// The server rejected the request, which was certainly not executed.
     Refused,
-    /// It was certainly not executed, because the client has to log in again.
+    /// The request was certainly not executed, and the client has to log in again.
     Unauthenticated,
-    /// It may have been done, or may still be done.
+    /// The outcome is unknown: the request may have been executed, or may still be executed later.
     Unknown,
-    /// An invalid response.
+    /// The response was malformed, or was an error that the server must not return.
     Nonsense(String),
 }
 
-/// A connection that is being made; none if that fails.
+/// The future of a connection attempt. Resolves to `None` if the attempt fails.
 pub type Connecting = Pin<Box<dyn Future<Output = Option<Client>> + Send>>;
 
-/// How clients reach the members, which are numbered from 0.
+/// A handle through which clients connect to the members of a cluster, which are numbered from 0.
 #[derive(Clone)]
 pub struct Members {
-    /// How many there are.
+    /// The number of members.
     pub count: usize,
-    /// Connects to one, with a time limit for each request.
+    /// Connects to the member with the given number. The duration is the timeout of each request on
+    /// the connection.
     pub connect: Arc<dyn Fn(usize, Duration) -> Connecting + Send + Sync>,
 }
 
-/// Adds a token to each call, if there is one.
+/// An interceptor that adds the authentication token, if there is one, to each call.
 #[derive(Clone)]
 pub struct Token(Option<AsciiMetadataValue>);
 
@@ -71,10 +72,10 @@ impl Interceptor for Token {
     }
 }
 
-/// What the stubs of any service are made from.
+/// The channel type from which the stub of any gRPC service can be created.
 pub type Grpc = InterceptedService<Channel, Token>;
 
-/// A connection.
+/// A gRPC client on one connection to one member. Clones share the connection.
 #[derive(Clone)]
 pub struct Client {
     channel: Channel,
@@ -83,9 +84,12 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client on one connection. It never reconnects: the next process at that address may be
-    /// behind this one. Every request has the time limit `timeout`. `window_bytes` is how much of a
-    /// response it buffers without being read.
+    /// Creates a client on an established connection. Returns `None` if HTTP/2 cannot be set up on
+    /// it.
+    ///
+    /// The client never reconnects, because the next process at the same address may be behind this
+    /// one. `timeout` applies to each request. `window_bytes` is the HTTP/2 stream window, which
+    /// limits how much unread data of a response the client buffers.
     pub async fn over(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         timeout: Duration,
@@ -104,7 +108,8 @@ impl Client {
         })
     }
 
-    /// The same connection, with a token in each call.
+    /// Returns a client on the same connection that sends `token` with each call, or no token if it
+    /// is `None`.
     #[must_use]
     pub fn with_token(&self, token: Option<&str>) -> Client {
         Client {
@@ -113,17 +118,17 @@ impl Client {
         }
     }
 
-    /// The connection, for other calls than those below.
+    /// Returns the channel, for calls that have no method on this type.
     pub fn grpc(&self) -> Grpc {
         InterceptedService::new(self.channel.clone(), self.token.clone())
     }
 
-    /// The stub for keys.
+    /// Returns a stub of the KV service, without a limit on the size of responses.
     pub fn kv(&self) -> KvClient<Grpc> {
         KvClient::new(self.grpc()).max_decoding_message_size(usize::MAX)
     }
 
-    /// Sends a request for the operation `id`.
+    /// Sends the request of the operation `id` for a key group, and parses the response.
     pub(crate) async fn ask(
         &self,
         group: u32,
@@ -173,7 +178,7 @@ impl Client {
         tokio::time::timeout(self.timeout, work).await.unwrap_or(Err(Failure::Unknown))
     }
 
-    /// Writes a large value to a key that no client reads, so that the log grows.
+    /// Writes a value of `bytes` bytes to a key that no client reads, so that the log grows.
     pub async fn weigh_down(&self, bytes: usize) -> Result<(), Status> {
         let request = PutRequest {
             key: "weight".into(),
@@ -189,35 +194,36 @@ impl Client {
         self.in_time(self.kv().compact(request)).await.map(drop)
     }
 
-    /// Whether a linearizable read is answered.
+    /// Sends a linearizable read, and returns whether it succeeds.
     pub async fn reads(&self) -> bool {
         self.in_time(self.kv().range(range(0, Scope::All))).await.is_ok()
     }
 
-    /// The status of the member.
+    /// Requests the member's status.
     pub async fn status(&self) -> Result<StatusResponse, Status> {
         self.in_time(MaintenanceClient::new(self.grpc()).status(StatusRequest {})).await
     }
 
-    /// The hash of the keys and their history up to a revision, and the compact revision.
+    /// Requests the hash of the keys and their history up to `revision` (HashKV). Returns the hash
+    /// and the compact revision.
     pub(crate) async fn hash_kv(&self, revision: i64) -> Result<(u32, i64), Status> {
         let request = HashKvRequest { revision };
         let response = self.in_time(MaintenanceClient::new(self.grpc()).hash_kv(request)).await?;
         Ok((response.hash, response.compact_revision))
     }
 
-    /// The hash of the whole state.
+    /// Requests the hash of the member's whole state.
     pub(crate) async fn hash(&self) -> Result<u32, Status> {
         Ok(self.in_time(MaintenanceClient::new(self.grpc()).hash(HashRequest {})).await?.hash)
     }
 
-    /// Transfers leadership to another member.
+    /// Transfers leadership to the member with the id `target`.
     pub async fn move_leader(&self, target: u64) -> Result<(), Status> {
         let request = MoveLeaderRequest { target_id: target };
         self.in_time(MaintenanceClient::new(self.grpc()).move_leader(request)).await.map(drop)
     }
 
-    /// Removes a member.
+    /// Removes the member with the given id from the cluster.
     pub async fn remove_member(&self, id: u64) -> Result<(), Status> {
         let request = MemberRemoveRequest { id };
         self.in_time(ClusterClient::new(self.grpc()).member_remove(request)).await.map(drop)
@@ -229,7 +235,7 @@ impl Client {
         self.in_time(ClusterClient::new(self.grpc()).member_add(request)).await.map(drop)
     }
 
-    /// The response to a call, within the time limit.
+    /// Awaits the response to a call. Fails with `DeadlineExceeded` after the client's timeout.
     pub async fn in_time<T>(
         &self,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
@@ -242,7 +248,7 @@ impl Client {
     }
 }
 
-/// The revision, key and value of each pair that an operation is known to have put.
+/// Returns the revision, key and value of each put that an operation is known to have executed.
 pub fn written_pairs(operation: &Operation) -> Vec<(i64, Vec<u8>, Vec<u8>)> {
     let Some(response) = operation.response().filter(|response| response.wrote) else {
         return Vec::new();
@@ -251,8 +257,9 @@ pub fn written_pairs(operation: &Operation) -> Vec<(i64, Vec<u8>, Vec<u8>)> {
     keys.map(|key| (response.revision, name(operation.group, key), value(operation.id))).collect()
 }
 
-/// The outcome of an operation, according to a status. Only what Tenure promises in
-/// docs/internals/protocol.md, "Forwarded writes", is certain; a broken connection says nothing.
+/// Classifies an error status by what it says about the operation's outcome. Only the errors that
+/// Tenure lists in docs/internals/protocol.md, "Forwarded writes", guarantee that the operation was
+/// not executed. After a broken connection the outcome is unknown.
 fn failure(status: &Status) -> Failure {
     match ApiError::from_message(status.message()) {
         Some(
@@ -261,7 +268,7 @@ fn failure(status: &Status) -> Failure {
             | ApiError::TooManyRequests
             | ApiError::NoSpace
             | ApiError::NotCaughtUp
-            // It has just been added.
+            // A member that has just been added is a learner until it has caught up.
             | ApiError::NotSupportedForLearner,
         ) => Failure::Refused,
         Some(ApiError::InvalidAuthToken | ApiError::UserEmpty) => Failure::Unauthenticated,
@@ -283,12 +290,13 @@ fn revision(header: Option<ResponseHeader>) -> Result<i64, Failure> {
         .ok_or(nonsense("a revision"))
 }
 
-/// A key's name.
+/// Returns the etcd key for a key of a group, such as `000007/2`.
 fn name(group: u32, key: u8) -> Vec<u8> {
     format!("{group:06}/{key}").into_bytes()
 }
 
-/// The first key, and the key after the last one; empty if there is only one.
+/// Returns the `key` and `range_end` of a request for `scope`. `range_end` is empty for a single
+/// key.
 fn bounds(group: u32, scope: Scope) -> (Vec<u8>, Vec<u8>) {
     match scope {
         Scope::One(key) => (name(group, key), Vec::new()),
@@ -296,8 +304,8 @@ fn bounds(group: u32, scope: Scope) -> (Vec<u8>, Vec<u8>) {
     }
 }
 
-/// The value that an operation writes: its name, and padding of a length that follows from the
-/// name.
+/// Returns the value that the operation `id` writes: the id, followed by padding that is derived
+/// from the id.
 fn value(id: u64) -> Vec<u8> {
     let length =
         if id.is_multiple_of(LONG_VALUE_EVERY) { id * 7919 % LONG_VALUE_BYTES } else { id % 64 };
@@ -306,7 +314,8 @@ fn value(id: u64) -> Vec<u8> {
     value
 }
 
-/// The operation that wrote a value, if the value is complete.
+/// Returns the id of the operation that wrote a value, or `None` if the value is not exactly what
+/// that operation writes.
 fn writer(found: &[u8]) -> Option<u64> {
     let end = found.iter().position(|&byte| byte == b':')?;
     let id = std::str::from_utf8(&found[..end]).ok()?.parse().ok()?;
@@ -370,7 +379,8 @@ fn swapped(
     Ok(ClientResponse { revision, wrote: response.succeeded, seen })
 }
 
-/// For each key of the scope, the pair in the response.
+/// Parses the key-value pairs of a response into one entry for each key of `scope`. Fails if a pair
+/// is unexpected, out of order or malformed.
 fn pairs_of(group: u32, scope: Scope, found: &[KeyValue]) -> Result<Vec<Seen>, Failure> {
     let mut rest = found.iter().peekable();
     let mut seen = Vec::new();

@@ -1,4 +1,5 @@
-//! The end of a run, after all faults: checks the data of every member, and that all are equal.
+//! The final checks of a run, after all faults have ended: every member has the acknowledged
+//! writes, and all members have the same state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +13,14 @@ use crate::history::{Ask, Asker, Recorder, Scope};
 use crate::load::{generation_at, groups_of};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the members may take to converge.
+/// The maximum time that the members may take to reach the same applied index.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CHECKER: &str = "all members become the same";
 
-/// Reads every group that was ever used, on every member: acknowledged writes must be there, or
-/// what overwrote them.
+/// Reads every key group that was ever used, on every member, and adds the reads to the history.
+/// The checkers then detect any acknowledged write that is missing and was not overwritten. Fails
+/// if a read gets no valid response.
 pub async fn read_everything(recorder: &Arc<Recorder>, members: &Members) -> Result<(), Violation> {
     let groups = 0..groups_of(generation_at(recorder.now_us())).end;
     let mut readers = JoinSet::new();
@@ -28,7 +30,7 @@ pub async fn read_everything(recorder: &Arc<Recorder>, members: &Members) -> Res
         let groups = groups.clone();
         readers.spawn(async move {
             let client = connecting.await.ok_or("it does not listen".to_owned())?;
-            // Different from those of the clients.
+            // Use client and connection numbers that the workload's clients do not have.
             let number = u64::MAX - member as u64;
             let asker = Asker { client: number, member, connection: number };
             for group in groups {
@@ -78,7 +80,8 @@ pub async fn compare(members: &Members) -> Result<(), Violation> {
     }
 }
 
-/// The status of a member that did not change while it was read.
+/// Reads a member's applied index and hashes. Returns `None` if a request fails, or if the member
+/// had unapplied entries or applied any meanwhile.
 async fn state(members: &Members, member: usize) -> Option<State> {
     let client = (members.connect)(member, TIMEOUT).await?;
     let before = client.status().await.ok()?.raft_applied_index;

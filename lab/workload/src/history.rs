@@ -1,9 +1,8 @@
-//! The history of the clients' requests and answers, with their times.
+//! The history of the clients' requests and responses, with their times.
 //!
-//! The keys are in groups of three that are used together, so that a transaction over several keys
-//! stays within a group, and each group can be checked separately. A group is used for some
-//! seconds, then new ones replace it: so every group has a complete history that is short enough to
-//! check.
+//! The keys are divided into groups of three. Every operation, including a transaction over several
+//! keys, stays within one group, so each group can be checked separately. A group is used for a few
+//! seconds and then replaced by a new one, so that its complete history is short enough to check.
 
 use std::fmt;
 use std::sync::Mutex;
@@ -11,10 +10,10 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use tokio::time::Instant;
 
-/// How many keys a group has.
+/// The number of keys in a group.
 pub(crate) const KEYS: u8 = 3;
 
-/// Some keys of a group.
+/// The keys of a group that a request covers: one key, or all of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Scope {
     One(u8),
@@ -37,20 +36,21 @@ impl Scope {
 /// The condition under which a transaction writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Guard {
-    /// The key was last changed at this revision; 0 if it is not there.
+    /// The key's modification revision equals this number. 0 means that the key does not exist.
     ModRevision(i64),
-    /// The key's value was written by this operation.
+    /// The key has the value that the operation with this id writes.
     Writer(u64),
 }
 
-/// A client's request to a group. The written value names the operation, so all written values are
-/// different.
+/// A client's request on one key group. A written value contains the operation's id, so no two
+/// operations write the same value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ask {
     Get(Scope),
     Put(u8),
     Delete(Scope),
-    /// If `guard` holds for `key`, puts that and `also`; else reads the group.
+    /// A transaction. If `guard` holds for `key`, it puts both `key` and `also`. Otherwise it reads
+    /// the whole group.
     Swap {
         key: u8,
         guard: Guard,
@@ -66,7 +66,7 @@ impl Ask {
         }
     }
 
-    /// Whether the operation, if it is done, writes its name to this key.
+    /// Whether the request, if it writes at all, puts a value to the key `at`.
     pub(crate) fn puts(self, at: u8) -> bool {
         match self {
             Ask::Get(_) | Ask::Delete(_) => false,
@@ -75,7 +75,7 @@ impl Ask {
         }
     }
 
-    /// Whether the operation, if it is done, changes this key.
+    /// Whether the request, if it writes at all, puts or deletes the key `at`.
     pub(crate) fn changes(self, at: u8) -> bool {
         match self {
             Ask::Delete(scope) => scope.contains(at),
@@ -84,10 +84,10 @@ impl Ask {
     }
 }
 
-/// A key-value pair in a response.
+/// The state of an existing key, as a response shows it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct KeyState {
-    /// The operation that the value names.
+    /// The id of the operation that wrote the value. The value itself contains the id.
     pub(crate) writer: u64,
     pub(crate) create_revision: i64,
     pub(crate) mod_revision: i64,
@@ -101,20 +101,20 @@ impl fmt::Display for KeyState {
     }
 }
 
-/// The pair of a key in a response: for a write, the previous one; for a read, the one at its
-/// revision.
+/// One key as a response shows it; `pair` is `None` if the key does not exist. A write shows the
+/// key's previous state, and a read shows its state at the response's revision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Seen {
     pub(crate) key: u8,
     pub(crate) pair: Option<KeyState>,
 }
 
-/// A response.
+/// The parsed response to an operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ClientResponse {
     /// The store's revision after the operation.
     pub(crate) revision: i64,
-    /// Whether anything was written.
+    /// Whether the operation changed any key.
     pub(crate) wrote: bool,
     pub(crate) seen: Vec<Seen>,
 }
@@ -122,9 +122,9 @@ pub(crate) struct ClientResponse {
 /// The outcome of an operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Outcome {
-    /// Unknown, or not known yet.
+    /// The operation is still in flight, or has failed in a way that leaves its outcome unknown.
     Unknown,
-    /// The server said that it was not done and never will be.
+    /// The server rejected the operation, which was not executed and never will be.
     Refused,
     Answered {
         response: ClientResponse,
@@ -132,33 +132,35 @@ pub(crate) enum Outcome {
     },
 }
 
-/// The client's connection, and the kind of request.
+/// The origin of an operation: the client, and the member and connection that it used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Asker {
     pub(crate) client: u64,
-    /// The position of the member.
+    /// The member's number, counted from 0.
     pub(crate) member: usize,
-    /// The number of the connection, which leads to a single process.
+    /// A unique number for the connection. All requests on one connection reach the same server
+    /// process.
     pub(crate) connection: u64,
 }
 
-/// An operation. Its id is its position in the history.
+/// One request of a client, with its times and its outcome. Its id is its position in the history.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation {
     pub(crate) id: u64,
     pub(crate) asker: Asker,
     pub(crate) group: u32,
     pub(crate) ask: Ask,
-    /// False for serializable reads, which may show the past.
+    /// Whether the operation must be linearizable. False only for serializable reads, which may be
+    /// stale.
     pub(crate) is_linearizable: bool,
     pub(crate) called_us: u64,
-    /// The highest revision that any client had received when this began.
+    /// The highest revision that any linearizable operation had returned when this operation began.
     pub(crate) floor: i64,
     pub(crate) outcome: Outcome,
 }
 
 impl Operation {
-    /// The kind of request, in the plural.
+    /// The name of the operation's kind in the plural, such as "puts", for statistics.
     pub fn kind(&self) -> &'static str {
         match self.ask {
             Ask::Get(_) if self.is_linearizable => "linearizable reads",
@@ -169,7 +171,7 @@ impl Operation {
         }
     }
 
-    /// Whether it was executed; none if that is unknown.
+    /// Whether the operation was executed, or `None` if that is unknown.
     pub fn was_executed(&self) -> Option<bool> {
         (self.outcome != Outcome::Unknown).then(|| self.response().is_some())
     }
@@ -204,22 +206,23 @@ impl fmt::Display for Operation {
     }
 }
 
-/// Records the requests and answers of all clients.
+/// The recorder of the history: the requests and responses of all clients.
 pub struct Recorder {
     started: Instant,
     operations: Mutex<Vec<Operation>>,
-    /// The highest revision in a response.
+    /// The highest revision that any linearizable operation has returned.
     floor: AtomicI64,
-    /// When a write was last answered.
+    /// The time at which a write was last acknowledged, or at which `begin_gaps` was called if that
+    /// is later.
     last_write_us: AtomicU64,
-    /// The latest start of a write that was answered.
+    /// The latest time at which an acknowledged write was sent.
     last_answered_call_us: AtomicU64,
-    /// The longest time between two answered writes, since the measurement was last reset.
+    /// The longest time between two acknowledged writes since `begin_gaps` was last called.
     longest_gap_us: AtomicU64,
 }
 
 impl Recorder {
-    /// An empty history, whose time begins now.
+    /// Creates a recorder with an empty history. Its clock starts now.
     pub fn start() -> Recorder {
         Recorder {
             started: Instant::now(),
@@ -231,12 +234,12 @@ impl Recorder {
         }
     }
 
-    /// The time since then.
+    /// The time since the recorder was created, in microseconds.
     pub fn now_us(&self) -> u64 {
         self.started.elapsed().as_micros() as u64
     }
 
-    /// A client is about to send a request; returns the operation's id.
+    /// Records that a client is about to send a request. Returns the id of the new operation.
     pub(crate) fn invoke(&self, asker: Asker, group: u32, ask: Ask, is_linearizable: bool) -> u64 {
         let mut operations = self.operations.lock().expect("no client panics with the books open");
         let id = operations.len() as u64;
@@ -256,7 +259,7 @@ impl Recorder {
         id
     }
 
-    /// A client received a response.
+    /// Records the response to the operation `id`.
     pub(crate) fn complete(&self, id: u64, response: ClientResponse) {
         let mut operations = self.operations.lock().expect("no client panics with the books open");
         let at_us = self.now_us();
@@ -272,36 +275,36 @@ impl Recorder {
         operation.outcome = Outcome::Answered { response, at_us };
     }
 
-    /// A client was told that it certainly was not done.
+    /// Records that the operation `id` was rejected, and certainly not executed.
     pub(crate) fn refuse(&self, id: u64) {
         let mut operations = self.operations.lock().expect("no client panics with the books open");
         operations[id as usize].outcome = Outcome::Refused;
     }
 
-    /// The highest revision that any client has received.
+    /// The highest revision that any linearizable operation has returned so far.
     pub fn floor(&self) -> i64 {
         self.floor.load(Ordering::SeqCst)
     }
 
-    /// Resets the measurement of gaps between answered writes.
+    /// Restarts the measurement of the longest gap between acknowledged writes.
     pub fn begin_gaps(&self) {
         self.last_write_us.store(self.now_us(), Ordering::SeqCst);
         self.longest_gap_us.store(0, Ordering::SeqCst);
     }
 
     /// The longest time without an acknowledged write since [`begin_gaps`](Recorder::begin_gaps),
-    /// until now.
+    /// in microseconds. The time since the last acknowledgement counts too.
     pub fn longest_gap_us(&self) -> u64 {
         let current_us = self.now_us().saturating_sub(self.last_write_us.load(Ordering::SeqCst));
         self.longest_gap_us.load(Ordering::SeqCst).max(current_us)
     }
 
-    /// Whether a write was answered that began at or after this time.
+    /// Whether any write that was sent at or after `at_us` has been acknowledged.
     pub fn has_written_since(&self, at_us: u64) -> bool {
         self.last_answered_call_us.load(Ordering::SeqCst) >= at_us
     }
 
-    /// The current history of the given groups.
+    /// Returns a copy of the operations so far on the key groups for which `is_wanted` is true.
     pub fn operations(&self, is_wanted: impl Fn(u32) -> bool) -> Vec<Operation> {
         let operations = self.operations.lock().expect("no client panics with the books open");
         operations.iter().filter(|operation| is_wanted(operation.group)).cloned().collect()

@@ -1,11 +1,12 @@
-//! gRPC clients that read and write all the time, and the checkers of what they observe.
-//! `tests/faults` runs them against real processes, and `tenure-server-sim` against simulated ones.
+//! gRPC clients that read and write continuously, and the checkers of the history that they
+//! observe. `tests/faults` runs them against real processes, and `tenure-server-sim` against
+//! simulated ones.
 //!
-//! [`Load`] sends requests, [`Recorder`] keeps them with their responses, and [`verdict_of`] checks
-//! that history.
+//! [`Load`] sends requests, [`Recorder`] records them with their responses, and [`verdict_of`]
+//! checks that history.
 //!
-//! What this crate does not know: the server's code, the faults, what kind of connection a client
-//! has.
+//! This crate is independent of the server's code, of the faults, and of the kind of connection
+//! that a client uses.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

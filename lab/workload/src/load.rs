@@ -1,4 +1,4 @@
-//! Clients that read and write all the time, on all members, and record the history.
+//! Clients that continuously read and write on all members, and record the history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,37 +13,39 @@ use crate::client::{Client, Failure, Members};
 use crate::history::{Ask, Asker, ClientResponse, Guard, KEYS, Recorder, Scope};
 use crate::random::Random;
 
-/// Some give up early, and so leave more operations with an unknown outcome; some wait for the
-/// server's response.
+/// The request timeouts of the clients. The short timeout leaves more operations with an unknown
+/// outcome. The long one lets a client wait for the server's own response.
 const TIMEOUTS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(9)];
-/// How many groups of keys are in use at a time.
+/// The number of key groups that are in use at the same time. They form one generation.
 const GROUPS: u32 = 6;
-/// How long a generation of groups is in use.
+/// The time for which one generation of key groups is in use.
 pub const GENERATION: Duration = Duration::from_secs(8);
 /// The interval between compactions.
 const COMPACTION_PACE: Duration = Duration::from_secs(3);
 
-/// After this time no client uses a former generation of groups any more.
+/// The longest request timeout of any client. This long after a generation has ended, no client
+/// still waits for a request on its key groups.
 pub const LONGEST_TIMEOUT: Duration = TIMEOUTS[1];
 
-/// How hard the clients work.
+/// The parameters that set the intensity of the workload.
 #[derive(Clone, Copy, Debug)]
 pub struct Intensity {
-    /// How many there are.
+    /// The number of clients.
     pub clients: u64,
-    /// The interval between a client's requests, if they are answered by then.
+    /// The minimum interval between two requests of one client. A client also waits for each
+    /// response before it sends the next request.
     pub pace: Duration,
-    /// How many revisions a compaction keeps.
+    /// The number of recent revisions that a compaction keeps.
     pub kept_revisions: i64,
 }
 
-/// The clients.
+/// A handle to the running clients of the workload.
 pub struct Load {
     stop: watch::Sender<bool>,
     clients: JoinSet<()>,
 }
 
-/// Shared by all clients.
+/// The state that all clients share.
 #[derive(Clone)]
 struct Common {
     recorder: Arc<Recorder>,
@@ -53,18 +55,19 @@ struct Common {
     violations: mpsc::UnboundedSender<Violation>,
 }
 
-/// The groups of a generation.
+/// Returns the numbers of the key groups of a generation.
 pub fn groups_of(generation: u32) -> std::ops::Range<u32> {
     generation * GROUPS..(generation + 1) * GROUPS
 }
 
-/// The current generation.
+/// Returns the generation that is in use at the time `now_us` of the [`Recorder`].
 pub fn generation_at(now_us: u64) -> u32 {
     (now_us / GENERATION.as_micros() as u64) as u32
 }
 
 impl Load {
-    /// Starts them. Responses that make no sense are sent to `violations`.
+    /// Starts the clients, and a task that compacts periodically. Invalid responses are reported to
+    /// `violations`.
     pub fn start(
         recorder: &Arc<Recorder>,
         members: &Members,
@@ -97,7 +100,8 @@ impl Load {
         Load { stop, clients }
     }
 
-    /// Stops them, and waits for the operations in flight. An error is a bug in a client.
+    /// Stops the clients, and waits for the operations in flight. Fails if a client has panicked,
+    /// which is a bug in the client.
     pub async fn finish(mut self) -> Result<(), String> {
         self.stop.send_replace(true);
         while let Some(end) = self.clients.join_next().await {
@@ -107,7 +111,7 @@ impl Load {
     }
 }
 
-/// One client.
+/// The state of one client of the workload.
 struct Worker {
     common: Common,
     random: Random,
@@ -115,7 +119,8 @@ struct Worker {
     member: usize,
     timeout: Duration,
     connections: u64,
-    /// The last known state of keys, for comparisons, whether it is still true or not.
+    /// For each key that the client has seen, a guard that matches the key's last seen state.
+    /// Transactions use the guard even if it is out of date.
     seen: BTreeMap<(u32, u8), Guard>,
 }
 
@@ -137,7 +142,8 @@ impl Worker {
         }
     }
 
-    /// Uses a connection until it does not answer.
+    /// Sends requests on one connection until the load stops, or a request times out, loses its
+    /// connection, needs a new login or gets an invalid response.
     async fn use_up(&mut self, client: &Client, pace: &mut Interval) {
         while !*self.common.is_over.borrow() {
             pace.tick().await;
@@ -147,7 +153,7 @@ impl Worker {
             self.seen.retain(|(seen, _), _| *seen + 2 * GROUPS > group);
             let ask = self.draw(group);
             let is_linearizable = ask.is_write() || self.random.percent(70);
-            // Different from that of any other client.
+            // This number is unique among the connections of all clients.
             let connection = self.number + self.connections * (self.common.intensity.clients + 1);
             let asker = Asker { client: self.number, member: self.member, connection };
             let id = recorder.invoke(asker, group, ask, is_linearizable);
@@ -161,7 +167,7 @@ impl Worker {
                 Err(Failure::Unknown) => return,
                 Err(Failure::Nonsense(what)) => {
                     let what = format!("op {id}, {ask:?} of group {group}, has {what}");
-                    // At the end there is no receiver any more.
+                    // The receiver is gone once the run has ended.
                     let _ = self.common.violations.send(Violation::new("answers make sense", what));
                     return;
                 }
@@ -196,7 +202,8 @@ impl Worker {
     }
 }
 
-/// Compacts the members' history, so that it does not grow, and so that compaction is tested.
+/// Periodically compacts the key history through a random member. This bounds the history's size,
+/// and exercises compaction.
 async fn compact(mut common: Common, mut random: Random) {
     let mut pace = interval(COMPACTION_PACE);
     loop {
@@ -209,7 +216,7 @@ async fn compact(mut common: Common, mut random: Random) {
         if let Some(client) = (common.members.connect)(member, TIMEOUTS[0]).await
             && revision > 0
         {
-            // If it fails, the next one will be done.
+            // A failure is harmless, since the next compaction covers this one.
             let _ = client.compact(revision).await;
         }
     }

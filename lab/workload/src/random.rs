@@ -1,51 +1,53 @@
-//! The only source of randomness: the faults and the clients' requests follow from the seed.
+//! The only source of randomness, so that the faults and the clients' requests are determined by
+//! the seed.
 
 use fastrand::Rng;
 
-/// A seeded generator.
+/// A seeded random number generator.
 #[derive(Clone, Debug)]
 pub struct Random(Rng);
 
 impl Random {
-    /// The generator of a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Random {
         Random(Rng::with_seed(seed))
     }
 
-    /// Splits off a separate generator, so that an additional draw here does not affect it.
+    /// Splits off an independent generator. Later draws from either generator do not affect the
+    /// other.
     #[must_use]
     pub fn split(&mut self) -> Random {
         Random(self.0.fork())
     }
 
-    /// A number below `bound`.
+    /// Returns a random number in `0..bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0.u64(..bound)
     }
 
-    /// A number from `low` to `high`, both included.
+    /// Returns a random number in `low..=high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         self.0.u64(low..=high)
     }
 
-    /// True with this probability, in percent.
+    /// Returns true with a probability of `chance` percent.
     pub fn percent(&mut self, chance: u64) -> bool {
         self.below(100) < chance
     }
 
-    /// One of these.
+    /// Returns a random element of a slice, which must not be empty.
     pub fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         of[self.0.usize(..of.len())]
     }
 
-    /// The numbers below `count` in random order.
+    /// Returns the numbers `0..count` in random order.
     pub fn shuffled(&mut self, count: usize) -> Vec<usize> {
         let mut numbers: Vec<usize> = (0..count).collect();
         self.0.shuffle(&mut numbers);
         numbers
     }
 
-    /// Random bytes.
+    /// Returns `count` random bytes.
     pub fn noise(&mut self, count: usize) -> Vec<u8> {
         let mut bytes = vec![0; count];
         self.0.fill(&mut bytes);

@@ -1,10 +1,15 @@
-//! Each revision is one change, the same for all clients, and never changes.
+//! Checks that each revision is one change, which is the same for all clients and is never altered.
 //!
-//! All answers together show which operation created which revision, and what it wrote to its keys.
-//! No two operations share a revision, no operation has two (it would have been done twice), no
-//! client sees a write that was refused, or one that was not requested yet; and a key that is read
-//! at a revision shows its newest known change up to that revision. All this holds for serializable
-//! reads as well (state machine safety, paper §5.4.3, as visible to clients).
+//! Together, the responses show which operation created which revision, and what it wrote to its
+//! keys. The rules are:
+//!
+//! - No two operations share a revision.
+//! - No operation has two revisions, which would mean that it was executed twice.
+//! - No client sees a write that was rejected, or that has not been sent yet.
+//! - A read of a key at a revision shows the key's newest known change up to that revision.
+//!
+//! The rules hold for serializable reads too (State Machine Safety, Raft paper §5.4.3, as visible
+//! to clients).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
@@ -14,17 +19,17 @@ use crate::history::{ClientResponse, KeyState, Operation, Outcome};
 
 const CHECKER: &str = "each revision is one change";
 
-/// A key: its group, and its number there.
+/// A key, identified by its group and its number within the group.
 type Key = (u32, u8);
 
 #[derive(Default)]
 struct Changes<'h> {
     by_id: BTreeMap<u64, &'h Operation>,
-    /// The operation that created each revision.
+    /// The id of the operation that created each revision.
     writers: BTreeMap<i64, u64>,
-    /// The revision that each operation created.
+    /// The revision that each operation created, by operation id.
     revisions: BTreeMap<u64, i64>,
-    /// The pair of each key from a revision on.
+    /// The observed state of each key, by key and modification revision.
     pairs: BTreeMap<(Key, i64), KeyState>,
     /// The revisions at which each key changed.
     changed: BTreeMap<Key, BTreeSet<i64>>,
@@ -48,13 +53,14 @@ pub(super) fn verdict_of(operations: &[Operation]) -> Result<(), Violation> {
 }
 
 impl<'h> Changes<'h> {
-    /// Records the response to an operation.
+    /// Records the changes that an operation's response reveals. Fails if they contradict earlier
+    /// responses.
     fn learn(&mut self, operation: &'h Operation) -> Result<(), String> {
         let Outcome::Answered { response, at_us } = &operation.outcome else { return Ok(()) };
         if response.wrote {
             self.learn_writer(response.revision, operation.id)?;
             for seen in &response.seen {
-                // A range delete deletes the existing keys; the others stay absent.
+                // A range delete changes only the keys that exist.
                 if operation.ask.puts(seen.key) || seen.pair.is_some() {
                     self.changed
                         .entry((operation.group, seen.key))
@@ -103,12 +109,13 @@ impl<'h> Changes<'h> {
         if known == pair { Ok(()) } else { Err(format!("once it was {known}, and once {pair}")) }
     }
 
-    /// A response shows the newest known pair up to its revision.
+    /// Checks that an operation's response shows, for each key, the newest known change up to the
+    /// response's revision.
     fn check_views(&self, operation: &Operation) -> Result<(), String> {
         let Some(ClientResponse { revision, wrote, seen }) = operation.response() else {
             return Ok(());
         };
-        // The response to a write shows the previous pair.
+        // The response to a write shows the keys as they were before the write.
         let at = revision - i64::from(*wrote);
         for seen in seen {
             let Some(pair) = seen.pair else { continue };

@@ -1,5 +1,5 @@
-//! Checkers that check the clients' answers. Each checks the same history for another rule, and
-//! cites that rule.
+//! The checkers of a recorded history. Each checks the same history against a different rule, which
+//! its module states.
 
 mod changes;
 mod order;
@@ -7,23 +7,26 @@ mod sequential;
 
 use crate::history::Operation;
 
-/// A violation.
+/// A violation of a rule, as found by a checker.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// The checker that found it.
+    /// The name of the checker that found the violation.
     pub checker: &'static str,
-    /// What is wrong.
+    /// A description of the violation.
     pub what: String,
 }
 
 impl Violation {
-    /// What `checker` has found.
+    /// Creates a violation that `checker` has found, with the description `what`.
     pub fn new(checker: &'static str, what: String) -> Violation {
         Violation { checker, what }
     }
 }
 
-/// Checks complete groups: all operations of each, in the order of their ids.
+/// Runs all checkers on a history, and returns the first violation as the error.
+///
+/// `operations` must be ordered by id, and must include all operations of every key group that
+/// occurs in it.
 pub fn verdict_of(operations: &[Operation]) -> Result<(), Violation> {
     order::verdict_of(operations)?;
     changes::verdict_of(operations)?;

@@ -1,10 +1,10 @@
-//! Revisions respect real time: an operation that was answered comes before every operation that
-//! begins later (strict serializability), and the revisions define the order. So no response shows
-//! an older revision than any client had received before the request was sent, and a write creates
-//! a newer one.
+//! Checks that revisions respect real time. A completed operation is ordered before every operation
+//! that begins later (strict serializability), and the revisions define the order. So no response
+//! may show an older revision than any client had received before the request was sent, and a write
+//! must create a newer revision than that.
 //!
-//! A serializable read may be outdated. But the revisions of one member do not go backwards while
-//! its process lives: it has applied everything that its responses have shown.
+//! A serializable read may be stale. But the revisions that one server process shows never
+//! decrease, because the process has applied everything that its responses have shown.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::history::Operation;
 const CHECKER: &str = "revisions follow real time";
 
 pub(super) fn verdict_of(operations: &[Operation]) -> Result<(), Violation> {
-    // A client uses a connection for one operation at a time, so their ids are in order.
+    // A connection carries one operation at a time, so the order of ids is the order of execution.
     let mut shown: BTreeMap<u64, &Operation> = BTreeMap::new();
     for operation in operations {
         let Some(response) = operation.response() else { continue };

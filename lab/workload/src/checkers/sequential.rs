@@ -1,8 +1,9 @@
-//! Linearizability of each group (Herlihy and Wing 1990), with the checker of
-//! `tenure-linearizability` and a model with three keys that is as simple as possible.
+//! Checks that the history of each key group is linearizable (Herlihy and Wing 1990). Uses the
+//! checker of `tenure-linearizability` with a minimal sequential model of three keys.
 //!
-//! A response contains its revision, so the model requires that revisions grow. The revision of a
-//! write whose response was lost is unknown, unless another client has seen the written value.
+//! Every response contains its revision, so the model also requires that revisions increase. The
+//! revision of a write whose response was lost is unknown, unless a client has seen the written
+//! value.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,11 @@ use super::Violation;
 use crate::history::{Ask, ClientResponse, Guard, KEYS, KeyState, Operation, Outcome, Seen};
 
 const CHECKER: &str = "linearizability";
-/// Many times what a correct group needs.
+/// The step budget of the linearizability search. It is many times what a correct history needs.
 const MAX_STEPS: u64 = 20_000_000;
 
-/// A pair, as far as it is known.
+/// The state of a key in the model. A revision is `None` if it is unknown because the write had no
+/// response.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Known {
     writer: u64,
@@ -24,20 +26,22 @@ struct Known {
     version: i64,
 }
 
-/// The keys of a group, and the last revision that is known to have changed one.
+/// The state of the model: the keys of a group, and the last revision that is known to have changed
+/// one of them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 struct State {
     revision: i64,
     keys: [Option<Known>; KEYS as usize],
 }
 
-/// The request, and the id of the operation, if that writes its name.
+/// The input of the model: a request and, if the request puts a value, the id of its operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Input {
     group: u32,
     ask: Ask,
     writer: Option<u64>,
-    /// For a write without a response: the revision at which other clients have seen its value.
+    /// The revision at which any response shows the operation's value. Used for a write that has no
+    /// response of its own.
     seen_at: Option<i64>,
 }
 
@@ -96,7 +100,7 @@ impl State {
         self.keys[usize::from(key)]
     }
 
-    /// Whether the model's pair is compatible with the response.
+    /// Whether the model's state of a key is compatible with what a response shows for that key.
     fn shows(&self, seen: Seen) -> bool {
         let is_same = |known: Option<i64>, shown| known.is_none_or(|known| known == shown);
         match (self.key(seen.key), seen.pair) {
@@ -128,8 +132,8 @@ impl State {
         }
     }
 
-    /// The state after a write that changes something, at this revision if it is known; `None` if
-    /// that is impossible.
+    /// Returns the state after a write that changes at least one key. `revision` is the write's
+    /// revision, if known. Returns `None` if that revision is not newer than the state's.
     fn change(&self, input: &Input, revision: Option<i64>) -> Option<State> {
         if revision.is_some_and(|revision| revision <= self.revision) {
             return None;
@@ -149,7 +153,8 @@ impl State {
     }
 }
 
-/// The revision at which another client has seen the value of an operation.
+/// Maps the id of each operation whose value appears in a response to the revision at which the
+/// value was written.
 fn seen_writes(operations: &[Operation]) -> BTreeMap<u64, i64> {
     let seen =
         operations.iter().filter_map(Operation::response).flat_map(|response| &response.seen);

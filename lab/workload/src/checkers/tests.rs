@@ -1,9 +1,10 @@
-//! Correct histories, and the violations that each checker must find in incorrect ones.
+//! Tests of the checkers: correct histories must pass, and incorrect ones must fail with the
+//! expected violation.
 
 use super::*;
 use crate::history::{Ask, Asker, ClientResponse, Guard, KeyState, Outcome, Scope, Seen};
 
-/// A history under construction: time passes with each line.
+/// A builder of test histories. Time advances with each request and each response.
 #[derive(Default)]
 struct Books {
     operations: Vec<Operation>,
@@ -16,7 +17,7 @@ fn pair(writer: u64, mod_revision: i64) -> Option<KeyState> {
     Some(KeyState { writer, create_revision: mod_revision, mod_revision, version: 1 })
 }
 
-/// The same key, written again.
+/// Returns the state of a key after `writer` has overwritten its state `before`.
 fn again(before: Option<KeyState>, writer: u64, mod_revision: i64) -> Option<KeyState> {
     before.map(|before| KeyState { writer, mod_revision, version: before.version + 1, ..before })
 }
@@ -68,7 +69,8 @@ impl Books {
         self.told(id, revision, false, one(key, pair));
     }
 
-    /// On connection 99.
+    /// Records a serializable read and its response. All such reads use connection 99, and thus one
+    /// server process.
     fn get_serializable(&mut self, key: u8, pair: Option<KeyState>, revision: i64) {
         let id = self.call(Ask::Get(Scope::One(key)));
         let operation = &mut self.operations[id as usize];
