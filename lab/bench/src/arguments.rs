@@ -1,4 +1,4 @@
-//! The arguments of the loads.
+//! The command-line arguments of the load commands.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,41 +1,43 @@
-//! Lines over a linear axis, with a logarithmic one for their values, as SVG.
+//! Draws line charts as SVG, with a linear x axis and a logarithmic y axis.
 
 use std::fmt::Write;
 
 const WIDTH: f64 = 720.0;
 const HEIGHT: f64 = 420.0;
-/// The space around the plot: above it the title, below and left the numbers, right the names of
-/// the lines.
+/// The top margin of the plot, which holds the title. The bottom and left margins hold the axis
+/// labels, and the right margin holds the names of the lines.
 const TOP: f64 = 40.0;
 const BOTTOM: f64 = 50.0;
 const LEFT: f64 = 70.0;
 const RIGHT: f64 = 70.0;
-/// Colours that are told apart on light and dark ground, also by those who see red and green alike.
+/// The colours of the lines. They are distinguishable on light and dark backgrounds, and with
+/// red-green colour blindness.
 const COLOURS: [&str; 4] = ["#0072b2", "#e69f00", "#d55e00", "#cc79a7"];
-/// The numbers on the axis across: about so many.
+/// The approximate number of grid intervals on the x axis.
 const STEPS: f64 = 6.0;
 
-/// A chart.
+/// A line chart.
 pub(crate) struct Chart {
     pub(crate) title: String,
-    /// What the axes show.
+    /// The label of the x axis.
     pub(crate) across: &'static str,
+    /// The unit of the y axis.
     pub(crate) up: &'static str,
     pub(crate) lines: Vec<Line>,
 }
 
-/// A line, and its points from left to right.
+/// One named line of a chart, with its points in ascending order of x.
 #[derive(Clone, Debug)]
 pub(crate) struct Line {
     pub(crate) name: &'static str,
     pub(crate) points: Vec<(f64, f64)>,
 }
 
-/// Where values stand.
+/// The mapping from data values to SVG coordinates.
 struct Scale {
-    /// The largest value across; the smallest is 0.
+    /// The largest value on the x axis, which starts at 0.
     most: f64,
-    /// The powers of ten below and above all values.
+    /// The range of the y axis, as the exponents of the powers of ten that enclose all values.
     decades: (i32, i32),
 }
 
@@ -61,7 +63,7 @@ impl Scale {
 }
 
 impl Chart {
-    /// The picture, which adapts to light and dark pages.
+    /// Renders the chart as an SVG document that adapts to light and dark colour schemes.
     pub(crate) fn svg(&self) -> String {
         let scale = Scale::new(&self.lines);
         let mut out = format!(
@@ -98,7 +100,7 @@ impl Chart {
     }
 }
 
-/// The next larger one of 1, 2, 5, 10, 20, 50 and so on.
+/// Rounds `least` up to the next of 1, 2, 5, 10, 20, 50 and so on.
 fn round_step(least: f64) -> f64 {
     let decade = 10_f64.powf(least.max(1.0).log10().floor());
     let factor = [1.0, 2.0, 5.0].into_iter().find(|factor| factor * decade >= least);
@@ -110,7 +112,8 @@ fn rule(out: &mut String, (x1, y1): (f64, f64), (x2, y2): (f64, f64)) {
         .expect("a string takes everything");
 }
 
-/// The texts are our own, without characters that XML would need escaped.
+/// Appends an SVG text element. The text is not escaped, so it must have no characters that are
+/// special in XML.
 fn text(out: &mut String, (x, y): (f64, f64), anchor: &str, text: &str) {
     writeln!(out, "<text x='{x:.1}' y='{y:.1}' text-anchor='{anchor}'>{text}</text>")
         .expect("a string takes everything");
@@ -142,7 +145,7 @@ mod tests {
         let scale = Scale::new(&chart.lines);
         assert_eq!(scale.decades, (-1, 2));
         assert!(scale.x(1000.0) < scale.x(2000.0) && scale.y(0.5) > scale.y(5.0));
-        // Equal factors have equal distances.
+        // The y axis is logarithmic: equal factors have equal distances.
         assert!((scale.y(0.5) - scale.y(5.0) - (scale.y(5.0) - scale.y(50.0))).abs() < 1e-9);
         let svg = chart.svg();
         for part in ["<svg", ">puts<", ">p50<", ">100 ms<", ">0.1 ms<", ">4000<", "</svg>"] {

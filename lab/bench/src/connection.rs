@@ -1,6 +1,7 @@
-//! One HTTP/2 connection that many clients share, and a unary gRPC call on it: a request with a
-//! body of five bytes and a message, and a response with the status in its trailers. And calls
-//! whose requests and responses are streams.
+//! A minimal gRPC client on one HTTP/2 connection, which many load clients share.
+//!
+//! It supports unary and bidirectional streaming calls. Each message has a five-byte prefix, and a
+//! call's status is in the trailers of its response.
 //!
 //! Source: the gRPC document "gRPC over HTTP2".
 
@@ -16,15 +17,16 @@ use tokio::io::BufWriter;
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 
-/// The compression flag, and the length.
+/// The size of a gRPC message's prefix: a one-byte compression flag, and a four-byte length.
 const PREFIX_BYTES: usize = 5;
-/// So large that no response waits for the flow-control window.
+/// The HTTP/2 flow-control window. It is large enough that no response ever waits for it.
 const WINDOW_BYTES: u32 = 1 << 30;
-/// Requests that are ready together are written together, up to this size, as grpc-go does it. h2
-/// alone makes a system call for each message of 256 bytes or more.
+/// The size of the write buffer. Requests that are ready at the same time are written with one
+/// system call, as in grpc-go. Without the buffer, h2 makes a system call for each message of 256
+/// bytes or more.
 const WRITE_BYTES: usize = 32 << 10;
 
-/// The called method.
+/// A gRPC method that the load generator calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rpc {
     Put,
@@ -39,7 +41,8 @@ pub(crate) enum Rpc {
 }
 
 impl Rpc {
-    /// In the order of their definition, so that each stands at its own number.
+    /// All methods in the order of their definition, so that `rpc as usize` is an index into this
+    /// array.
     const ALL: [Rpc; 9] = [
         Rpc::Put,
         Rpc::Range,
@@ -67,10 +70,10 @@ impl Rpc {
     }
 }
 
-/// Why a call has no response.
+/// The reason why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CallError {
-    /// The server returned an error.
+    /// The server returned an error status, or reset the call's stream.
     Refused(String),
     /// The connection cannot be used any more.
     Broken(String),
@@ -94,9 +97,9 @@ impl From<h2::Error> for CallError {
     }
 }
 
-/// A connection to one endpoint.
+/// An HTTP/2 connection to one endpoint.
 pub(crate) struct Connection {
-    /// For each method, the part of a call that is always the same.
+    /// The prebuilt URI and headers of each method's requests, indexed by `Rpc`.
     heads: [Request<()>; Rpc::ALL.len()],
     requests: SendRequest<Bytes>,
     driver: AbortHandle,
@@ -127,18 +130,19 @@ impl Connection {
             .handshake(BufWriter::with_capacity(WRITE_BYTES, stream))
             .await
             .map_err(|error| failed(&error))?;
-        // Each call notices by itself when the connection breaks.
+        // The result can be ignored: each call gets its own error if the connection breaks.
         let driver = tokio::spawn(async move { drop(connection.await) }).abort_handle();
         Ok(Connection { heads, requests, driver })
     }
 
-    /// Begins a call, whose requests and answer follow.
+    /// Sends the headers of a call. Returns the future of the response, and the stream for the
+    /// request messages.
     async fn begin(&self, rpc: Rpc) -> Result<(ResponseFuture, SendStream<Bytes>), CallError> {
         let mut requests = self.requests.clone().ready().await?;
         Ok(requests.send_request(self.heads[rpc as usize].clone(), false)?)
     }
 
-    /// Begins a call whose requests and responses are streams.
+    /// Starts a bidirectional streaming call.
     pub(crate) async fn open_stream(&self, rpc: Rpc) -> Result<ResponseStream, CallError> {
         let (response, requests) = self.begin(rpc).await?;
         Ok(ResponseStream {
@@ -148,7 +152,7 @@ impl Connection {
         })
     }
 
-    /// Sends a frame made by [`frame`] and returns the message of the response.
+    /// Makes a unary call with a frame made by [`frame`], and returns the encoded response message.
     pub(crate) async fn call(&self, rpc: Rpc, frame: Bytes) -> Result<Bytes, CallError> {
         let mut message = Bytes::new();
         self.exchange(rpc, frame, |chunk| message = join(mem::take(&mut message), chunk)).await?;
@@ -156,8 +160,8 @@ impl Connection {
         Ok(message)
     }
 
-    /// Sends a frame made by [`frame`] and looks at the response without keeping it, so that large
-    /// ones cost little.
+    /// Makes a unary call with a frame made by [`frame`], but keeps only the first chunk and the
+    /// size of the response. This makes large responses cheap.
     pub(crate) async fn skim(&self, rpc: Rpc, frame: Bytes) -> Result<Skimmed, CallError> {
         let mut skimmed = Skimmed { start: Bytes::new(), bytes: 0 };
         self.exchange(rpc, frame, |chunk| {
@@ -187,7 +191,7 @@ impl Connection {
             body.flow_control().release_capacity(chunk.len())?;
             on_chunk(chunk);
         }
-        // An error may be in the headers alone.
+        // An error response may have no trailers, and carry its status in the headers.
         match body.trailers().await? {
             Some(trailers) => check_status(&trailers),
             None => check_status(&head.headers),
@@ -195,15 +199,16 @@ impl Connection {
     }
 }
 
-/// What is known of a response that was not kept.
+/// The summary of a response whose body was discarded: its first chunk, and its size in bytes.
 #[derive(Clone, Debug)]
 pub(crate) struct Skimmed {
-    /// The first chunk of the message: all of it, unless it is large.
+    /// The first chunk of the response message. It is the whole message, unless the message is
+    /// large.
     pub(crate) start: Bytes,
     pub(crate) bytes: usize,
 }
 
-/// The requests of a stream.
+/// The sending half of a streaming call.
 pub(crate) struct Requests(SendStream<Bytes>);
 
 impl Requests {
@@ -213,22 +218,25 @@ impl Requests {
     }
 }
 
-/// The responses of a stream, and its requests. The call ends when it is dropped.
+/// A bidirectional streaming call: its responses, and the sender of its requests. Dropping it ends
+/// the call.
 pub(crate) struct ResponseStream {
     pub(crate) requests: Requests,
     source: Source,
-    /// What has arrived and was not returned.
+    /// The bytes that have been received but not yet returned as a message.
     buffer: Bytes,
 }
 
 enum Source {
-    /// Some servers send the headers of their response with the first message.
+    /// The response headers have not been received yet. Some servers send them only with the first
+    /// message.
     Awaited(ResponseFuture),
     Body(RecvStream),
 }
 
 impl ResponseStream {
-    /// The next message. `None`: the server has ended the stream without an error.
+    /// Returns the next response message, or `None` if the server has ended the stream without an
+    /// error.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, CallError> {
         loop {
             if let Some(message) = split_message(&mut self.buffer) {
@@ -258,7 +266,8 @@ impl ResponseStream {
     }
 }
 
-/// The first message, once it is complete.
+/// Removes the first message from `buffer`, and returns it without its prefix. Returns `None` if
+/// the message is incomplete.
 fn split_message(buffer: &mut Bytes) -> Option<Bytes> {
     let (_, length) = buffer.first_chunk::<PREFIX_BYTES>()?.split_first()?;
     let length = u32::from_be_bytes(length.try_into().ok()?) as usize;
@@ -269,7 +278,8 @@ fn split_message(buffer: &mut Bytes) -> Option<Bytes> {
     Some(buffer.split_to(length))
 }
 
-/// The method and the headers of the calls to `host:port`.
+/// Builds the URI and headers of each method's requests to `authority` (`host:port`), indexed by
+/// `Rpc`.
 fn heads(authority: &str) -> Result<[Request<()>; Rpc::ALL.len()], http::Error> {
     let authority = Authority::try_from(authority)?;
     let head = |rpc: Rpc| {
@@ -282,7 +292,7 @@ fn heads(authority: &str) -> Result<[Request<()>; Rpc::ALL.len()], http::Error> 
     Ok(Rpc::ALL.map(head))
 }
 
-/// The body of a call: the message after its prefix.
+/// Encodes a message as a gRPC frame: the five-byte prefix, followed by the message.
 pub(crate) fn frame(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
     let mut frame = BytesMut::with_capacity(PREFIX_BYTES + length);
@@ -292,7 +302,8 @@ pub(crate) fn frame(message: &impl Message) -> Bytes {
     frame.freeze()
 }
 
-/// Nearly always a response arrives in one chunk, which is not copied.
+/// Appends `tail` to `head`. Copies nothing if `head` is empty, which is the common case, since
+/// most responses arrive in one chunk.
 fn join(head: Bytes, tail: Bytes) -> Bytes {
     if head.is_empty() {
         return tail;
@@ -302,8 +313,7 @@ fn join(head: Bytes, tail: Bytes) -> Bytes {
     joined.freeze()
 }
 
-/// The text of a `grpc-message`, in which special characters are written as `%` and two digits; an
-/// invalid escape is kept as it is.
+/// Decodes the percent-encoding of a `grpc-message` header. An invalid escape is kept unchanged.
 fn percent_decoded(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

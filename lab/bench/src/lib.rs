@@ -1,16 +1,17 @@
-//! The load generator: `tenure bench put`, `get`, `range`, `mixed`, `txn`, `watch`, `lease`,
-//! `lock`; and `failover`, which starts whole clusters and compares them.
+//! The load generator behind `tenure bench`. It has the loads `put`, `get`, `range`, `mixed`,
+//! `txn`, `watch`, `lease` and `lock`, and the command `failover`, which starts whole clusters and
+//! compares them.
 //!
-//! It uses the etcd v3 API, so it can measure any server of that API, in one of two ways
-//! (`pace.rs`). In a closed loop each client sends its next request when the previous one was
-//! answered: the rate is the servers' maximum throughput, and the latency belongs to that rate. In
-//! an open loop the rate is given, and the latency counts from the moment when a request was due.
+//! The generator uses only the etcd v3 API, so it can measure any server of that API. It has two
+//! modes (`pace.rs`). In a closed loop, each client sends its next request as soon as it has the
+//! previous response, which measures the maximum throughput and the latency at that throughput. In
+//! an open loop the rate is fixed, and the latency counts from the moment when a request was due.
 //!
-//! It shares the machine with the servers, so it has to be cheap: one thread, HTTP/2 without the
-//! layers of a gRPC library, requests encoded directly into the frame. Its own CPU time is measured
-//! and shown.
+//! The generator shares the machine with the servers, so it must use little CPU time. It runs on
+//! one thread, uses HTTP/2 without a gRPC library, and encodes requests directly into their frames.
+//! It measures and reports its own CPU time.
 //!
-//! Not supported: TLS, users.
+//! TLS and authentication are not supported.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -73,7 +74,7 @@ pub enum BenchCommand {
     Failover(FailoverArguments),
 }
 
-/// Runs the command on its own runtime: one thread, whatever the machine has.
+/// Runs a `bench` command on its own single-threaded runtime, and returns the process's exit code.
 pub fn main(command: BenchCommand) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -130,7 +131,8 @@ async fn run(command: BenchCommand) -> Result<(), String> {
     }
 }
 
-/// A load of requests, or the same at several rates.
+/// Runs a load of unary requests and prints the result, first filling the key space if `fill` is
+/// set. With `--svg`, runs the load at several rates.
 async fn requests(
     operation: Operation,
     fill: bool,

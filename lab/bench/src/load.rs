@@ -1,5 +1,4 @@
-//! Requests of one kind, or a mixture, on many connections: all loads but those with streams and
-//! locks.
+//! The loads of unary key-value requests: `bench put`, `get`, `range`, `mixed` and `txn`.
 
 use std::rc::Rc;
 use std::time::Instant;
@@ -13,10 +12,10 @@ use super::tally::{Measurement, Tally};
 use super::target::Target;
 use super::workload::{Distribution, Keys, Operation, Requests, Sizes, Values, scattered};
 
-/// How many requests are in flight while the key space is filled.
+/// The number of requests in flight while the key space is filled.
 const FILL_CLIENTS: usize = 256;
 
-/// The parameters of a load.
+/// The parameters of a load of unary key-value requests.
 #[derive(Clone, Debug)]
 pub(crate) struct Load {
     pub(crate) operation: Operation,
@@ -25,11 +24,11 @@ pub(crate) struct Load {
     pub(crate) value_bytes: Sizes,
     pub(crate) key_space: u32,
     pub(crate) distribution: Distribution,
-    /// The requests of all clients in a second; `None`: as many as they can.
+    /// The total rate of all clients, in requests per second. `None` means a closed loop.
     pub(crate) rate: Option<u32>,
 }
 
-/// Runs the load.
+/// Runs the load, and returns its measurement.
 pub(crate) async fn run(load: &Load) -> Result<Reported, String> {
     let connections = load.target.connect().await?;
     let tally = Rc::new(Tally::new());
@@ -64,7 +63,8 @@ pub(crate) async fn run(load: &Load) -> Result<Reported, String> {
     })
 }
 
-/// One client: sends a request when it is its turn, and waits for the response.
+/// Runs one client until the load ends or a connection breaks. The client sends a request whenever
+/// `pace` gives it a turn, and waits for the response.
 async fn client(
     connections: Vec<Rc<Connection>>,
     mut requests: Requests,
@@ -89,8 +89,8 @@ async fn client(
     }
 }
 
-/// Puts every key of the key space once, far from the previous one each time, and begins again
-/// until there were so many puts. `None`: once.
+/// Fills the key space by putting its keys in a scattered order. `puts` is the total number of
+/// puts, which wrap around the key space; `None` puts every key once.
 pub(crate) async fn fill(load: &Load, puts: Option<u64>) -> Result<Measurement, String> {
     let connections = load.target.connect().await?;
     let tally = Rc::new(Tally::new());

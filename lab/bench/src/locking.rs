@@ -13,15 +13,15 @@ use super::report::Reported;
 use super::tally::Tally;
 use super::target::Target;
 
-/// The parameters of the load.
+/// The parameters of `bench lock`.
 #[derive(Clone, Debug)]
 pub(crate) struct Locking {
     pub(crate) target: Target,
-    /// How many clients want the lock. Each has a lease of its own.
+    /// The number of clients that contend for the lock. Each has its own lease.
     pub(crate) clients: usize,
 }
 
-/// Runs the load.
+/// Runs the load, and returns the measurement of the lock acquisitions.
 pub(crate) async fn run(load: &Locking) -> Result<Reported, String> {
     let connections = load.target.connect().await?;
     let tally = Rc::new(Tally::new());
@@ -43,7 +43,7 @@ pub(crate) async fn run(load: &Locking) -> Result<Reported, String> {
     Ok(Reported { what: "lock", parameters, target: load.target.clone(), measurement })
 }
 
-/// Takes the lock and releases it at once, again and again.
+/// Repeatedly acquires the lock and releases it at once, until the load ends.
 async fn contend(
     connection: &Connection,
     lease: i64,

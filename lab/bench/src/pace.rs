@@ -1,11 +1,11 @@
-//! When a client sends its next request: in a closed loop as soon as the previous one was answered,
-//! in an open loop when the next one is due.
+//! Decides when a client sends its next request: in a closed loop as soon as it has the previous
+//! response, and in an open loop when the next request is due.
 //!
-//! In an open loop requests fall due at a fixed rate, whatever the servers do. The next free client
-//! takes the first one that is due. If all clients are waiting for responses it is sent later, but
-//! its latency counts from the moment when it was due: when the servers pause for a second, all
-//! requests of that second are late, not only one a client. (Leaving the others out is known as
-//! coordinated omission.)
+//! In an open loop, requests become due at a fixed rate, regardless of the servers' speed. The next
+//! idle client takes the oldest due request. If all clients are waiting for responses, the request
+//! is sent late, but its latency still counts from the moment when it was due. So if the servers
+//! pause for a second, all requests of that second are measured as late, not just one per client.
+//! (Leaving them out is known as coordinated omission.)
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -17,29 +17,30 @@ use tokio::task::AbortHandle;
 
 use super::timer::Timer;
 
-/// Requests fall due at multiples of this. It bounds how often the generator wakes up.
+/// The resolution of the schedule: requests become due at multiples of this. It bounds how often
+/// the generator wakes up.
 const TICK: Duration = Duration::from_micros(100);
 const TICKS_PER_SECOND: u64 = 10_000;
 
-/// The turns of all clients of a load.
+/// The pacer that all clients of a load share. It tells each client when to send its next request.
 pub(crate) struct Pace {
     is_over: Cell<bool>,
-    /// `None` in a closed loop.
+    /// The schedule of an open loop, or `None` in a closed loop.
     schedule: Option<Schedule>,
 }
 
 struct Schedule {
     arrivals: Arrivals,
-    /// A permit for each request that is due and was not taken by a client. At the end, enough for
-    /// all clients.
+    /// One permit for each request that is due and has not been taken by a client. When the load
+    /// ends, enough permits are added to wake all clients.
     due: Rc<Semaphore>,
-    /// How many requests were due so far.
+    /// The number of requests that have become due so far.
     announced: Rc<Cell<u64>>,
-    /// How many of them were taken by clients.
+    /// The number of due requests that clients have taken so far.
     taken: Cell<u64>,
-    /// How long after they were due the requests were taken.
+    /// The delays between a request becoming due and a client taking it, in microseconds.
     late_us: RefCell<Histogram<u64>>,
-    /// Announces what is due.
+    /// The task that runs `announce`, which adds the permits.
     task: AbortHandle,
 }
 
@@ -50,14 +51,15 @@ impl Drop for Schedule {
 }
 
 impl Pace {
-    /// Starts an open loop with this rate, of all clients together; `None`: a closed loop.
+    /// Starts an open loop with a total rate of `per_second` requests per second, or a closed loop
+    /// if it is `None`.
     pub(crate) fn start(per_second: Option<u32>) -> Result<Pace, String> {
         let schedule = per_second.map(Schedule::start).transpose()?;
         Ok(Pace { is_over: Cell::new(false), schedule })
     }
 
-    /// Resolves when the client has to send a request, and says from when on its latency counts.
-    /// `None`: the load is over.
+    /// Waits until the calling client must send a request. Returns the instant from which the
+    /// request's latency counts, or `None` if the load is over.
     pub(crate) async fn turn(&self) -> Option<Instant> {
         match &self.schedule {
             Some(schedule) => schedule.turn(&self.is_over).await,
@@ -65,15 +67,15 @@ impl Pace {
         }
     }
 
-    /// Begins to count how late the requests are taken.
+    /// Resets the histogram of send delays, at the start of the measurement window.
     pub(crate) fn count(&self) {
         if let Some(schedule) = &self.schedule {
             schedule.late_us.borrow_mut().reset();
         }
     }
 
-    /// Ends the load: nothing more falls due. What is due already is still handed out, since it
-    /// must not drop out of the latencies.
+    /// Ends the load, so that no further request becomes due. Requests that are already due are
+    /// still handed out, so that their latencies are measured.
     pub(crate) fn end(&self) {
         self.is_over.set(true);
         if let Some(schedule) = &self.schedule {
@@ -81,7 +83,7 @@ impl Pace {
         }
     }
 
-    /// When those requests were due that no client has taken yet.
+    /// Returns the due times of the requests that no client has taken yet.
     pub(crate) fn unsent(&self) -> Vec<Instant> {
         let schedule = self.schedule.as_ref();
         schedule.map_or_else(Vec::new, |schedule| {
@@ -91,7 +93,8 @@ impl Pace {
         })
     }
 
-    /// How late the requests were taken; `None` in a closed loop.
+    /// The histogram of the delays between a request becoming due and a client taking it, in
+    /// microseconds. `None` in a closed loop.
     pub(crate) fn late_us(&self) -> Option<Histogram<u64>> {
         self.schedule.as_ref().map(|schedule| schedule.late_us.borrow().clone())
     }
@@ -124,21 +127,23 @@ impl Schedule {
 
     fn end(&self) {
         self.task.abort();
-        // Even if this process had no processor to announce it.
+        // Count all requests that are due by now, even if the task got no CPU time to announce
+        // them.
         self.announced.set(self.arrivals.until(Instant::now()));
-        // All clients come, and learn that it is over when nothing is due any more.
+        // Wake all clients. Each finds that the load is over once no due request is left.
         self.due.add_permits(Semaphore::MAX_PERMITS / 2);
     }
 }
 
-/// Hands out a permit for each request when it is due.
+/// Adds one permit to `due` for each request as it becomes due, and counts the requests in
+/// `announced`.
 async fn announce(
     arrivals: Arrivals,
     mut timer: Timer,
     due: Rc<Semaphore>,
     announced: Rc<Cell<u64>>,
 ) {
-    // A timer that worked once goes on working.
+    // An error needs no handling: a timer that was created successfully is not expected to fail.
     while timer.at(arrivals.at(announced.get())).await.is_ok() {
         let now_due = arrivals.until(Instant::now());
         due.add_permits((now_due - announced.get()) as usize);
@@ -146,7 +151,7 @@ async fn announce(
     }
 }
 
-/// When requests are due.
+/// The due times of the requests of an open loop, at a constant rate.
 #[derive(Clone, Copy, Debug)]
 struct Arrivals {
     began: Instant,
@@ -154,13 +159,13 @@ struct Arrivals {
 }
 
 impl Arrivals {
-    /// When a request is due; the first has number 0.
+    /// Returns the time at which the request with the given number is due. Numbers start at 0.
     fn at(self, number: u64) -> Instant {
         let ticks = (number * TICKS_PER_SECOND).div_ceil(self.per_second);
         self.began + Duration::from_micros(ticks * TICK.as_micros() as u64)
     }
 
-    /// How many were due until then.
+    /// Returns the number of requests that are due at or before `moment`.
     fn until(self, moment: Instant) -> u64 {
         let elapsed = moment.saturating_duration_since(self.began);
         let ticks = (elapsed.as_micros() / TICK.as_micros()) as u64;
@@ -200,7 +205,8 @@ mod tests {
         let load = async {
             let pace = Pace::start(Some(1000)).expect("the system has timers");
             let first = pace.turn().await.expect("the load goes on");
-            // The whole thread is held up, as by a server that answers no client.
+            // Block the whole thread, so that no client takes a request, as if the server had
+            // stalled.
             while first.elapsed() < Duration::from_millis(50) {
                 std::hint::spin_loop();
             }

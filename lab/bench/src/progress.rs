@@ -1,14 +1,15 @@
-//! A line on the terminal that says how far a load is. Without a terminal there is none.
+//! A progress bar for a running load. It is shown only if stderr is a terminal.
 
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use super::tally::Tally;
 
-/// How often the line changes.
+/// The interval between updates of the progress bar.
 const STEP: Duration = Duration::from_millis(250);
 
-/// Waits, and shows meanwhile what is done.
+/// Waits for `duration`, and meanwhile shows a progress bar with the label `what` and the
+/// throughput so far.
 pub(crate) async fn wait(what: &str, duration: Duration, tally: &Tally) {
     let began = Instant::now();
     let before = tally.done();
@@ -34,7 +35,7 @@ fn line(what: &str, elapsed: Duration, duration: Duration, done: u64) -> String 
     )
 }
 
-/// Replaces the line, which is not worth an error.
+/// Overwrites the progress line on the terminal. Write errors are ignored.
 fn show(line: &str) {
     let mut stderr = std::io::stderr();
     if stderr.is_terminal() {

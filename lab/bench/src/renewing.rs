@@ -1,4 +1,4 @@
-//! Leases that are kept alive: `bench lease`.
+//! Clients that send keep-alives for their leases: `bench lease`.
 
 use std::rc::Rc;
 
@@ -12,17 +12,17 @@ use super::report::Reported;
 use super::tally::Tally;
 use super::target::Target;
 
-/// The parameters of the load.
+/// The parameters of `bench lease`.
 #[derive(Clone, Debug)]
 pub(crate) struct Renewing {
     pub(crate) target: Target,
-    /// How many clients, each with a lease and a stream of its own.
+    /// The number of clients. Each has its own lease and its own keep-alive stream.
     pub(crate) clients: usize,
-    /// The renewals of all clients in a second; `None`: as many as they can.
+    /// The total rate of all clients, in keep-alives per second. `None` means a closed loop.
     pub(crate) rate: Option<u32>,
 }
 
-/// Runs the load.
+/// Runs the load, and returns the measurement of the keep-alives.
 pub(crate) async fn run(load: &Renewing) -> Result<Reported, String> {
     let connections = load.target.connect().await?;
     let tally = Rc::new(Tally::new());
@@ -48,7 +48,7 @@ pub(crate) async fn run(load: &Renewing) -> Result<Reported, String> {
     Ok(Reported { what: "keep-alive", parameters, target: load.target.clone(), measurement })
 }
 
-/// A lease that outlasts the load by a minute.
+/// Grants a lease whose TTL exceeds the load's duration by a minute, and returns its id.
 pub(crate) async fn grant(connection: &Connection, target: &Target) -> Result<i64, String> {
     let ttl = (target.warm_up + target.duration).as_secs() as i64 + 60;
     let request = pb::LeaseGrantRequest { ttl, id: 0 };

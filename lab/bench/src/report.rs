@@ -1,4 +1,4 @@
-//! A result, as text or JSON.
+//! Formats the result of a load as text or JSON.
 
 use std::fmt::Write;
 
@@ -12,18 +12,18 @@ use super::target::Target;
 const QUANTILES: [(&str, f64); 5] =
     [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999), ("p99.99", 0.9999)];
 
-/// What was measured, and the result.
+/// The result of a load, together with the load's description.
 #[derive(Clone, Debug)]
 pub(crate) struct Reported {
-    /// What was counted: `put`, say.
+    /// The name of the measured operation, such as `put`.
     pub(crate) what: &'static str,
-    /// What describes the load, by name.
+    /// The parameters of the load, as pairs of name and value.
     pub(crate) parameters: Vec<(&'static str, String)>,
     pub(crate) target: Target,
     pub(crate) measurement: Measurement,
 }
 
-/// As text.
+/// Formats a result as text.
 pub(crate) fn text(reported: &Reported) -> String {
     let Reported { what, parameters, target, measurement } = reported;
     let mut out = format!("{what}: ");
@@ -92,7 +92,7 @@ fn latencies_json(histogram: &Histogram<u64>) -> Value {
     json
 }
 
-/// As JSON. Durations in microseconds.
+/// Formats a result as JSON. Latencies and CPU times are in microseconds.
 pub(crate) fn json(reported: &Reported) -> Value {
     let Reported { what, parameters, target, measurement } = reported;
     let servers = measurement.servers;

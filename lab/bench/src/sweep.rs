@@ -1,4 +1,4 @@
-//! A load at one rate after the other, and a picture of the latencies: `--svg`.
+//! `--svg`: runs a load at a series of rates, and plots the latency against the rate.
 
 use std::fs;
 use std::path::Path;
@@ -7,16 +7,17 @@ use super::chart::{Chart, Line};
 use super::load::{self, Load};
 use super::report::Reported;
 
-/// The rates, in hundredths of what a closed loop reaches. Latencies change most near the end.
+/// The default rates, in percent of the closed-loop throughput. They are denser near saturation,
+/// where latencies change most.
 const SHARES: [u64; 9] = [10, 25, 40, 55, 70, 80, 90, 100, 110];
 /// The percentiles that are drawn.
 const QUANTILES: [(&str, f64); 4] =
     [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999), ("p99.99", 0.9999)];
 
-/// Runs the load at each rate, and draws the latencies into the file. Without rates, they follow
-/// from a closed loop, whose result is the first.
+/// Runs the load at each rate, writes a chart of the latencies to `path`, and returns all results.
+/// If `rates` is empty, the rates are derived from a closed-loop run, whose result comes first.
 pub(crate) async fn run(load: &Load, rates: &[u32], path: &Path) -> Result<Vec<Reported>, String> {
-    // Fail now, and not after minutes.
+    // If the file cannot be written, fail now rather than after minutes of measuring.
     fs::write(path, "").map_err(|error| format!("cannot write to {}: {error}", path.display()))?;
     let mut results = Vec::new();
     let mut rates = rates.to_vec();

@@ -1,8 +1,8 @@
-//! What the clients of a load record, and what it amounts to.
+//! Collects the latencies, responses and errors of a load's clients, and summarizes them.
 //!
-//! A latency counts if its request was due in the measured time, even if the response came later:
-//! what is slow must not drop out. The throughput is the number of responses that came in that
-//! time.
+//! A latency counts if its request was due within the measurement window, even if the response
+//! arrived later, so that slow requests are not omitted. The throughput counts the responses that
+//! arrived within the window.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -12,44 +12,47 @@ use hdrhistogram::Histogram;
 
 use super::usage::Usage;
 
-/// The results of the measured time.
+/// The results of one measurement window.
 #[derive(Clone, Debug)]
 pub(crate) struct Measurement {
     pub(crate) window: Duration,
-    /// How many responses came in the window.
+    /// The number of successful responses that arrived in the window.
     pub(crate) done: u64,
-    /// The latencies of the requests that were due in the window.
+    /// The latencies of the requests that were due in the window, in microseconds.
     pub(crate) latency_us: Histogram<u64>,
-    /// How late requests were sent, in an open loop. Their latency includes it.
+    /// The delays between a request becoming due and being sent, in microseconds; `None` in a
+    /// closed loop. The latencies include these delays.
     pub(crate) late_us: Option<Histogram<u64>>,
-    /// The times from sending to a refusal, of the requests that were sent in the window.
+    /// The latencies of the rejected requests that were sent in the window, in microseconds from
+    /// sending to the error response.
     pub(crate) refusal_us: Histogram<u64>,
-    /// How often each error occurred, including the warm-up.
+    /// The number of occurrences of each error message, including those during the warm-up.
     pub(crate) errors: BTreeMap<String, u64>,
-    /// What the servers used in the window, and their memory at its end; `None` if their process
-    /// ids were not given.
+    /// The servers' CPU time and disk writes in the window, and their memory use at its end. `None`
+    /// if their process ids were not given.
     pub(crate) servers: Option<Usage>,
     pub(crate) own_cpu_us: u64,
 }
 
 impl Measurement {
-    /// How many were done in a second.
+    /// The number of successful operations per second.
     pub(crate) fn throughput(&self) -> f64 {
         self.done as f64 / self.window.as_secs_f64()
     }
 
-    /// A total divided by how many were done.
+    /// Divides `total` by the number of successful operations.
     pub(crate) fn per_operation(&self, total: u64) -> f64 {
         total as f64 / (self.done.max(1)) as f64
     }
 
-    /// How many processors a total kept busy.
+    /// Converts a CPU time, in microseconds, to the average number of busy cores during the window.
     pub(crate) fn cores(&self, total_us: u64) -> f64 {
         total_us as f64 / 1e6 / self.window.as_secs_f64()
     }
 }
 
-/// The records of all clients. There is one thread, so there is no contention.
+/// The counters and histograms that all clients of a load record into. The clients run on one
+/// thread, so no locks are needed.
 pub(crate) struct Tally {
     opened: Cell<Option<Instant>>,
     closed: Cell<Option<Instant>>,
@@ -71,12 +74,13 @@ impl Tally {
         }
     }
 
-    /// The measured time begins.
+    /// Starts the measurement window.
     pub(crate) fn open(&self, now: Instant) {
         self.opened.set(Some(now));
     }
 
-    /// The measured time ends. Responses to its requests may still come.
+    /// Ends the measurement window. The latencies of its requests are still recorded when their
+    /// responses arrive later.
     pub(crate) fn close(&self, now: Instant) {
         self.closed.set(Some(now));
     }
@@ -86,7 +90,7 @@ impl Tally {
             && self.closed.get().is_none_or(|closed| moment < closed)
     }
 
-    /// A request that was due at this moment has just been answered.
+    /// Records a successful response, which has just arrived, to a request that was due at `due`.
     pub(crate) fn on_done(&self, due: Instant) {
         self.on_done_at(due, Instant::now());
     }
@@ -99,8 +103,8 @@ impl Tally {
         self.record(&self.latency_us, due, now);
     }
 
-    /// A request that was due at this moment was never sent. It would have taken this long at
-    /// least.
+    /// Records a request that was due at `due` but was never sent. The time until `now` is recorded
+    /// as a lower bound of its latency.
     pub(crate) fn on_unsent(&self, due: Instant, now: Instant) {
         self.record(&self.latency_us, due, now);
     }
@@ -108,12 +112,12 @@ impl Tally {
     fn record(&self, times_us: &RefCell<Histogram<u64>>, due: Instant, now: Instant) {
         if self.is_measured(due) {
             let latency_us = now.saturating_duration_since(due).as_micros() as u64;
-            // It grows as needed, so that there is a bucket for every value.
+            // The histogram resizes automatically, so recording cannot fail.
             times_us.borrow_mut().record(latency_us).expect("the histogram grows");
         }
     }
 
-    /// A request that was sent at this moment has just been refused.
+    /// Records an error response, which has just arrived, to a request that was sent at `sent`.
     pub(crate) fn on_refused(&self, sent: Instant, error: String) {
         self.record(&self.refusal_us, sent, Instant::now());
         self.on_error(error);
@@ -123,12 +127,13 @@ impl Tally {
         *self.errors.borrow_mut().entry(error).or_default() += 1;
     }
 
-    /// How many were done so far, for a person who waits.
+    /// The number of successful responses in the window so far, for the progress bar.
     pub(crate) fn done(&self) -> u64 {
         self.done.get()
     }
 
-    /// The results, once the window is closed and its last responses have come.
+    /// Returns the results. Call this after the window has closed and its last responses have
+    /// arrived.
     pub(crate) fn measurement(
         &self,
         late_us: Option<Histogram<u64>>,
@@ -154,7 +159,7 @@ impl Tally {
 mod tests {
     use super::*;
 
-    /// A window from second 10 to second 20.
+    /// A test clock that converts seconds since its start to instants.
     struct Clock(Instant);
 
     impl Clock {
@@ -172,7 +177,7 @@ mod tests {
         tally.on_done_at(clock.at(8), clock.at(11));
         tally.on_done_at(clock.at(11), clock.at(12));
         tally.close(clock.at(20));
-        // The servers stood still at the end: this is what must not be left out.
+        // The servers stalled at the end of the window. These latencies must not be omitted.
         tally.on_done_at(clock.at(13), clock.at(25));
         tally.on_done_at(clock.at(20), clock.at(26));
         tally.on_unsent(clock.at(14), clock.at(30));

@@ -1,4 +1,4 @@
-//! The servers that a load runs against, and the time in which it counts.
+//! The servers that a load runs against, and the timing of its warm-up and measurement window.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -11,10 +11,10 @@ use super::progress;
 use super::tally::{Measurement, Tally};
 use super::usage::{self, Usage};
 
-/// How long the last requests may take after the window has ended.
+/// The maximum wait for the requests in flight after the measurement window has ended.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The servers, and for how long they are measured.
+/// The servers that a load runs against, and the durations of its warm-up and measurement.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) endpoints: Vec<String>,
@@ -26,7 +26,7 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// The connections, to each endpoint in turn.
+    /// Opens the configured number of connections, distributed round-robin over the endpoints.
     pub(crate) async fn connect(&self) -> Result<Vec<Rc<Connection>>, String> {
         let mut connections = Vec::new();
         for endpoint in self.endpoints.iter().cycle().take(self.connections) {
@@ -35,8 +35,9 @@ impl Target {
         Ok(connections)
     }
 
-    /// Lets the clients run, and returns what each of the tallies says about the window. The
-    /// clients must end soon after the pace has.
+    /// Lets the running clients go through the warm-up and the measurement window, and returns one
+    /// measurement per tally. The clients must finish within `DRAIN_TIMEOUT` after this function
+    /// has ended `pace`.
     pub(crate) async fn measure<const N: usize>(
         &self,
         pace: &Pace,
@@ -65,7 +66,8 @@ impl Target {
         Ok(tallies.map(|tally| tally.measurement(pace.late_us(), servers, own_cpu_us)))
     }
 
-    /// Measures clients that end by themselves, from now until the last of them has ended.
+    /// Measures clients that finish by themselves, without a warm-up. The window lasts until the
+    /// last client has finished.
     pub(crate) async fn measure_all(
         &self,
         tally: &Tally,
@@ -78,7 +80,7 @@ impl Target {
     }
 }
 
-/// The measured time, and what had been used when it began.
+/// An open measurement window, with the resource usage at its start.
 struct Window {
     servers: Usage,
     own_cpu_us: u64,
@@ -94,7 +96,8 @@ impl Window {
         Ok(window)
     }
 
-    /// What the servers and this process have used in the window.
+    /// Closes the window. Returns the servers' resource usage during the window, if their process
+    /// ids are known, and this process's CPU time in microseconds.
     fn close(self, pids: &[u32], tallies: &[&Tally]) -> Result<(Option<Usage>, u64), String> {
         let now = Instant::now();
         for tally in tallies {

@@ -1,10 +1,10 @@
-//! A timer that fires within some ten microseconds. tokio's has steps of a millisecond, which is
-//! longer than many requests take.
+//! A timer with a precision of tens of microseconds on Linux. tokio's timer has a resolution of one
+//! millisecond, which is longer than many requests take.
 
 use std::io;
 use std::time::Instant;
 
-/// Fires at any moment that it is given.
+/// A reusable one-shot timer. It uses a timerfd on Linux, and tokio's timer elsewhere.
 pub(crate) struct Timer {
     #[cfg(target_os = "linux")]
     inner: tokio::io::unix::AsyncFd<rustix::fd::OwnedFd>,
@@ -24,7 +24,7 @@ impl Timer {
         Ok(Timer { inner })
     }
 
-    /// Resolves at this moment, or at once if it has passed.
+    /// Waits until `moment`. Returns immediately if that has passed.
     pub(crate) async fn at(&mut self, moment: Instant) -> io::Result<()> {
         use rustix::time::{Itimerspec, TimerfdTimerFlags, Timespec, timerfd_settime};
         let rest = moment.saturating_duration_since(Instant::now());
@@ -35,7 +35,7 @@ impl Timer {
         let rest = Timespec { tv_sec: rest.as_secs() as i64, tv_nsec: rest.subsec_nanos().into() };
         let setting = Itimerspec { it_interval: never, it_value: rest };
         timerfd_settime(self.inner.get_ref(), TimerfdTimerFlags::empty(), &setting)?;
-        // Reading tells how often it has fired, and makes it ready for the next time.
+        // The read waits for the expiration, and resets the timer's readiness for the next use.
         let read = |timer: &rustix::fd::OwnedFd| Ok(rustix::io::read(timer, &mut [0_u8; 8])?);
         self.inner.async_io(tokio::io::Interest::READABLE, read).await.map(drop)
     }
@@ -47,7 +47,7 @@ impl Timer {
         Ok(Timer {})
     }
 
-    /// Resolves at this moment, or up to two milliseconds later.
+    /// Waits until `moment`, or up to two milliseconds longer.
     pub(crate) async fn at(&mut self, moment: Instant) -> io::Result<()> {
         tokio::time::sleep_until(moment.into()).await;
         Ok(())
@@ -69,7 +69,7 @@ mod tests {
             timer.at(moment).await.expect("it can be set");
             assert!(Instant::now() >= moment);
         }
-        // A moment that has passed is no reason to wait.
+        // An instant in the past must not block.
         timer.at(began).await.expect("it need not be set");
     }
 }

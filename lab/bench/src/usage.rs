@@ -1,25 +1,25 @@
-//! What processes use, according to `/proc/PID`: CPU time, which is user and system time of all
-//! threads (`stat`), memory (`status`), and what they have written to the disk (`io`).
+//! The resource usage of processes, read from `/proc/PID`: the user and system CPU time of all
+//! threads (`stat`), memory (`status`), and disk writes (`io`).
 
 use std::fs;
 
-/// What some processes use together.
+/// The total resource usage of a set of processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
-    /// CPU time, in microseconds. The kernel counts in ticks, of which there are a hundred a
-    /// second.
+    /// The CPU time, in microseconds. Its resolution is one clock tick of the kernel, usually 10
+    /// ms.
     pub(crate) cpu_us: u64,
-    /// Memory in use: `VmRSS`.
+    /// The resident memory (`VmRSS`), in bytes.
     pub(crate) memory_bytes: u64,
-    /// The sum of the most that each has had in use: `VmHWM`.
+    /// The sum of the processes' peak resident memory (`VmHWM`), in bytes.
     pub(crate) peak_memory_bytes: u64,
-    /// What was written to the disk; `None` if the system does not tell, as of processes of other
-    /// users.
+    /// The number of bytes written to disk, or `None` if it cannot be read, as for the processes of
+    /// other users.
     pub(crate) written_bytes: Option<u64>,
 }
 
 impl Usage {
-    /// What the processes have used so far.
+    /// Reads the total usage of the processes since they started.
     pub(crate) fn of(pids: &[u32]) -> Result<Usage, String> {
         let mut sum = Usage { written_bytes: Some(0), ..Usage::default() };
         for &pid in pids {
@@ -38,7 +38,8 @@ impl Usage {
         Ok(sum)
     }
 
-    /// What was used since an earlier time, and the memory of now.
+    /// Returns the CPU time and disk writes since the sample `before`, with the memory figures of
+    /// `self`.
     pub(crate) fn since(self, before: Usage) -> Usage {
         let written = self.written_bytes.zip(before.written_bytes);
         Usage {
@@ -65,14 +66,15 @@ fn cpu_us(pid: u32) -> Result<u64, String> {
     Ok(ticks * (1_000_000 / rustix::param::clock_ticks_per_second()))
 }
 
-/// The number in the line that begins with the name.
+/// Parses the number in the line of `text` that begins with `name`.
 fn number_after(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.trim().trim_end_matches(" kB").parse().ok()
 }
 
-/// `utime` and `stime`, the 14th and 15th field. The second field is the program's name in
-/// parentheses, which may contain any character.
+/// Returns the sum of `utime` and `stime`, the 14th and 15th field of `/proc/PID/stat`. Fields are
+/// counted from the last `)`, because the second field is the program's name in parentheses, which
+/// may contain any character.
 fn ticks(stat: &str) -> Option<u64> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_ascii_whitespace().skip(11);

@@ -1,7 +1,7 @@
-//! Watches, and puts whose events they get: `bench watch`.
+//! `bench watch`: puts keys that are watched, and measures the latency of the events.
 //!
-//! A value begins with the time at which its put was due, so that each event shows how long it
-//! took.
+//! Each value begins with the time at which its put was due, so the latency of an event can be
+//! computed from the event alone.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -21,38 +21,40 @@ use super::tally::Tally;
 use super::target::Target;
 use super::workload::key;
 
-/// Clients without a rate wait while more events than this are in flight, so that the latency is
-/// not that of a queue that only grows.
+/// The number of events in flight above which the clients of a closed loop pause. Without this
+/// limit, the measured latency would be that of an ever-growing queue.
 const MAX_IN_FLIGHT: i64 = 50_000;
-/// How long the events of the last puts may take.
+/// The maximum wait for the events of the last puts.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The parameters of the load.
+/// The parameters of `bench watch`.
 #[derive(Clone, Debug)]
 pub(crate) struct Watching {
     pub(crate) target: Target,
-    /// How many watches. Those of one connection share a stream, and each watches one key.
+    /// The number of watches. Each watches one key, and the watches of one connection share a
+    /// stream.
     pub(crate) watches: usize,
     pub(crate) key_space: u32,
     pub(crate) value_bytes: usize,
-    /// The clients that put.
+    /// The number of clients that send puts.
     pub(crate) clients: usize,
-    /// The puts of all clients in a second; `None`: as many as they can.
+    /// The total rate of all clients, in puts per second. `None` means a closed loop.
     pub(crate) rate: Option<u32>,
 }
 
-/// What the clients and the watches share.
+/// The state that the writing clients and the watch streams share.
 struct Shared {
     began: Instant,
     events: Tally,
     puts: Tally,
     pace: Pace,
-    /// The events of answered and unanswered puts that have not arrived.
+    /// The number of events that the puts sent so far should cause, and that have not arrived yet.
     in_flight: Cell<i64>,
     progress: Notify,
 }
 
-/// Runs the load: first the events, then the puts that caused them.
+/// Runs the load. Returns the measurement of the events, and then the measurement of the puts that
+/// caused them.
 pub(crate) async fn run(load: &Watching) -> Result<[Reported; 2], String> {
     let connections = load.target.connect().await?;
     let mut streams = Vec::new();
@@ -104,7 +106,7 @@ pub(crate) async fn run(load: &Watching) -> Result<[Reported; 2], String> {
     ])
 }
 
-/// Begins to watch the keys on one stream.
+/// Opens a watch stream with one watch for each key, and waits until all watches are created.
 async fn watch(
     connection: &Connection,
     keys: impl Iterator<Item = Bytes>,
@@ -134,7 +136,7 @@ async fn next_response(stream: &mut ResponseStream) -> Result<pb::WatchResponse,
         .map_err(|error| format!("cannot decode a watch response: {error}"))
 }
 
-/// Counts the events of one stream.
+/// Receives the events of one watch stream and records their latencies, until the stream fails.
 async fn receive(mut stream: ResponseStream, shared: Rc<Shared>) {
     loop {
         let response = match next_response(&mut stream).await {
@@ -156,7 +158,7 @@ async fn receive(mut stream: ResponseStream, shared: Rc<Shared>) {
     }
 }
 
-/// One client that puts.
+/// Runs one client that puts random keys, until the load ends or a put fails.
 async fn put(load: Watching, number: usize, connection: Rc<Connection>, shared: Rc<Shared>) {
     let mut random = Rng::with_seed(number as u64);
     loop {
@@ -173,13 +175,13 @@ async fn put(load: Watching, number: usize, connection: Rc<Connection>, shared: 
         shared.in_flight.set(shared.in_flight.get() + watches_of(chosen, &load));
         match connection.call(Rpc::Put, frame(&request)).await {
             Ok(_) => shared.puts.on_done(due),
-            // Its events may come or not.
+            // The outcome of the put is unknown, so its events may or may not arrive.
             Err(error) => return shared.puts.on_error(error.to_string()),
         }
     }
 }
 
-/// How many watches there are of a key.
+/// Returns the number of watches on the key with the given number.
 fn watches_of(key: u32, load: &Watching) -> i64 {
     let watches = load.watches as i64;
     let keys = i64::from(load.key_space);

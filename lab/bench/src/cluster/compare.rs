@@ -1,4 +1,5 @@
-//! Measures the systems alternately, A B B A, each time in a new directory.
+//! Runs the rounds of a comparison. The systems alternate in the order A B B A, and each run uses a
+//! new directory.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,18 +10,18 @@ use super::members::{Cluster, Origin, System};
 
 pub(crate) const GAP: &str = "longest time without a write, ms";
 
-/// What is measured.
+/// The parameters of a comparison.
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(crate) systems: Vec<System>,
     pub(crate) rounds: u32,
     pub(crate) base_port: u16,
     pub(crate) sync_delay: Duration,
-    /// How often each fault is applied to the leader.
+    /// The number of times that each fault is applied to the leader in one round.
     pub(crate) gaps: u32,
 }
 
-/// Runs the plan. Dropping the future kills the members.
+/// Runs the plan, and adds the measurements to `figures`. Dropping the future kills the members.
 pub(crate) async fn run(
     plan: &Plan,
     directory: &Path,
@@ -28,7 +29,7 @@ pub(crate) async fn run(
 ) -> Result<(), String> {
     for round in 0..plan.rounds {
         let mut order: Vec<usize> = (0..plan.systems.len()).collect();
-        // Neither is always the first.
+        // Alternate the order, so that no system always runs first.
         if round % 2 == 1 {
             order.reverse();
         }

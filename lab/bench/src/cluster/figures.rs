@@ -1,8 +1,8 @@
-//! The results of a comparison: figures of what was done, by system and round.
+//! The results of a comparison: the measured values, by scenario, system and round.
 
 use std::collections::BTreeMap;
 
-/// All results.
+/// All results of a comparison.
 #[derive(Debug, Default)]
 pub(crate) struct Figures {
     /// The systems' names.
@@ -10,23 +10,23 @@ pub(crate) struct Figures {
     pub(crate) rows: Vec<Row>,
 }
 
-/// One figure of one work.
+/// The measurements of one metric in one scenario.
 #[derive(Debug)]
 pub(crate) struct Row {
-    /// What was done: `puts, 64 clients`.
+    /// The name of the scenario, such as `SIGKILL to the leader`.
     pub(crate) work: String,
-    /// What was measured of it: `throughput, /s`.
+    /// The name and unit of the metric, such as `longest time without a write, ms`.
     pub(crate) figure: &'static str,
-    /// For each system and each round, what was measured.
+    /// The measured values, by system and then by round.
     values: Vec<BTreeMap<u32, Vec<f64>>>,
 }
 
-/// Ours divided by the others'.
+/// The ratio of Tenure's result to etcd's.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Ratio {
-    /// The median of the rounds.
+    /// The median of the ratios of all rounds.
     pub(crate) median: f64,
-    /// The smallest and the largest of any round.
+    /// The smallest and the largest ratio of any round.
     pub(crate) spread: (f64, f64),
 }
 
@@ -35,7 +35,7 @@ impl Figures {
         Figures { systems, rows: Vec::new() }
     }
 
-    /// Where the results of a system go in a round.
+    /// Returns a recorder for the results of one system in one round.
     pub(crate) fn book(&mut self, system: usize, round: u32) -> Book<'_> {
         Book { figures: self, system, round }
     }
@@ -51,7 +51,7 @@ impl Figures {
     }
 }
 
-/// Takes the results of one system in one round.
+/// A recorder for the results of one system in one round.
 pub(crate) struct Book<'a> {
     figures: &'a mut Figures,
     system: usize,
@@ -66,18 +66,19 @@ impl Book<'_> {
 }
 
 impl Row {
-    /// All that was measured of a system.
+    /// All measured values of a system, over all rounds.
     pub(crate) fn values(&self, system: usize) -> impl Iterator<Item = f64> {
         self.values[system].values().flatten().copied()
     }
 
-    /// The median of a system over all rounds.
+    /// The median of a system's values over all rounds.
     pub(crate) fn median(&self, system: usize) -> Option<f64> {
         median(self.values(system))
     }
 
-    /// The ratio of two systems. Each round is compared by itself, since the machine may have
-    /// become faster or slower in between.
+    /// Returns the ratio of the first system's values to the second's, or `None` unless there are
+    /// two systems with a comparable round. The ratio is computed for each round separately, since
+    /// the machine's speed may change between rounds.
     pub(crate) fn ratio(&self) -> Option<Ratio> {
         let [ours, theirs] = &self.values[..] else { return None };
         let ratios: Vec<f64> = ours
@@ -93,7 +94,8 @@ impl Row {
     }
 }
 
-/// The median; for an even number of values, the mean of the two in the middle.
+/// Returns the median, or `None` if there are no values. For an even number of values, it is the
+/// mean of the two middle ones.
 fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
     let mut values: Vec<f64> = values.collect();
     values.sort_by(f64::total_cmp);
@@ -122,7 +124,7 @@ mod tests {
             figures.book(0, round).add("puts", "throughput, /s", ours);
             figures.book(1, round).add("puts", "throughput, /s", theirs);
         }
-        // In a round that was not finished, there is nothing to compare with.
+        // An unfinished round has no value to compare with, and is ignored.
         figures.book(0, 3).add("puts", "throughput, /s", 1.0);
         let [row] = &figures.rows[..] else { panic!("{figures:?}") };
         assert_eq!(row.median(1), Some(10.0));

@@ -1,9 +1,10 @@
-//! The write gap: how long no write is acknowledged after a fault of the leader.
+//! Measures the write gap: the time for which no write is acknowledged after a fault of the leader.
 //!
-//! A few clients of the other members start a write every few milliseconds, whether or not the
-//! earlier ones were answered (a closed loop would wait for the writes that were lost with the old
-//! leader). The gap is the longest time between two acknowledgements to any client after the fault.
-//! The longest wait is that of one request, until it was answered in any way.
+//! A few clients connect to the followers. Each starts a write every few milliseconds, even if its
+//! earlier writes have no response yet: a closed loop would be stuck waiting for the writes that
+//! were lost with the old leader. The gap is the longest time between two acknowledgements to any
+//! client after the fault. The longest wait is the longest time that one request has waited for a
+//! response, successful or not.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,29 +19,31 @@ use super::super::connection::Connection;
 use super::super::workload::{Distribution, Keys, Operation, Requests, Values};
 use super::members::{Cluster, MEMBERS};
 
-/// How many clients.
+/// The number of clients that write during a measurement.
 const CLIENTS: u32 = 4;
-/// How often each starts a write. They take turns, so that one is started every millisecond.
+/// The interval between the writes of one client. The clients are staggered, so that one write
+/// starts every millisecond.
 const INTERVAL: Duration = Duration::from_millis(4);
-/// How long they write before the fault.
+/// The time for which the clients write before the fault.
 const BEFORE: Duration = Duration::from_millis(500);
-/// How long they write after it, at least.
+/// The minimum time for which the clients write after the fault.
 const AFTER: Duration = Duration::from_secs(2);
-/// The gap is over when writes have been acknowledged for this long.
+/// The time that must pass after the end of the longest gap before the measurement ends.
 const CALM: Duration = Duration::from_millis(500);
-/// The longest gap that is waited for.
+/// The maximum time to wait after the fault for writes to resume.
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// The fault of the leader.
+/// A fault that is applied to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Blow {
-    /// None: the longest gap that machine and disk cause by themselves, for comparison.
+    /// No fault. This is the baseline: the longest gap that the machine and its disk cause by
+    /// themselves.
     None,
-    /// `kill -9`.
+    /// The process is killed with SIGKILL.
     Kill,
-    /// The process is paused, its connections stay open.
+    /// The process is paused with SIGSTOP, so its connections stay open.
     Stop,
-    /// It is asked to stop (SIGTERM).
+    /// The process is shut down gracefully with SIGTERM.
     Terminate,
 }
 
@@ -66,14 +69,15 @@ impl Blow {
     }
 }
 
-/// What the clients of the other members noticed.
+/// The effect of a leader's fault on the clients of the other members.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Noticed {
     pub(crate) gap: Duration,
     pub(crate) longest_wait: Duration,
 }
 
-/// Applies the fault to the leader, measures what is noticed of it, and brings the member back.
+/// Applies a fault to the leader, and measures its effect on writes. Then restarts or resumes the
+/// member.
 pub(crate) async fn measure(cluster: &mut Cluster, blow: Blow) -> Result<Noticed, String> {
     cluster.ready().await?;
     let leader = cluster.leader().await?;
@@ -96,11 +100,12 @@ pub(crate) async fn measure(cluster: &mut Cluster, blow: Blow) -> Result<Noticed
     Ok(Noticed { gap: gap?, longest_wait })
 }
 
-/// What all clients record.
+/// The measurements that all clients share: the times of acknowledgements, and the requests in
+/// flight.
 #[derive(Default)]
 struct Record {
     acknowledged: RefCell<Vec<Instant>>,
-    /// When each request without a response was sent, by its number.
+    /// The send time of each request in flight, by request number.
     pending: RefCell<BTreeMap<u64, Instant>>,
     sent: Cell<u64>,
     longest_wait: Cell<Duration>,
@@ -123,14 +128,15 @@ impl Record {
         }
     }
 
-    /// Of the requests that wait still, the first has waited longest.
+    /// The longest time that any request has waited for its response, including the requests that
+    /// are still in flight.
     fn longest_wait(&self) -> Duration {
         let waits = self.pending.borrow().values().next().map(Instant::elapsed);
         self.longest_wait.get().max(waits.unwrap_or_default())
     }
 }
 
-/// The clients, at the members other than `leader`.
+/// Starts the clients, which connect to the members other than `leader`.
 async fn start_probes(
     cluster: &Cluster,
     leader: usize,
@@ -149,7 +155,8 @@ async fn start_probes(
     Ok(probes)
 }
 
-/// One client. When it is dropped, it ends, together with its pending writes.
+/// Runs one client, which starts a write every `INTERVAL` after an initial `delay`. Dropping the
+/// future cancels the writes in flight.
 async fn probe(
     connection: Connection,
     mut requests: Requests,
@@ -168,14 +175,15 @@ async fn probe(
         let record = record.clone();
         writes.spawn_local(async move {
             let number = record.on_sent();
-            // A refused write, or one with an unknown outcome, was not acknowledged.
+            // A rejected write, or a write with an unknown outcome, is not acknowledged.
             let is_acknowledged = connection.call(request.rpc, request.frame).await.is_ok();
             record.on_response(number, is_acknowledged);
         });
     }
 }
 
-/// Waits until the gap is certainly over.
+/// Waits until writes have resumed after the fault at `struck`, and returns the length of the
+/// longest gap. Fails after `LIMIT`.
 async fn await_gap(
     struck: Instant,
     acknowledged: &RefCell<Vec<Instant>>,
@@ -198,7 +206,8 @@ struct Gap {
     ended: Instant,
 }
 
-/// The longest time between two acknowledgements, the second of which came after the fault.
+/// Returns the longest interval between two consecutive acknowledgements that ends at or after the
+/// fault at `struck`.
 fn longest_gap(struck: Instant, acknowledged: &[Instant]) -> Option<Gap> {
     let pairs = acknowledged.iter().zip(acknowledged.iter().skip(1));
     let gaps = pairs

@@ -1,4 +1,5 @@
-//! Three members as child processes: start, readiness, signals, restart, stop.
+//! A cluster of three members that run as child processes, and can be started, signalled and
+//! restarted.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -12,18 +13,18 @@ use tenure_launcher::{Process, Signal, initial_cluster, member_flags};
 
 use super::super::connection::{Connection, Rpc, frame};
 
-/// How many members a cluster has.
+/// The number of members in a cluster.
 pub(crate) const MEMBERS: usize = 3;
 /// The time limit for a cluster to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often readiness is checked.
+/// The polling interval while waiting for a cluster to become ready, or for a member to exit.
 const READY_POLL: Duration = Duration::from_millis(50);
-/// How long a call of that check may take.
+/// The timeout of one call to a member, including the time to connect.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a member may take to stop when it is asked to.
+/// The maximum time that a member may take to exit after a signal.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The server, and its program.
+/// A server implementation to measure, with the path of its binary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum System {
     Tenure(PathBuf),
@@ -38,7 +39,8 @@ impl System {
         }
     }
 
-    /// The program, and its arguments that are not etcd's flags.
+    /// The start of the server's command line: the binary, and the arguments that precede etcd's
+    /// flags.
     fn words(&self) -> Vec<&OsStr> {
         match self {
             System::Tenure(program) => vec![program.as_os_str(), "serve".as_ref()],
@@ -47,21 +49,22 @@ impl System {
     }
 }
 
-/// How the members of a cluster are started.
+/// The settings with which the members of a cluster are started.
 #[derive(Clone, Debug)]
 pub(crate) struct Origin {
     pub(crate) system: System,
-    /// Empty at first.
+    /// The directory for the members' data and logs. It is initially empty.
     pub(crate) directory: PathBuf,
-    /// The first of [`MEMBERS`] ports for clients; those for members follow.
+    /// The first of [`MEMBERS`] consecutive client ports. The peer ports follow them.
     pub(crate) base_port: u16,
-    /// How much longer each sync of the disk takes, as on a slower one.
+    /// The delay that is added to each fsync, to model a slower disk.
     pub(crate) sync_delay: Duration,
 }
 
 impl Origin {
-    /// The server's command. strace delays its syncs, if they are to be delayed; it runs in the
-    /// background, so that the child is the server itself.
+    /// Builds the server's command, without the member's flags. If `sync_delay` is not zero, the
+    /// server runs under strace, which delays its fsyncs. strace detaches (`-D`), so that the child
+    /// process is the server itself.
     fn command(&self) -> Command {
         let mut words = Vec::new();
         let delay = format!("inject=fsync,fdatasync:delay_exit={}", self.sync_delay.as_micros());
@@ -78,7 +81,7 @@ impl Origin {
     }
 }
 
-/// A running cluster. When it is dropped, its processes are killed.
+/// A running cluster. Dropping it kills its processes.
 pub(crate) struct Cluster {
     origin: Origin,
     members: Vec<Option<Process>>,
@@ -95,7 +98,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts the members that do not run.
+    /// Starts the members that have not been started yet.
     pub(crate) fn start_members(&mut self) -> Result<(), String> {
         for number in 0..MEMBERS {
             if self.members[number].is_none() {
@@ -105,7 +108,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The client address of a member.
+    /// The `host:port` at which a member serves clients.
     pub(crate) fn endpoint(&self, number: usize) -> String {
         format!("127.0.0.1:{}", self.origin.base_port + number as u16)
     }
@@ -123,7 +126,8 @@ impl Cluster {
         process.map_err(|error| format!("cannot start {}: {error}", system.name()))
     }
 
-    /// Resolves when every member accepts writes and has caught up.
+    /// Waits until every member accepts writes and has caught up. Fails if a member exits, or after
+    /// `READY_TIMEOUT`.
     pub(crate) async fn ready(&mut self) -> Result<(), String> {
         let deadline = Instant::now() + READY_TIMEOUT;
         loop {
@@ -165,7 +169,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Which member leads.
+    /// Returns the number of the member that reports itself as the leader.
     pub(crate) async fn leader(&self) -> Result<usize, String> {
         for number in 0..MEMBERS {
             let status = self.status(number).await?;
@@ -197,14 +201,14 @@ impl Cluster {
         response.map_err(|_| format!("m{number} did not respond within {CALL_TIMEOUT:?}"))?
     }
 
-    /// Sends a member a signal.
+    /// Sends a signal to a member's process.
     pub(crate) fn signal(&self, number: usize, signal: Signal) -> Result<(), String> {
         let process = self.members[number].as_ref().filter(|process| !process.has_exited());
         process.ok_or_else(|| format!("member m{number} is not running"))?.signal(signal);
         Ok(())
     }
 
-    /// Waits until a member that was told to stop has exited, and restarts it on its data.
+    /// Waits until a member has exited after a signal, and restarts it on its data directory.
     pub(crate) async fn restart(&mut self, number: usize) -> Result<(), String> {
         let deadline = Instant::now() + STOP_TIMEOUT;
         while self.members[number].as_ref().is_some_and(|process| !process.has_exited()) {

@@ -1,8 +1,8 @@
-//! `tenure bench failover`: clusters of three members on this machine, ours and etcd's in turn,
-//! under the same faults.
+//! `tenure bench failover`: starts three-member clusters of Tenure and etcd in turn on this
+//! machine, and measures both under the same faults.
 //!
-//! Everything is on loopback, in fresh directories of one disk. Every process that was started is
-//! stopped at the end, also after an error or Ctrl-C.
+//! All members use the loopback interface, and new directories on one disk. Every started process
+//! is stopped at the end, even after an error or Ctrl-C.
 
 mod compare;
 mod figures;
@@ -89,7 +89,8 @@ impl FailoverArguments {
     }
 }
 
-/// Measures and prints.
+/// Runs `bench failover`, and prints the results. After an error, prints the results up to that
+/// point.
 pub(crate) async fn failover(arguments: &FailoverArguments) -> Result<(), String> {
     let plan = &arguments.plan()?;
     let directory = arguments.data.join(format!("run-{}", std::process::id()));
@@ -112,7 +113,7 @@ pub(crate) async fn failover(arguments: &FailoverArguments) -> Result<(), String
     done
 }
 
-/// Resolves when the user wants this to end.
+/// Waits for SIGINT or SIGTERM, and returns the error message with which the run ends.
 async fn interrupted() -> String {
     let (Ok(mut interrupt), Ok(mut terminate)) =
         (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
@@ -126,11 +127,11 @@ async fn interrupted() -> String {
     "interrupted".to_owned()
 }
 
-/// The run's directory, and the one around it if nothing else is in it.
+/// Removes the run's `directory`, and also its parent `data` if that is then empty.
 fn remove(data: &Path, directory: &Path) {
     if let Err(error) = fs::remove_dir_all(directory) {
         eprintln!("cannot remove {}: {error}", directory.display());
     }
-    // It may contain the directories of other runs.
+    // This fails if `data` still contains the directories of other runs.
     let _ = fs::remove_dir(data);
 }

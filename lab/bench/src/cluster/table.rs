@@ -1,5 +1,6 @@
-//! The comparison as text, as a table of a Markdown document, or as JSON: medians over the rounds,
-//! ours divided by etcd's, and how much that varied from round to round.
+//! Formats a comparison as text, as a Markdown table, or as JSON. The tables show the medians over
+//! the rounds, the ratio of Tenure's result to etcd's, and the range of that ratio across the
+//! rounds.
 
 use std::fmt::Write;
 
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::figures::{Figures, Row};
 
-/// As text.
+/// Formats the comparison as a plain-text table.
 pub(crate) fn text(figures: &Figures) -> String {
     let mut out = format!("{:<44}", "medians over the rounds");
     for name in &figures.systems {
@@ -38,7 +39,7 @@ pub(crate) fn text(figures: &Figures) -> String {
     out
 }
 
-/// As a table of a Markdown document.
+/// Formats the comparison as a Markdown table.
 pub(crate) fn markdown(figures: &Figures) -> String {
     let mut out = format!(
         "| | {} | ratio | from round to round |\n|---|{}---:|---:|\n",
@@ -60,7 +61,8 @@ pub(crate) fn markdown(figures: &Figures) -> String {
     out
 }
 
-/// With three digits or more, and commas between thousands.
+/// Formats a number for a table: with one decimal below 100, and otherwise as an integer with
+/// thousands separators. `None` becomes `-`.
 fn number(value: Option<f64>) -> String {
     let Some(value) = value else { return "-".to_owned() };
     if value != 0.0 && value < 100.0 {
@@ -77,7 +79,7 @@ fn number(value: Option<f64>) -> String {
     out
 }
 
-/// As JSON: all that was measured, by work, figure and system.
+/// Returns all measured values as JSON, nested by scenario, metric and system.
 pub(crate) fn json(figures: &Figures) -> Value {
     let mut json = json!({});
     for row in &figures.rows {

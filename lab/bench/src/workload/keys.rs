@@ -1,4 +1,4 @@
-//! Which keys a load uses, and how often each.
+//! The names of a load's keys, and the distributions from which the keys are drawn.
 
 use bytes::{Bytes, BytesMut};
 use clap::ValueEnum;
@@ -15,14 +15,15 @@ pub(crate) enum Distribution {
     Zipf,
 }
 
-/// The keys of one of the clients of a load, without end.
+/// The endless sequence of key numbers for one client of a load.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
     pub(crate) space: u32,
     pub(crate) distribution: Distribution,
-    /// The position of the next one, in sequential order.
+    /// The position of the next key, for the sequential distribution.
     next: u64,
-    /// How many clients there are, who share the sequence.
+    /// The number of clients. With the sequential distribution they share one sequence, so this is
+    /// each client's stride.
     clients: u64,
 }
 
@@ -36,7 +37,7 @@ impl Keys {
         Keys { space, distribution, next: client as u64, clients: clients as u64 }
     }
 
-    /// The next key's number.
+    /// Returns the number of the next key.
     pub(crate) fn next(&mut self, random: &mut Rng) -> u32 {
         match self.distribution {
             Distribution::Sequential => {
@@ -50,23 +51,25 @@ impl Keys {
     }
 }
 
-/// A rank that is drawn with a probability of about 1/(rank + 1): the integral of 1/x up to the
-/// next rank.
+/// Maps a uniformly random `fraction` in `[0, 1)` to a rank in `0..count`. The probability of a
+/// rank is proportional to the integral of 1/x from rank + 1 to rank + 2, which is about 1/(rank +
+/// 1).
 fn zipf(fraction: f64, count: u32) -> u32 {
     let rank = (f64::from(count) + 1.0).powf(fraction) as u32;
     rank.clamp(1, count) - 1
 }
 
-/// Spreads positions over the key space: `count` positions in a row give each of the `count` keys
-/// once, and neighbours are far from each other.
+/// Maps a position to a key number, spreading the positions over the key space. Any `count`
+/// consecutive positions yield each of the `count` keys once, and adjacent positions usually yield
+/// distant keys.
 pub(crate) fn scattered(position: u64, count: u32) -> u32 {
-    /// A prime, larger than half of all numbers of 32 bits, so that it has no factor in common with
-    /// any other of them.
+    /// The stride between consecutive keys. It is a prime above 2^31, so it is coprime to every
+    /// other nonzero 32-bit number.
     const STEP: u64 = 2_654_435_761;
     (position % u64::from(count) * STEP % u64::from(count)) as u32
 }
 
-/// `bench/` and eight digits or more.
+/// Returns the name of the key with the given number: `bench/`, followed by at least eight digits.
 pub(crate) fn key(number: u32) -> Bytes {
     const PREFIX: &[u8] = b"bench/00000000";
     let mut key = BytesMut::from(PREFIX);
@@ -75,8 +78,7 @@ pub(crate) fn key(number: u32) -> Bytes {
         *digit = b'0' + (rest % 10) as u8;
         rest /= 10;
     }
-    // Key spaces beyond a hundred million keys are rare: there the number gets more digits at its
-    // end.
+    // Key spaces beyond a hundred million keys are rare, so the extra digits are simply appended.
     while rest > 0 {
         key.extend_from_slice(&[b'0' + (rest % 10) as u8]);
         rest /= 10;

@@ -1,4 +1,4 @@
-//! The requests of a load: what each client sends, and what its responses must be like.
+//! Generates the requests of a load, and checks that their responses are plausible.
 
 mod keys;
 mod values;
@@ -12,23 +12,23 @@ pub(crate) use self::values::{Sizes, Values};
 use super::connection::{Rpc, Skimmed, frame};
 use fastrand::Rng;
 
-/// The kind of request of a load.
+/// The kind of request that a load sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
     Put,
     Get {
         serializable: bool,
     },
-    /// Many keys in a row.
+    /// A read of `keys` consecutive keys.
     Range {
         keys: u32,
         serializable: bool,
     },
-    /// Linearizable gets, and so many puts among a hundred requests.
+    /// A mix of linearizable gets and puts. `puts` is the percentage of puts.
     Mixed {
         puts: u32,
     },
-    /// A transaction that compares a key, and puts it if it exists.
+    /// A transaction that puts a key if the key exists.
     Txn,
 }
 
@@ -46,7 +46,7 @@ impl Operation {
     }
 }
 
-/// A request, ready to be sent.
+/// An encoded request, with the condition that its response must meet.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) rpc: Rpc,
@@ -54,18 +54,19 @@ pub(crate) struct Request {
     expected: Expected,
 }
 
-/// What is known of a correct response.
+/// The condition that a correct response meets.
 #[derive(Clone, Copy, Debug)]
 enum Expected {
     Anything,
-    /// The found values have so many bytes together, or more.
+    /// The response has at least this many bytes, which is the minimum total size of the requested
+    /// values.
     Values(usize),
-    /// The comparison was true.
+    /// The transaction's comparison succeeded.
     Success,
 }
 
 impl Request {
-    /// Why the response cannot be correct.
+    /// Checks the response to this request. Returns the error message if it is incorrect.
     pub(crate) fn complaint(&self, reply: &Skimmed) -> Option<&'static str> {
         match self.expected {
             Expected::Values(bytes) if reply.bytes < bytes => {
@@ -94,7 +95,7 @@ impl Requests {
         Requests { operation, keys, values, random: Rng::with_seed(seed) }
     }
 
-    /// The next request.
+    /// Returns the next request of the sequence.
     pub(crate) fn next(&mut self) -> Request {
         let number = self.keys.next(&mut self.random);
         match self.operation {
@@ -110,7 +111,7 @@ impl Requests {
         }
     }
 
-    /// The put of a given key.
+    /// Returns a request that puts the key with the given number.
     pub(crate) fn put(&mut self, number: u32) -> Request {
         let put = self.put_request(number);
         Request { rpc: Rpc::Put, frame: frame(&put), expected: Expected::Anything }
@@ -152,7 +153,7 @@ impl Requests {
     }
 }
 
-/// The first key behind this one.
+/// Returns the smallest key that is greater than `key`.
 fn after(key: &Bytes) -> Bytes {
     [&key[..], b"\0"].concat().into()
 }

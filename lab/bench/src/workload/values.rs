@@ -1,4 +1,4 @@
-//! The sizes of the values of a load.
+//! The values that a load writes, and their sizes.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,10 +6,11 @@ use std::str::FromStr;
 use bytes::Bytes;
 use fastrand::Rng;
 
-/// The largest value. Servers of the API refuse requests of more than 1.5 MiB.
+/// The maximum size of a value. By default, etcd and Tenure reject requests of more than 1.5 MiB.
 const MAX_BYTES: usize = 1_572_000;
 
-/// `256`, or `64-4096` for sizes between them, each as often as any other.
+/// A range of value sizes in bytes, from which sizes are drawn uniformly. Parsed from one size
+/// (`256`) or a range (`64-4096`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sizes {
     pub(crate) least: usize,
@@ -51,8 +52,8 @@ impl fmt::Display for Sizes {
     }
 }
 
-/// Values of these sizes. They are slices of one buffer, also among clients, so that there may be
-/// many clients and large values.
+/// A generator of random values with the configured sizes. All values are slices of one buffer that
+/// the clients share, so that many clients and large values need little memory.
 #[derive(Clone, Debug)]
 pub(crate) struct Values {
     pub(crate) sizes: Sizes,
@@ -61,7 +62,8 @@ pub(crate) struct Values {
 
 impl Values {
     pub(crate) fn new(sizes: Sizes) -> Values {
-        // Incompressible, even with a dictionary of other values.
+        // Slices of a large random buffer are incompressible, even with a dictionary of other
+        // values.
         let mut buffer = vec![0; (1024 * sizes.most).min(16 << 20)];
         Rng::with_seed(0).fill(&mut buffer);
         Values { sizes, buffer: buffer.into() }
