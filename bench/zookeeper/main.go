@@ -1,9 +1,13 @@
-// Loads for a ZooKeeper ensemble, with go-zookeeper.
+// A load generator for a ZooKeeper ensemble, which uses go-zookeeper.
 //
-//	load SERVERS create|set|get COUNT   COUNT requests of 100 bytes, 256 in flight on 6 sessions; prints the requests a second
-//	load SERVERS delete COUNT           deletes what create has made
-//	load SERVERS pause PID SIGNAL       signals the leader under one writer; prints the longest time without a write, in ms
-//	load SERVERS ephemerals|watchers COUNT   ends a session with so many znodes, or fires so many watchers; prints the longest write, in ms
+//	load SERVERS create|set|get COUNT
+//	    sends COUNT requests for 100 bytes, 256 in flight on 6 sessions; prints requests per second
+//	load SERVERS delete COUNT
+//	    deletes the znodes that create has made
+//	load SERVERS pause PID SIGNAL
+//	    signals the leader while one client writes; prints the longest gap between writes, in ms
+//	load SERVERS ephemerals|watchers COUNT
+//	    ends a session with COUNT znodes, or fires COUNT watchers; prints the longest write, in ms
 package main
 
 import (
@@ -63,7 +67,7 @@ func load(servers []string, kind string, count int64) {
 			conn := conns[worker%len(conns)]
 			for at := next.Add(1); at <= count; at = next.Add(1) {
 				var err error
-				// Not in the order of the names.
+				// The multiplication scatters the names, so that they are not used in sorted order.
 				switch path := fmt.Sprintf("/node-%08x", uint32(at*2654435761)); kind {
 				case "create":
 					_, err = conn.Create(path, value, 0, zk.WorldACL(zk.PermAll))
@@ -82,7 +86,9 @@ func load(servers []string, kind string, count int64) {
 	fmt.Println(int(float64(count) / time.Since(start).Seconds()))
 }
 
-// The library waits a second before it reconnects, so a new session is opened at once instead.
+// pause sends a signal to the leader while a client writes at a follower, and prints the longest
+// gap between two writes, in ms. After an error it opens a new session immediately, because the
+// library waits a second before it reconnects.
 func pause(follower string, leader int, signal syscall.Signal) {
 	var longest time.Duration
 	conn, _ := connect(follower, 40*time.Second)
@@ -122,11 +128,12 @@ func inParallel(count int, work func(int)) {
 	workers.Wait()
 }
 
-// stall prints the longest small write during an action, and for two seconds after it.
+// stall prints the longest latency of a small write, in ms, during an action and for two seconds
+// after it.
 func stall(server string, action func()) {
 	conn, err := connect(server, 40*time.Second)
 	check(err)
-	// A server without any watch has less to do.
+	// Sets a watch, because a server without any watch has less work to do for each change.
 	_, _, _, err = conn.ExistsW("/absent")
 	check(err)
 	var isDone atomic.Bool
@@ -156,7 +163,8 @@ func ephemerals(servers []string, count int) {
 	stall(servers[1], conn.Close)
 }
 
-// Each watcher has a session of its own, and all watch one znode.
+// watchers measures the write stall while count watchers of one znode fire. Each watcher has its
+// own session.
 func watchers(servers []string, count int) {
 	writer, err := connect(servers[0], 40*time.Second)
 	check(err)

@@ -1,11 +1,13 @@
-//! Damage to files that are valid otherwise: nearly all random bytes fail at the first checksum,
-//! and would test nothing else.
+//! Helpers for the fuzz targets, mainly to corrupt an otherwise valid file. Nearly all random
+//! inputs would fail at the first checksum, and would test nothing else.
 
 use bytes::Bytes;
 use tenure_store::{Command, LeaseCommand, PutRequest, Store, UserCommand};
 
-/// Applies edits to a file. Each has a place (3 bytes), a kind and a length (a byte each), and the
-/// bytes that it writes.
+/// Returns a copy of `file` with the encoded `edits` applied.
+///
+/// Each edit consists of an offset (3 bytes), a kind (1 byte: overwrite, insert or delete), a
+/// length (1 byte), and the bytes to write.
 pub fn edited(file: &[u8], mut edits: &[u8]) -> Vec<u8> {
     let mut file = file.to_vec();
     while let [low, middle, high, kind, length, rest @ ..] = edits {
@@ -25,7 +27,7 @@ pub fn edited(file: &[u8], mut edits: &[u8]) -> Vec<u8> {
     file
 }
 
-/// A store with something in each table that clients can fill.
+/// Returns a small store with keys, a lease, a user and a role.
 pub fn store() -> Store {
     let put = |key: &str, lease| {
         let key = Bytes::copy_from_slice(key.as_bytes());

@@ -1,4 +1,5 @@
-//! The frames of an HTTP/2 client, before h2 sees them.
+//! Fuzzes the masking of `:authority` in the frames of an HTTP/2 client, which runs before h2
+//! parses them.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

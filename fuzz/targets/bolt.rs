@@ -1,4 +1,5 @@
-//! Snapshots of etcd's database, which an operator may have from anywhere.
+//! Fuzzes the reader of etcd's database snapshots, which an operator may have obtained from
+//! anywhere.
 #![no_main]
 
 use std::convert::Infallible;
@@ -22,7 +23,7 @@ static VALID: LazyLock<Vec<u8>> = LazyLock::new(|| {
     bytes
 });
 
-/// Corrects the checksums of the two metas.
+/// Recomputes the checksums of the two meta pages.
 fn seal(file: &mut [u8]) {
     for meta in file.chunks_mut(4096).take(2).filter(|page| page.len() >= 80) {
         let hash = meta[16..72].iter().fold(0xcbf2_9ce4_8422_2325, |hash, &byte| {

@@ -1,4 +1,4 @@
-//! The certificate of a client or a member, and the names in it.
+//! Fuzzes the parser of a client's or a member's certificate, and the matching of its host names.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

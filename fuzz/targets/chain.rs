@@ -1,5 +1,5 @@
-//! Chains below a trusted root. Each certificate is edited and then signed again, so that the rules
-//! behind the signatures are reached.
+//! Fuzzes the verification of certificate chains below a trusted root. Each certificate is edited
+//! and then signed again, so that the input reaches the checks that follow signature verification.
 #![no_main]
 
 use std::sync::LazyLock;
@@ -14,12 +14,12 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use tenure_tls::Verifier;
 
-/// The start of an Ed25519 key in PKCS #8. Its signatures are deterministic, so an input can be
-/// replayed.
+/// The PKCS #8 prefix of an Ed25519 private key. Ed25519 signatures are deterministic, so an input
+/// can be replayed.
 const KEY_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
-/// What stands between the signed part of a certificate and its signature of 64 bytes.
+/// The DER bytes between the signed part of a certificate and its 64-byte signature.
 const SIGNATURE_PREFIX: &[u8] = b"\x30\x05\x06\x03\x2b\x65\x70\x03\x41\x00";
-/// The length of the header of a sequence of 256 to 65,535 bytes.
+/// The length of the DER header of a sequence of 256 to 65,535 bytes.
 const HEADER_BYTES: usize = 4;
 
 struct Pki {
@@ -83,7 +83,7 @@ fuzz_target!(|bytes: &[u8]| {
     let [forged, order, first, second, edits @ ..] = bytes else { return };
     let (first, rest) = edits.split_at(edits.len().min(usize::from(*first)));
     let (second, third) = rest.split_at(rest.len().min(usize::from(*second)));
-    // From 3 on, every link is signed by its issuer.
+    // The index of the forged link. With 3 or more, every link is signed by its real issuer.
     let forged = usize::from(forged % 12);
     let mut chain = Vec::new();
     for (link, ((template, issuer), edits)) in

@@ -1,4 +1,4 @@
-//! Checkpoints, which members send each other.
+//! Fuzzes the reader of checkpoints, which members send to each other.
 #![no_main]
 
 use std::sync::LazyLock;
@@ -9,7 +9,8 @@ use tenure_store::checkpoint::{Reader, Writer};
 
 const HEAD_BYTES: usize = 9;
 
-/// The blocks without their checksums: kind, length (2 bytes), payload.
+/// The blocks of a valid checkpoint, without their checksums. Each block consists of its kind, its
+/// length (2 bytes) and its payload.
 static VALID: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let mut bytes = Vec::new();
     for block in Writer::new(store().snapshot()) {
@@ -19,7 +20,7 @@ static VALID: LazyLock<Vec<u8>> = LazyLock::new(|| {
     bytes
 });
 
-/// The checkpoint with the right checksums.
+/// Builds a checkpoint with correct checksums from blocks in the format of `VALID`.
 fn sealed(mut bytes: &[u8]) -> Vec<u8> {
     let mut checkpoint = Vec::new();
     let mut number = 0_u64;

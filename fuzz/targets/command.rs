@@ -1,4 +1,5 @@
-//! Commands, which members forward to each other and find in their logs.
+//! Fuzzes the decoding and execution of commands, which members forward to each other and read from
+//! their logs.
 #![no_main]
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ fuzz_target!(|bytes: &[u8]| {
     let mut again = Vec::new();
     command.encode(&mut again);
     assert_eq!(Command::decode(&Bytes::from(again)).as_ref(), Ok(&command));
-    // What no member would send is applied too, and in the same way everywhere.
+    // Even a command that no member would send must be applied deterministically.
     let mut one = store();
     let mut other = store();
     let index = one.applied_index() + 1;

@@ -1,4 +1,5 @@
-//! The stream of an etcd member, with the translation of what its messages carry.
+//! Fuzzes the decoding of an etcd member's message stream, and the translation of the entries and
+//! snapshots in it.
 #![no_main]
 
 use bytes::BytesMut;

@@ -1,4 +1,5 @@
-//! A WAL segment of etcd: any bytes, a valid one with edits, and any entry with a valid checksum.
+//! Fuzzes the reader of etcd's WAL segments with arbitrary bytes, with an edited valid segment, and
+//! with an arbitrary entry that has a valid checksum.
 #![no_main]
 
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! The JSON gateway: from the bytes of a request to the message of the call.
+//! Fuzzes the JSON gateway's conversion of a request body to a protobuf message.
 #![no_main]
 
 use std::sync::LazyLock;
@@ -16,7 +16,7 @@ static INPUTS: LazyLock<Vec<MessageDescriptor>> = LazyLock::new(|| {
         .collect()
 });
 
-// The first byte chooses the call; the objects follow.
+// The first byte selects the gRPC method; the JSON objects follow.
 fuzz_target!(|bytes: &[u8]| {
     let Some((&call, mut text)) = bytes.split_first() else { return };
     let input = &INPUTS[usize::from(call) % INPUTS.len()];

@@ -1,5 +1,5 @@
-//! A token: as an unknown peer has made it, and with a valid signature, since only then its header
-//! and its claims are read.
+//! Fuzzes the verification of JWTs. Each input is checked as it is, and also with a valid
+//! signature, because the header and the claims are parsed only if the signature is valid.
 #![no_main]
 #![allow(dead_code, reason = "tokens are only checked")]
 
@@ -14,7 +14,7 @@ use libfuzzer_sys::fuzz_target;
 
 #[path = "../../server/service/src/auth/jwt/mod.rs"]
 mod jwt;
-/// No token is remembered, so that an input always takes the same way.
+/// A stub of the token cache that stores nothing, so that an input always takes the same code path.
 mod cache {
     pub(crate) struct TokenCache<T>(Option<T>);
 
@@ -50,7 +50,7 @@ static KEYS: LazyLock<(Jwt, hmac::Key)> = LazyLock::new(|| {
 fuzz_target!(|bytes: &[u8]| {
     let (jwt, key) = &*KEYS;
     assert_eq!(jwt.check(&String::from_utf8_lossy(bytes)), None, "a token without the key");
-    // A line for each part.
+    // Each line of the input becomes one part of the token.
     let parts: Vec<_> =
         bytes.split(|&byte| byte == b'\n').map(|part| URL_SAFE_NO_PAD.encode(part)).collect();
     let signed = parts.join(".");

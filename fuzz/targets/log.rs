@@ -1,5 +1,5 @@
-//! A damaged log: whatever its records say, it is refused or opened, and once opened it opens again
-//! with the same contents.
+//! Fuzzes the recovery of a corrupt log. Whatever its records contain, the log must be either
+//! rejected or opened, and a log that was opened once must open again with the same contents.
 #![no_main]
 
 use std::sync::LazyLock;
@@ -29,8 +29,8 @@ static VALID: LazyLock<Vec<u8>> = LazyLock::new(|| {
     disk.content(SEGMENT).expect("the only segment")
 });
 
-/// Corrects the checksums of the header and the records, their chain, and what they say of their
-/// place.
+/// Recomputes the checksums of the segment header and of the records, the checksum chain that links
+/// the records, and the offset that each record stores.
 fn seal(file: &mut [u8]) {
     let salt: [u8; 8] = file[16..24].try_into().expect("8 bytes");
     let checksum = |bytes: &[u8]| crc32c::crc32c_append(crc32c::crc32c(&salt), bytes).to_le_bytes();
@@ -54,7 +54,7 @@ fn seal(file: &mut [u8]) {
 }
 
 fuzz_target!(|edits: &[u8]| {
-    // Edits that insert or remove bytes must not change the length: the header contains it.
+    // Restores the file's length after insertions and deletions, because the header records it.
     let mut file = edited(&VALID, edits);
     file.resize(VALID.len(), 0);
     seal(&mut file);

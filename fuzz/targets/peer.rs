@@ -1,4 +1,4 @@
-//! What anybody can send to the port for members.
+//! Fuzzes the decoding of frames at the peer port, to which anyone can send bytes.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};

@@ -1,4 +1,4 @@
-//! A configuration file.
+//! Fuzzes the parser of the YAML configuration file, and of the values of etcd's flags in it.
 #![no_main]
 #![allow(dead_code, reason = "of the flags, only what the file needs is used")]
 

@@ -1,5 +1,5 @@
-//! Frames of a ZooKeeper client, each behind a length of one byte: decoded, sent through the log's
-//! encoding, applied and served.
+//! Fuzzes the handling of a ZooKeeper client's frames, each of which has a one-byte length prefix
+//! in the input. Requests are decoded, passed through the log's encoding, applied and served.
 #![no_main]
 
 use std::sync::Arc;

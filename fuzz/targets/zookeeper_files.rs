@@ -1,4 +1,5 @@
-//! ZooKeeper's snapshots and logs: any bytes, and any content with a valid checksum.
+//! Fuzzes the import of ZooKeeper's snapshots and logs, with arbitrary bytes and with arbitrary
+//! content that has a valid checksum.
 #![no_main]
 
 use bytes::Bytes;

@@ -1,5 +1,6 @@
-# Alerts for Prometheus. The scrape job has the name `tenure`. `tests/clients/run` checks this file and plays
-# `tenure.test.yml` beside it; the text of each alert says what to do, and docs/operate/troubleshooting.md says more.
+# Prometheus alerts for a scrape job named `tenure`. The text of each alert says what to do, and
+# docs/operate/troubleshooting.md has details. `tests/clients/run` checks this file, and runs the
+# tests in `tenure.test.yml`.
 groups:
   - name: tenure
     rules:
@@ -74,7 +75,8 @@ groups:
           summary: "the continuous backup has not been replayed for {{ $value | humanizeDuration }}"
           description: Check tenure-backup-verify.timer or the chart's CronJob, which run `tenure backup verify --record`.
       - alert: TenureBackupGap
-        # A rollback is counted before the first scrape of the process, so no increase is seen.
+        # A rollback is counted before the process is first scraped, so increase() misses it.
+        # The last clause covers that case.
         expr: tenure_backup_has_gap{job="tenure"} > 0 or increase(tenure_backup_gaps_total{job="tenure"}[1h]) > 0 or tenure_backup_gaps_total{job="tenure"} > 0 and time() - process_start_time_seconds < 3600
         labels: { severity: warning }
         annotations:

@@ -1,4 +1,5 @@
-# `promtool test rules tenure.test.yml`: a cluster whose members are well raises no alert, and each trouble raises its own.
+# Tests of the alerts: a healthy cluster raises none, and each problem raises its own alert.
+# Run them with `promtool test rules tenure.test.yml`.
 rule_files: [tenure.rules.yml]
 evaluation_interval: 1m
 tests:
@@ -11,7 +12,7 @@ tests:
       - { series: 'tenure_refuses_puts{job="tenure", instance="n1"}', values: "0x30" }
       - { series: 'tenure_members_low_on_space{job="tenure", instance="n1"}', values: "0x30" }
       - { series: 'etcd_mvcc_db_total_size_in_bytes{job="tenure", instance="n1"}', values: "100x30" }
-      # Without a quota it is 0.
+      # The metric is 0 if there is no quota.
       - { series: 'etcd_server_quota_backend_bytes{job="tenure", instance="n1"}', values: "0x30" }
       - { series: 'grpc_server_handled_total{job="tenure", instance="n1", grpc_code="OK"}', values: "0+60x30" }
       - { series: 'grpc_server_handled_total{job="tenure", instance="n1", grpc_code="Unavailable"}', values: "0+1x30" }

@@ -3,7 +3,10 @@ import org.apache.curator.framework.recipes.cache.CuratorCache;
 import org.apache.curator.framework.recipes.leader.LeaderLatch;
 import org.apache.curator.retry.RetryForever;
 
-/** Follower SERVERS: leads by a LeaderLatch, and meanwhile prints the data of /config as its CuratorCache has it. */
+/**
+ * Usage: Follower SERVERS. Competes for a LeaderLatch and, while it leads, prints the data of
+ * /config from its CuratorCache.
+ */
 public class Follower {
     public static void main(String[] arguments) throws Exception {
         var client = CuratorFrameworkFactory.newClient(arguments[0], 6_000, 6_000, new RetryForever(100));

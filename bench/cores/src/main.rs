@@ -1,6 +1,6 @@
-//! `cores CORE IN_FLIGHT ENTRIES`: three nodes in one thread agree on entries of 128 bytes, so many
-//! at a time. Messages arrive and writes finish at once, so only the core works. `run` counts its
-//! instructions.
+//! `cores CORE IN_FLIGHT ENTRIES`: three nodes in one thread replicate `ENTRIES` entries of 128
+//! bytes, `IN_FLIGHT` at a time. Messages are delivered and writes complete instantly, so only the
+//! Raft core does any work. The script `run` counts the instructions.
 
 mod raft_rs;
 #[path = "../../../library/raft/benches/core/three_nodes.rs"]
@@ -10,10 +10,10 @@ use bytes::Bytes;
 
 const COMMAND: &[u8] = &[b'x'; 128];
 
-/// Three nodes and what is on its way between them.
+/// Three Raft nodes and the messages in flight between them.
 trait Cluster {
-    /// Proposes the commands at the leader, all at once, and returns when they are applied on all
-    /// nodes.
+    /// Proposes the commands at the leader, all at once, and returns when all nodes have applied
+    /// them.
     fn commit(&mut self, commands: Vec<Bytes>);
 }
 

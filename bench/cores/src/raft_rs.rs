@@ -1,4 +1,4 @@
-//! Three nodes of `raft`, the core of TiKV.
+//! A cluster of three nodes of raft-rs (the crate `raft`), the Raft core of TiKV.
 
 use std::collections::VecDeque;
 
@@ -29,7 +29,7 @@ impl RaftRs {
                 max_inflight_msgs: 256,
                 pre_vote: true,
                 check_quorum: true,
-                // Otherwise each proposal is a message of its own.
+                // Otherwise each proposal is sent in a separate message.
                 batch_append: true,
                 ..Config::default()
             };
@@ -58,8 +58,8 @@ impl RaftRs {
             .count();
     }
 
-    /// As its documentation says: send, apply, write, send what waited for the write, apply the
-    /// rest.
+    /// Processes all pending `Ready` values of the node `at`, in the order that raft-rs documents:
+    /// send, apply, write, send the messages that waited for the write, and apply the rest.
     fn drain(&mut self, at: usize) {
         while self.nodes[at].has_ready() {
             let mut ready = self.nodes[at].ready();
@@ -103,7 +103,8 @@ impl Cluster for RaftRs {
         self.drain(self.leader);
         self.deliver();
         assert_eq!(self.applied, [goal; 3], "everything is applied everywhere");
-        // Nobody reads the log again; ours drops it from memory by itself.
+        // Compacts the log now and then, to match tenure-raft, which drops old entries from memory
+        // automatically.
         let last = self.nodes[self.leader].raft.raft_log.committed;
         if last % 16_384 < 1_024 {
             for node in &mut self.nodes {

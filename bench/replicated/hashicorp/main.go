@@ -1,5 +1,5 @@
-// The counter on hashicorp/raft, with its bolt store and its TCP transport. Arguments and output
-// are those of ../src/main.rs.
+// The replicated counter on hashicorp/raft, with that library's bolt store and TCP transport. The
+// arguments and the output are the same as in ../src/main.rs.
 package main
 
 import (

@@ -1,6 +1,6 @@
-//! One member of a replicated counter: `replicated LIBRARY ID BASE_PORT IN_FLIGHT SECONDS`, in its
-//! data directory. The member that becomes the leader proposes increments, and prints their rate
-//! and latency.
+//! One member of a replicated counter. Run `replicated LIBRARY ID BASE_PORT IN_FLIGHT SECONDS` in
+//! the member's data directory. The member that becomes the leader proposes increments, and prints
+//! their rate and latency.
 
 mod with_openraft;
 
@@ -27,7 +27,8 @@ impl StateMachine for Counter {
     tenure_runtime::serde_snapshots!();
 }
 
-/// A closed loop. Prints proposals a second, and the median and the 99th percentile in
+/// Runs `in_flight` closed-loop clients, each of which proposes again as soon as its proposal is
+/// applied. Prints the proposals per second, and the median and 99th percentile of their latency in
 /// microseconds.
 async fn measure<F>(in_flight: u64, seconds: u64, propose: impl Fn() -> F + Clone + Send + 'static)
 where
@@ -59,7 +60,7 @@ async fn main() {
     if arguments[0] == "openraft" {
         let raft = with_openraft::start(id, port).await;
         raft.wait(None).current_leader(id, "it leads").await.expect("it runs");
-        // A new leader refuses writes until a quorum has acknowledged it.
+        // A new leader rejects writes until a quorum has acknowledged it.
         while raft.client_write(1).await.is_err() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

@@ -1,6 +1,6 @@
-//! The counter on `openraft`, which brings neither a log nor a transport. Both are as cheap as they
-//! can be: a preallocated file with group commit on a thread of its own, no checksums and no
-//! snapshots; and plain TCP.
+//! The replicated counter on `openraft`, which includes neither a log nor a transport, so this
+//! module supplies the cheapest possible ones. The log is a preallocated file with group commit on
+//! its own thread, without checksums or snapshots. The transport is plain TCP.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -36,7 +36,7 @@ const PREALLOCATED_BYTES: usize = 64 << 20;
 type Id = u64;
 type Raft = openraft::Raft<Types, Machine>;
 type Called<T> = Result<T, RPCError<Types>>;
-/// Bytes for the file, and what to do when they are durable.
+/// Bytes to append to the log file, and the callback to run when they are durable.
 type Record = (Vec<u8>, Box<dyn FnOnce() + Send>);
 
 #[derive(Default)]
@@ -51,7 +51,8 @@ struct Log(Arc<Mutex<Cached>>, mpsc::Sender<Record>);
 impl Log {
     fn create() -> Log {
         let mut file = File::create("log").expect("the log is created");
-        // Overwriting needs no change of the file's metadata, which makes an fdatasync cheaper.
+        // Overwriting allocated blocks leaves the file's size unchanged, which makes fdatasync
+        // cheaper.
         (0..PREALLOCATED_BYTES / 4096)
             .for_each(|_| file.write_all(&[0; 4096]).expect("there is space"));
         file.sync_all().and_then(|()| file.rewind()).expect("the disk works");
@@ -213,7 +214,10 @@ async fn receive<T: DeserializeOwned>(connection: &mut Connection) -> io::Result
 
 struct Network;
 
-/// An address, and the connection to it while no call is in flight: openraft cancels calls.
+/// A peer's address, and the idle connection to that peer.
+///
+/// A call takes the connection out while it is in flight, so that a call which openraft cancels
+/// does not leave a half-used connection behind.
 struct Link(String, Option<Connection>);
 
 impl Link {
@@ -289,7 +293,7 @@ async fn serve(raft: Raft, stream: TcpStream) -> io::Result<()> {
     }
 }
 
-/// Starts the member `id` of three, with the same timeouts as the other libraries.
+/// Starts member `id` of three, with timeouts comparable to those of the other libraries.
 pub async fn start(id: Id, base_port: u64) -> Raft {
     let config = Config {
         snapshot_policy: openraft::SnapshotPolicy::Never,

@@ -1,4 +1,4 @@
-//! Writes and reads of whole states.
+//! Bulk operations: filling the store, listing all keys, and capturing and replaying a history.
 
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Write};
@@ -10,9 +10,9 @@ use tokio::task::JoinSet;
 use crate::{PREFIX, Result, key};
 
 const IN_FLIGHT: usize = 64;
-/// As in Kubernetes.
+/// The number of keys in one page of a list, as in Kubernetes.
 const PAGE_KEYS: i64 = 500;
-/// Variants are made of every so many captured values.
+/// Sampling interval of `variants`: one captured value in this many is used as a template.
 const SAMPLE_STEP: usize = 13;
 
 type Pair = (Vec<u8>, Vec<u8>);
@@ -37,8 +37,8 @@ pub async fn put_all(clients: &[Client], pairs: impl Iterator<Item = Pair>) -> R
     Ok(puts.join_all().await.into_iter().collect::<std::result::Result<(), _>>()?)
 }
 
-/// Reads all keys at one revision, with a pause after each page. Returns their number, and the size
-/// of their values.
+/// Reads all keys at one revision, page by page, with an optional pause between pages. Returns the
+/// number of keys and the total size of their values in bytes.
 pub async fn list(client: &Client, pause: Option<Duration>) -> Result<(usize, usize)> {
     let mut kv = client.kv_client().max_decoding_message_size(usize::MAX);
     let mut start = Vec::from(PREFIX);
@@ -63,7 +63,9 @@ pub async fn list(client: &Client, pause: Option<Duration>) -> Result<(usize, us
     }
 }
 
-/// The file has each key and each value after its length, in four bytes.
+/// Saves every put in the store's history to the file at `path`.
+///
+/// Each key and each value is preceded by its length, in four little-endian bytes.
 pub async fn capture(client: &Client, path: &str) -> Result<()> {
     let last =
         client.kv_client().put("end", "", None).await?.header().ok_or("no header")?.revision();
@@ -104,8 +106,8 @@ pub fn captured(path: &str) -> Result<impl Iterator<Item = Pair>> {
     Ok(std::iter::from_fn(move || Some((next()?, next()?))))
 }
 
-/// Captured pods in random order, each with new random digits in its long hexadecimal numbers: UIDs
-/// and container ids.
+/// Returns a generator of values. Each value is a random pod from the capture at `path`, with new
+/// random digits in its long hexadecimal numbers (UIDs and container ids).
 pub fn variants(path: &str) -> Result<impl FnMut() -> Vec<u8>> {
     let pods =
         captured(path)?.filter(|(key, _)| key.starts_with(b"/registry/pods/")).step_by(SAMPLE_STEP);
@@ -118,7 +120,9 @@ pub fn variants(path: &str) -> Result<impl FnMut() -> Vec<u8>> {
     })
 }
 
-/// Digests of images are the same in all pods of a workload.
+/// Returns the positions of the digits of all long hexadecimal ids in `value`.
+///
+/// Image digests are skipped, because they are the same in all pods of a workload.
 fn id_positions(value: &[u8]) -> Vec<usize> {
     let is_part = |byte: &u8| byte.is_ascii_hexdigit() || *byte == b'-';
     let mut positions = Vec::new();

@@ -1,5 +1,5 @@
-//! Many clients with a connection each, like the agents of Cilium or APISIX: all list one prefix,
-//! or watch it.
+//! A fleet of clients with one connection each, like the agents of Cilium or APISIX. All of them
+//! list one prefix, and then watch it.
 
 use std::time::{Duration, Instant};
 
@@ -14,8 +14,11 @@ const KEYS: usize = 1_000;
 const VALUE_BYTES: usize = 700;
 const WATCH_SECONDS: u32 = 8;
 
-/// `rate` is in puts a second. Prints the servers' CPU time for the lists in seconds, the same per
-/// delivered event in µs, and the p99 delay of an event in ms.
+/// Has `agents` clients list the prefix at once, and then watch it while `writers` put `rate` keys
+/// per second.
+///
+/// Prints the servers' CPU time for the lists in seconds, their CPU time per delivered event in µs,
+/// and the p99 delay of an event in ms.
 pub async fn run(
     writers: &[Client],
     endpoints: &str,
@@ -49,7 +52,8 @@ pub async fn run(
     let mut ticks = interval(Duration::from_secs(1) / rate);
     let mut writes = JoinSet::new();
     for writer in writers.iter().cycle().take(puts) {
-        // An open loop: the delay counts from when a put was due.
+        // The load is open-loop: an event's delay is measured from the time at which its put was
+        // due.
         let due = ticks.tick().await.into_std();
         let mut value = random_value(VALUE_BYTES);
         value[..8].copy_from_slice(&((due - start).as_micros() as u64).to_le_bytes());
@@ -74,7 +78,7 @@ async fn list(mut client: Client) -> Result<()> {
     if response.kvs().len() == KEYS { Ok(()) } else { Err("keys are missing".into()) }
 }
 
-/// The delays of so many events.
+/// Receives `events` events, and returns the delay of each since its put was due.
 async fn watch(mut stream: WatchStream, start: Instant, events: usize) -> Result<Vec<Duration>> {
     let mut delays = Vec::with_capacity(events);
     while delays.len() < events {

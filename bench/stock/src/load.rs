@@ -1,4 +1,4 @@
-//! Closed loops, and what they cost the servers.
+//! Closed-loop loads, with measurements of their latency and of the servers' CPU time.
 
 use std::fs;
 use std::str::FromStr;
@@ -12,8 +12,9 @@ use crate::{PREFIX, Result, bulk, key, random_value};
 
 const KEYS: usize = 10_240;
 const WARM_UP: Duration = Duration::from_secs(1);
-/// The Kubernetes load has two API servers that watch, a list of ten pages a second, and a
-/// heartbeat among every four writes.
+/// The number of watches in the Kubernetes load, one for each of two API servers.
+///
+/// That load also lists ten pages per second, and one in four of its writes is a small heartbeat.
 const WATCHES: usize = 2;
 const PAGE_PAUSE: Duration = Duration::from_millis(100);
 const HEARTBEAT_BYTES: usize = 400;
@@ -23,7 +24,7 @@ pub enum Kind {
     Put,
     Get,
     Serializable,
-    /// 80 gets to 20 puts.
+    /// A mix of 80% gets and 20% puts.
     Mixed,
     CompareAndPut,
     Kubernetes,
@@ -98,7 +99,8 @@ impl Load {
         Ok(())
     }
 
-    /// One client, with keys of its own. Returns its latencies.
+    /// Runs the client `number` on its own range of keys until `end`. Returns the latencies of the
+    /// requests that it sent from `start` on.
     async fn repeat(
         self,
         mut kvs: Vec<KvClient>,
@@ -149,7 +151,8 @@ impl Load {
     }
 }
 
-/// Linearizable gets of random keys that are there already, by 64 clients.
+/// Runs linearizable gets of random existing keys with 64 clients, and prints the servers' CPU time
+/// per get in microseconds.
 pub async fn gets(clients: &[Client], keys: usize, seconds: u64, pids: &str) -> Result<()> {
     let before = cpu_us(pids)?;
     let end = Instant::now() + Duration::from_secs(seconds);
@@ -173,7 +176,8 @@ pub async fn gets(clients: &[Client], keys: usize, seconds: u64, pids: &str) -> 
     Ok(())
 }
 
-/// The update of kube-apiserver.
+/// Updates a key as kube-apiserver does, with a transaction that compares its `mod_revision` with
+/// `revision`. Stores the new revision in `revision`.
 async fn swap(kv: &mut KvClient, key: String, value: Vec<u8>, revision: &mut i64) -> Result<()> {
     let txn = Txn::new().when([Compare::mod_revision(&*key, CompareOp::Equal, *revision)]);
     let response = kv
@@ -200,12 +204,13 @@ async fn list(client: Client) -> Result<()> {
     }
 }
 
-/// The CPU time of all processes, in microseconds.
+/// Returns the total CPU time of the processes `pids`, in microseconds.
 pub fn cpu_us(pids: &str) -> Result<f64> {
     Ok(cpu_times(pids)?.iter().map(|times| times.0).sum())
 }
 
-/// The CPU time of each process, and of Tenure's event loop in it, in microseconds.
+/// Returns two CPU times for each process, in microseconds: of the whole process, and of Tenure's
+/// event-loop thread in it.
 fn cpu_times(pids: &str) -> Result<Vec<(f64, f64)>> {
     let read = |directory: &std::path::Path| -> Option<(String, f64)> {
         let stat = fs::read_to_string(directory.join("stat")).ok()?;

@@ -1,19 +1,21 @@
-//! Loads for any server of the etcd v3 API, with the `etcd-client` crate on eight connections.
+//! A load generator for any server of the etcd v3 API. It uses the `etcd-client` crate with eight
+//! connections.
 //!
 //! ```text
-//! stock ENDPOINTS load KIND CLIENTS VALUE_BYTES SECONDS PIDS    prints: ops/s, p50, p99, CPU and event-loop CPU per op, in µs
-//! stock ENDPOINTS gets KEYS SECONDS PIDS                        reads random ones of so many keys; prints CPU per get
-//! stock ENDPOINTS fleet CLIENTS RATE PIDS                       see `fleet`
-//! stock ENDPOINTS stall KEYS                                    see `stall`
-//! stock ADDRESS relay TARGET DELAY_US                           see `relay`
-//! stock ENDPOINTS fill KEYS VALUE_BYTES|FILE                    puts random values, or variants of captured ones
-//! stock ENDPOINTS list                                          reads all of those in pages; prints keys and bytes
-//! stock ENDPOINTS capture FILE                                  saves every put of the history
-//! stock ENDPOINTS replay FILE                                   repeats them
+//! stock ENDPOINTS load KIND CLIENTS VALUE_BYTES SECONDS PIDS
+//!     prints ops/s and, in µs, p50, p99, and the total and the event loop's CPU time per op
+//! stock ENDPOINTS gets KEYS SECONDS PIDS      reads random keys; prints the CPU time per get
+//! stock ENDPOINTS fleet CLIENTS RATE PIDS     see the module `fleet`
+//! stock ENDPOINTS stall KEYS                  see the module `stall`
+//! stock ADDRESS relay TARGET DELAY_US         see the module `relay`
+//! stock ENDPOINTS fill KEYS VALUE_BYTES|FILE  puts random values, or variants of captured values
+//! stock ENDPOINTS list                        reads the filled keys; prints their count and bytes
+//! stock ENDPOINTS capture FILE                saves every put of the history
+//! stock ENDPOINTS replay FILE                 repeats the saved puts
 //! ```
 //!
-//! If `CERTIFICATES` names a directory with `ca.crt`, `leaf.crt` and `leaf.key`, it connects with
-//! mutual TLS.
+//! If `CERTIFICATES` names a directory with `ca.crt`, `leaf.crt` and `leaf.key`, the clients
+//! connect with mutual TLS.
 
 #![forbid(unsafe_code)]
 
@@ -35,7 +37,7 @@ fn key(number: usize) -> String {
     format!("/registry/pods/namespace-{:04}/pod-{number:09}", number / 1000)
 }
 
-/// The prefix of all keys.
+/// The common prefix of all generated keys.
 const PREFIX: &str = "/registry/pods/namespace-";
 
 fn random_value(bytes: usize) -> Vec<u8> {

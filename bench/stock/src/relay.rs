@@ -1,4 +1,4 @@
-//! A TCP relay that delays what passes through it, as a longer network path does.
+//! A TCP relay that delays all traffic, to simulate a longer network path.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use crate::Result;
 
-/// Runs until it is killed. `delay` applies to each direction.
+/// Relays connections from `address` to `target` until the process is killed. `delay` applies to
+/// each direction.
 pub fn run(address: &str, target: &str, delay: Duration) -> Result<()> {
     for near in TcpListener::bind(address)?.incoming() {
         let (near, Ok(far)) = (near?, TcpStream::connect(target)) else { continue };
@@ -18,7 +19,9 @@ pub fn run(address: &str, target: &str, delay: Duration) -> Result<()> {
     Ok(())
 }
 
-/// With threads, since the timers of tokio are only accurate to a millisecond.
+/// Starts copying bytes from `from` to `to`, each after `delay`.
+///
+/// Uses threads, because tokio's timers are only accurate to a millisecond.
 fn forward(mut from: TcpStream, mut to: TcpStream, delay: Duration) -> Result<()> {
     to.set_nodelay(true)?;
     let (sender, queue) = mpsc::sync_channel::<(Instant, Vec<u8>)>(1_024);

@@ -1,4 +1,4 @@
-//! How long a small put waits while another client does something large.
+//! Measures the latency of small puts while another client runs a large operation.
 
 use std::time::{Duration, Instant};
 
@@ -9,17 +9,20 @@ use tokio::time::sleep;
 use crate::{PREFIX, Result, bulk, connect, random_value};
 
 const LISTS: usize = 8;
-/// What follows a request in the background counts too.
+/// Time for which the measurement continues after a compaction or a delete, to include the server's
+/// background work.
 const AFTERMATH: Duration = Duration::from_secs(2);
 
-/// Prints the longest put in ms: during all steps; then during the compaction, the lists and the
-/// delete.
+/// Compacts, lists and deletes `keys` keys, while another client sends small puts.
+///
+/// Prints four latencies in ms: the longest put overall, and the longest put during the compaction,
+/// the lists and the delete.
 pub async fn run(clients: &[Client], endpoints: &str, keys: usize) -> Result<()> {
     for _ in 0..2 {
         bulk::fill(clients, keys, || random_value(256)).await?;
     }
     sleep(AFTERMATH).await;
-    // On a thread of its own, since decoding a list takes long.
+    // The writer has its own thread, because decoding a list blocks this thread for a long time.
     let (step, steps) = watch::channel(0);
     let endpoints = endpoints.to_owned();
     let writer = std::thread::spawn(move || put_until_closed(&endpoints, steps));
@@ -43,7 +46,8 @@ pub async fn run(clients: &[Client], endpoints: &str, keys: usize) -> Result<()>
     Ok(())
 }
 
-/// Writes at the members in turn. Returns the longest put that has ended in each step.
+/// Sends small puts to the members in turn, until the sender of `steps` is dropped. Returns, for
+/// each step, the longest latency of a put that completed during it.
 #[tokio::main(flavor = "current_thread")]
 async fn put_until_closed(endpoints: &str, steps: watch::Receiver<usize>) -> Result<[Duration; 3]> {
     let mut longest = [Duration::ZERO; 3];

@@ -4,5 +4,5 @@ description: A replicated, strictly serializable key-value store that speaks the
 type: application
 version: 0.1.0
 appVersion: "0.1.0"
-# For the retention policy of the volumes.
+# The StatefulSet's persistentVolumeClaimRetentionPolicy needs this version.
 kubeVersion: ">=1.27.0-0"

@@ -1,10 +1,11 @@
-# The number of members. `helm upgrade` adds and removes them; `kubectl scale` would not remove any from the cluster.
+# The number of members. Change it with `helm upgrade`, which adds and removes members.
+# `kubectl scale` would delete pods without removing their members from the cluster.
 replicas: 3
 
 image:
-  # Built by packaging/image, and pushed to a registry of yours.
+  # Build the image with packaging/image, and push it to your own registry.
   repository: tenure
-  # By default the chart's appVersion.
+  # Defaults to the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
@@ -13,63 +14,72 @@ clusterDomain: cluster.local
 ports:
   client: 2379
   peer: 2380
-  # Probes and metrics, without TLS.
+  # The port for probes and metrics, without TLS.
   metrics: 2381
   zookeeper: 2181
 
-# Serves ZooKeeper's clients too; with tls.serverSecret, only over TLS. etcd's users and roles do not apply to that port.
+# Whether to serve ZooKeeper's clients too; with tls.serverSecret, only over TLS. etcd's users and
+# roles do not apply to the ZooKeeper port.
 zookeeper:
   enabled: false
 
-# Further flags of `tenure serve`.
+# Additional flags for `tenure serve`.
 extraArgs:
   - --auto-compaction-retention=1h
 
-# Each is the name of a secret with tls.crt, tls.key and ca.crt, as cert-manager makes them. Renewed files are read without a restart.
-# Set them at the installation: they change the members' URLs.
+# Each value is the name of a secret with tls.crt, tls.key and ca.crt, as cert-manager creates them.
+# Renewed files are loaded without a restart. Set these values when you install the chart, because
+# they change the members' URLs.
 tls:
-  # For NAME.NAMESPACE.svc.CLUSTER_DOMAIN and *.NAME-headless.NAMESPACE.svc.CLUSTER_DOMAIN. Clients then need a certificate of ca.crt.
+  # The server certificate, for NAME.NAMESPACE.svc.CLUSTER_DOMAIN and
+  # *.NAME-headless.NAMESPACE.svc.CLUSTER_DOMAIN. Clients then need a certificate issued by ca.crt.
   serverSecret: ""
-  # The client certificate with which members join, are removed and are backed up. With authentication, its common name is root.
+  # The client certificate that the chart uses to add and remove members and to save snapshots. If
+  # authentication is enabled, its common name must be root.
   adminSecret: ""
-  # For *.NAME-headless.NAMESPACE.svc.CLUSTER_DOMAIN, as a server and as a client.
+  # The peer certificate, for *.NAME-headless.NAMESPACE.svc.CLUSTER_DOMAIN. It must be valid for
+  # both server and client authentication.
   peerSecret: ""
 
-# With authentication and without tls.adminSecret: a secret whose key `password` is that of root.
+# The name of a secret whose key `password` holds the password of root. Needed if authentication is
+# enabled and tls.adminSecret is not set.
 rootPasswordSecret: ""
 
 persistence:
   size: 8Gi
-  # By default that of the cluster.
+  # Defaults to the cluster's default storage class.
   storageClass: ""
 
-# A member takes its memory budget from the limit.
+# A member derives its memory budget from the memory limit.
 resources:
   requests: { cpu: 100m, memory: 1Gi }
   limits: { memory: 1Gi }
 
 nodeSelector: {}
 tolerations: []
-# By default members prefer different nodes.
+# By default, members prefer to run on different nodes.
 affinity: {}
 
-# The continuous backup, which restores any moment. It is on if `url` is set.
+# The continuous backup, for point-in-time recovery. It is enabled if `url` is set.
 backup:
-  # s3://BUCKET/PREFIX, with a prefix for this cluster alone.
+  # s3://BUCKET/PREFIX, with a prefix that only this cluster uses.
   url: ""
-  # A secret whose key `key` encrypts the backup: `openssl rand -hex 32`. Keep a copy outside this Kubernetes cluster.
+  # The name of a secret whose key `key` encrypts the backup. Generate the key with
+  # `openssl rand -hex 32`, and keep a copy outside this Kubernetes cluster.
   keySecret: ""
   # Set this instead of keySecret to upload without encryption.
   unencrypted: false
   retention: 7d
-  # A secret with variables such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL.
+  # The name of a secret with environment variables such as AWS_ACCESS_KEY_ID,
+  # AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL.
   envSecret: ""
   # An existing service account for the members, if the bucket's credentials come from its role.
   serviceAccount: ""
-  # A job that replays the whole backup, and reports to the members' metrics. An empty schedule disables it.
+  # A job that replays the whole backup, and reports the result in the members' metrics. An empty
+  # schedule disables the job.
   verify:
     schedule: "43 2 * * *"
-    # By default those of a member.
+    # Defaults to the resources of a member.
     resources: {}
 
 snapshots:
@@ -81,9 +91,9 @@ snapshots:
   size: 32Gi
   storageClass: ""
 
-# These need the Prometheus operator.
+# The ServiceMonitor and the alerts need the Prometheus operator.
 monitoring:
   serviceMonitor: false
   alerts: false
-  # By which your Prometheus selects both.
+  # The labels by which your Prometheus selects the ServiceMonitor and the alerts.
   labels: {}

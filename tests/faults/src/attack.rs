@@ -1,5 +1,5 @@
-//! Injects the drawn faults into the members, ends them, and requires that the service recovers in
-//! time.
+//! Injects the planned faults into the members, ends the faults, and checks that the cluster
+//! recovers in time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitStatus;
@@ -23,37 +23,38 @@ use tenure_workload::Random;
 use tenure_workload::Recorder;
 use tenure_workload::Violation;
 
-/// While a majority is connected, a write is answered at least this often. An election takes a
-/// second or two; the rest is a margin for two busy cores.
+/// Maximum time without a successful write while a majority is connected. An election takes a
+/// second or two; the rest is a margin for a busy machine with two cores.
 const GAP_BOUND: Duration = Duration::from_secs(6);
-/// When all faults have ended, a write must be answered within this time.
+/// Maximum time from the end of all faults to the next successful write.
 const HEAL_BOUND: Duration = Duration::from_secs(10);
-/// And every member must answer a linearizable read: it may have to receive the whole state first,
-/// on busy cores.
+/// Maximum time from the end of all faults until every member serves a linearizable read. A member
+/// may first have to receive the whole state, on a busy machine.
 const CATCH_UP_BOUND: Duration = Duration::from_secs(30);
-/// The pause between two rounds.
+/// Minimum and maximum pause between two rounds, in milliseconds.
 const CALM_MS: (u64, u64) = (300, 1_500);
-/// How long a member may take to stop when it is told to.
+/// Maximum time that a member may take to exit after SIGTERM or after its removal.
 const STOP_BOUND: Duration = Duration::from_secs(10);
-/// For requests that may be retried.
+/// Timeout of requests that may be retried.
 const ASK_TIMEOUT: Duration = Duration::from_millis(400);
 /// The time between two transfers of leadership.
 const MOVE_PACE: Duration = Duration::from_millis(400);
-/// With this many values the log grows so much that it needs another segment.
+/// Size of each of the `WEIGHTS` values that are written while a disk is full. Together they make
+/// the log need another segment.
 const WEIGHT_BYTES: usize = 512 << 10;
 const WEIGHTS: usize = 100;
 
 const CHECKER_PROGRESS: &str = "the service goes on";
 const CHECKER_PROCESS: &str = "no process ends by itself";
 
-/// The current faults, and the parts that inject them.
+/// The fault injector: plays rounds of faults against a cluster, and tracks the active faults.
 pub(crate) struct Attack<'a> {
     cluster: &'a mut Cluster,
     recorder: &'a Recorder,
     tally: &'a mut Tally,
     random: Random,
-    /// Members that may exit without having been killed: they were told to stop, or were removed
-    /// from the cluster.
+    /// Members that may exit without having been killed, because they were sent SIGTERM or were
+    /// removed from the cluster.
     told_to_stop: BTreeSet<usize>,
     /// The tasks that run while a fault lasts, by the fault's position in its round.
     helpers: BTreeMap<usize, AbortHandle>,
@@ -84,7 +85,7 @@ impl<'a> Attack<'a> {
         }
     }
 
-    /// Plays rounds until the time is up.
+    /// Plays rounds of faults until the deadline `until`.
     pub(crate) async fn run(&mut self, plan: &mut Plan, until: Instant) -> Result<(), Violation> {
         while Instant::now() < until {
             let calm = self.random.between(CALM_MS.0, CALM_MS.1);
@@ -111,8 +112,8 @@ impl<'a> Attack<'a> {
         self.heal(round).await
     }
 
-    /// Requires that the service is back, and that it was available throughout if the faults left a
-    /// majority.
+    /// Checks that the cluster has recovered after a round, and that it was available throughout
+    /// the round if the faults left a majority.
     async fn heal(&mut self, round: &Round) -> Result<(), Violation> {
         let gap = Duration::from_micros(self.recorder.longest_gap_us());
         if round.leaves_a_majority(self.cluster.members.len()) && gap > GAP_BOUND {
@@ -149,7 +150,7 @@ impl<'a> Attack<'a> {
         Ok(())
     }
 
-    /// Waits, and checks that no member exits by itself meanwhile.
+    /// Sleeps until `until`, and meanwhile checks that no member exits unexpectedly.
     async fn watch_until(&mut self, until: Instant) -> Result<(), Violation> {
         loop {
             for at in 0..self.cluster.members.len() {
@@ -165,7 +166,8 @@ impl<'a> Attack<'a> {
         }
     }
 
-    /// A process has ended that was not killed.
+    /// Handles the exit of a member that was not killed. The exit is a violation unless it was
+    /// expected and its status is success.
     fn on_end(&mut self, at: usize, status: ExitStatus) -> Result<(), Violation> {
         let name = &self.cluster.members[at].name;
         let tail = self.cluster.members[at].log_tail();
@@ -263,7 +265,8 @@ impl<'a> Attack<'a> {
         Ok(())
     }
 
-    /// A member is removed, learns of it and stops; then its data is deleted.
+    /// Removes a member from the cluster, waits until it notices the removal and exits, and deletes
+    /// its data.
     async fn remove(&mut self, at: usize) -> Result<(), Violation> {
         let ports = self.ports();
         let id = operator::id_of(ports[at]).await;
@@ -317,12 +320,13 @@ impl<'a> Attack<'a> {
     }
 }
 
-/// An error of this program itself, or of the machine.
+/// Reports an error of this program or of the machine, rather than of Tenure, as a violation.
 fn broken(error: &dyn std::error::Error) -> Violation {
     Violation::new("this machine", error.to_string())
 }
 
-/// The leader, according to the members that answer.
+/// Returns the index of the member that reports itself as the leader with the highest term, among
+/// the members that respond.
 pub(crate) async fn leader(ports: &[u16]) -> Option<usize> {
     let mut newest = None;
     for (at, &port) in ports.iter().enumerate() {
@@ -335,7 +339,8 @@ pub(crate) async fn leader(ports: &[u16]) -> Option<usize> {
     newest.map(|(_, at)| at)
 }
 
-/// Transfers leadership from one member to the next.
+/// Repeatedly transfers leadership to a random other member, and counts the successful transfers in
+/// `moved`.
 async fn move_leader(ports: Vec<u16>, mut random: Random, moved: Arc<AtomicU64>) {
     loop {
         let mut ids = Vec::new();
@@ -355,11 +360,11 @@ async fn move_leader(ports: Vec<u16>, mut random: Random, moved: Arc<AtomicU64>)
     }
 }
 
-/// Makes the log grow, with writes to any member that accepts them.
+/// Makes the log grow, by sending large writes to the members in turn.
 async fn weigh_down(ports: Vec<u16>) {
     for number in 0..WEIGHTS {
         if let Some(client) = client::connect(ports[number % ports.len()], 5 * ASK_TIMEOUT).await {
-            // The next write makes up for a lost one.
+            // A failed write does not matter, because more writes follow.
             let _ = client.weigh_down(WEIGHT_BYTES).await;
         }
     }

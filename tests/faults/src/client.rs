@@ -8,11 +8,11 @@ use tokio::net::TcpStream;
 
 use crate::address::at;
 
-/// How long a connection may take.
+/// Timeout for establishing a TCP connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Connects to the member at this port. Every request has this time limit; `None` if no process
-/// listens there.
+/// Connects to the member at `port`, with `timeout` for each request. Returns `None` if the
+/// connection fails.
 pub(crate) async fn connect(port: u16, timeout: Duration) -> Option<Client> {
     let stream =
         tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(at(port))).await.ok()?.ok()?;
@@ -20,7 +20,7 @@ pub(crate) async fn connect(port: u16, timeout: Duration) -> Option<Client> {
     Client::over(stream, timeout, None).await
 }
 
-/// The members at these ports.
+/// Returns the handle through which the workload connects to the members at these client ports.
 pub(crate) fn members(ports: &[u16]) -> Members {
     let ports = ports.to_vec();
     Members {

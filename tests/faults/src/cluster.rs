@@ -1,5 +1,5 @@
-//! The members: real processes, each with a disk, a proxy in front of its peer port, and a log
-//! file.
+//! The cluster under test. Each member is a real process with a disk, a proxy in front of its peer
+//! port, and a log file.
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -15,15 +15,15 @@ use crate::client;
 use crate::disk::Disk;
 use crate::network::Network;
 
-/// Below the ephemeral ports of the system.
+/// The range from which ports are chosen, which is below the system's ephemeral ports.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
-/// The ports for clients, for peers, and of the proxy.
+/// The number of ports per member: one for clients, one for peers, and one for its proxy.
 const PORTS_OF_MEMBER: u16 = 3;
-/// The interval for polling conditions without a notification.
+/// The polling interval, for conditions that have no notification.
 pub(crate) const LOOK: Duration = Duration::from_millis(20);
-/// The variable that names the planted fault to be switched on, for a binary with planted faults.
+/// The environment variable that selects the fault to enable in a binary with planted faults.
 const PLANTED: &str = "TENURE_PLANTED";
-/// How much of a log is shown.
+/// The number of lines of a member's log that an error message includes.
 const TAIL_LINES: usize = 12;
 
 /// The settings of all members.
@@ -34,7 +34,7 @@ pub(crate) struct Settings {
     pub(crate) snapshot_catchup_entries: u64,
 }
 
-/// One member.
+/// A member's name, ports and disk, and its process while it runs.
 pub(crate) struct Member {
     pub(crate) name: String,
     pub(crate) client_port: u16,
@@ -43,11 +43,12 @@ pub(crate) struct Member {
     pub(crate) disk: Disk,
     log: PathBuf,
     process: Option<Process>,
-    /// Whether it was added to an existing cluster.
+    /// Whether the member was added to an existing cluster, and so starts with
+    /// `--initial-cluster-state existing`.
     pub(crate) has_joined: bool,
 }
 
-/// All members. Their processes end when this is dropped.
+/// All members and the network between them. Dropping the cluster kills the members' processes.
 pub(crate) struct Cluster {
     pub(crate) members: Vec<Member>,
     pub(crate) network: Network,
@@ -55,7 +56,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Members on these disks, which are not running yet.
+    /// Creates one member for each disk, and starts the proxies. The members are not started yet.
     pub(crate) fn new(settings: Settings, disks: Vec<Disk>) -> io::Result<Cluster> {
         let first = free_ports(PORTS_OF_MEMBER * disks.len() as u16)?;
         let member = |(port, (number, disk)): (u16, (u16, Disk))| Member {
@@ -75,7 +76,7 @@ impl Cluster {
         Ok(Cluster { network: Network::start(&ports)?, members, settings })
     }
 
-    /// Starts one that does not run.
+    /// Starts the member with index `at`, which must not be running.
     pub(crate) fn start(&mut self, at: usize) -> io::Result<()> {
         let command = self.command(at);
         let member = &mut self.members[at];
@@ -111,7 +112,8 @@ impl Cluster {
         command
     }
 
-    /// Waits until a member answers a linearizable read; returns an error if it does not.
+    /// Waits until the member with index `at` serves a linearizable read. Returns an error if the
+    /// member exits, or if `within` elapses first.
     pub(crate) async fn serves(&mut self, at: usize, within: Duration) -> Result<(), String> {
         let give_up = Instant::now() + within;
         loop {
@@ -150,26 +152,26 @@ impl Member {
         self.process.is_some()
     }
 
-    /// Sends a signal to the process, if it runs.
+    /// Sends a signal to the member's process, if it is running.
     pub(crate) fn signal(&self, signal: Signal) {
         if let Some(process) = &self.process {
             process.signal(signal);
         }
     }
 
-    /// `kill -9`.
+    /// Kills the member's process with SIGKILL.
     pub(crate) fn kill(&mut self) {
         self.process = None;
     }
 
-    /// The exit status of the process, if it has exited: then it counts as not running.
+    /// Returns the exit status if the process has exited, and then marks the member as not running.
     pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
         let status = self.process.as_mut()?.exit_status()?;
         self.process = None;
         Some(status)
     }
 
-    /// Waits until the process exits, with a time limit.
+    /// Waits at most `within` for the process to exit, and returns its exit status if it does.
     pub(crate) async fn ends(&mut self, within: Duration) -> Option<ExitStatus> {
         let give_up = Instant::now() + within;
         loop {
@@ -181,14 +183,14 @@ impl Member {
         }
     }
 
-    /// The whole log of the member, over all starts.
+    /// Returns the member's whole log output, across all restarts.
     pub(crate) fn log(&self) -> String {
         fs::read(&self.log)
             .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
             .unwrap_or_default()
     }
 
-    /// The last lines of it.
+    /// Returns the last lines of the member's log output.
     pub(crate) fn log_tail(&self) -> String {
         let log = self.log();
         let lines: Vec<&str> = log.lines().collect();
@@ -196,7 +198,7 @@ impl Member {
     }
 }
 
-/// The first of several consecutive free ports.
+/// Finds `count` consecutive free ports, and returns the first.
 fn free_ports(count: u16) -> io::Result<u16> {
     let is_free = |port| TcpListener::bind(at(port)).is_ok();
     let mut firsts = (PORTS.start..PORTS.end - count).step_by(usize::from(count));

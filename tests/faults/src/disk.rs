@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-/// Enough for the log with its spare segments, and for some checkpoints.
+/// The size of a small disk: enough for the log with its spare segments, and for some checkpoints.
 const SMALL_BYTES: u64 = 400 << 20;
 const BALLAST_CHUNK_BYTES: usize = 1 << 20;
 
-/// A disk.
+/// A member's disk: a plain directory, or a small tmpfs.
 #[derive(Debug)]
 pub(crate) struct Disk {
     directory: PathBuf,
@@ -19,13 +19,13 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// A directory on the existing disk.
+    /// Creates a plain directory on the machine's disk.
     pub(crate) fn directory(directory: PathBuf) -> io::Result<Disk> {
         fs::create_dir_all(&directory)?;
         Ok(Disk { directory, is_small: false })
     }
 
-    /// A small file system, mounted at this directory.
+    /// Mounts a small tmpfs at `directory`.
     pub(crate) fn small(directory: PathBuf) -> io::Result<Disk> {
         fs::create_dir_all(&directory)?;
         let size = std::ffi::CString::new(format!("size={SMALL_BYTES}")).expect("no zero in it");
@@ -33,7 +33,7 @@ impl Disk {
         Ok(Disk { directory, is_small: true })
     }
 
-    /// Whether it can be filled without affecting other programs.
+    /// Whether the disk is a small tmpfs, which can be filled without affecting other programs.
     pub(crate) fn is_small(&self) -> bool {
         self.is_small
     }
@@ -47,7 +47,7 @@ impl Disk {
         fs::remove_dir_all(self.data_dir())
     }
 
-    /// Fills it.
+    /// Fills the disk with a ballast file. The disk must be small.
     pub(crate) fn fill(&self) -> io::Result<()> {
         assert!(self.is_small, "only a small disk is filled");
         let mut ballast = File::create(self.ballast())?;
@@ -65,7 +65,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Frees the space again.
+    /// Deletes the ballast file that `fill` wrote.
     pub(crate) fn free(&self) -> io::Result<()> {
         fs::remove_file(self.ballast())
     }
@@ -74,7 +74,8 @@ impl Disk {
         self.directory.join("ballast")
     }
 
-    /// Copies the data from a small disk, which is unmounted at the end, for examination.
+    /// Copies the member's data to `to` for later examination, if the disk is a tmpfs, whose
+    /// contents are lost when the run ends.
     pub(crate) fn keep(&self, to: &Path) -> io::Result<()> {
         if self.is_small { copy(&self.data_dir(), to) } else { Ok(()) }
     }
@@ -83,8 +84,8 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         if self.is_small {
-            // A lazy unmount: a process that is about to exit may still have files open. The rest
-            // goes away with the mount namespace of this program.
+            // Unmounts lazily, because a process that is about to exit may still have files open.
+            // If that fails, the mount disappears with this program's mount namespace.
             let _ = unmount(&self.directory, UnmountFlags::DETACH);
         }
     }

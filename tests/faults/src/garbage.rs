@@ -1,4 +1,5 @@
-//! Sends invalid bytes to the members' ports. Other parts check that the members are not harmed.
+//! Sends invalid bytes to the members' ports. The other modules check that the members keep
+//! working.
 
 use std::time::Duration;
 
@@ -8,15 +9,16 @@ use tokio::net::TcpStream;
 use crate::address::at;
 use tenure_workload::Random;
 
-/// The preface of HTTP/2.
+/// The HTTP/2 connection preface.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const MAX_NOISE_BYTES: u64 = 32 << 10;
-/// How long a connection with garbage is kept open.
+/// Maximum time for which a connection that sends garbage is kept open.
 const TIME_LIMIT: Duration = Duration::from_millis(500);
-/// The time between two connections: a nuisance, not a test of the connection limit.
+/// The pause between two connections. It keeps the load light, since this fault does not test the
+/// connection limit.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Sends garbage to all these ports, until it is dropped.
+/// Sends garbage to randomly chosen `ports` until the future is dropped.
 pub(crate) async fn send_for_ever(ports: Vec<u16>, mut random: Random) {
     loop {
         let port = random.pick(&ports);
@@ -26,7 +28,7 @@ pub(crate) async fn send_for_ever(ports: Vec<u16>, mut random: Random) {
     }
 }
 
-/// Random garbage of one kind.
+/// Returns garbage of a randomly chosen kind.
 fn chunk(random: &mut Random) -> Vec<u8> {
     let length = random.below(MAX_NOISE_BYTES) as usize;
     let noise = random.noise(length);
@@ -34,7 +36,8 @@ fn chunk(random: &mut Random) -> Vec<u8> {
     match random.below(9) {
         0 => noise,
         1 => vec![0; length],
-        // Frames between members that claim too much, are empty, or end in the middle.
+        // Peer frames whose length prefix is far too large, is correct, or exceeds the data by one
+        // byte.
         2 => [&[0xff; 4][..], &noise].concat(),
         3 => [&(length as u32).to_be_bytes()[..], &noise].concat(),
         4 => [&(length as u32 + 1).to_be_bytes()[..], &noise].concat(),
@@ -42,12 +45,13 @@ fn chunk(random: &mut Random) -> Vec<u8> {
         5 => http("GET / HTTP/1.1\r\nHost: x\r\n\r\n"),
         6 => http("POST /etcdserverpb.KV/Put HTTP/9.9\r\nContent-Length: nonsense\r\n\r\n"),
         7 => [PREFACE, &noise].concat(),
-        // An HTTP/2 frame that claims 16 MiB.
+        // An HTTP/2 frame header that announces 16 MiB.
         _ => [PREFACE, &[0xff, 0xff, 0xff, 0, 0, 0, 0, 0, 1]].concat(),
     }
 }
 
-/// Sends it, and waits until the other side closes the connection, or closes it at once.
+/// Sends `bytes` on a new connection. If `waits` is set, reads until the other side closes the
+/// connection; otherwise closes it immediately.
 async fn send(port: u16, bytes: &[u8], waits: bool) -> std::io::Result<()> {
     let mut stream = TcpStream::connect(at(port)).await?;
     stream.write_all(bytes).await?;

@@ -1,45 +1,45 @@
-//! The handshake on a connection between members, as far as a proxy needs it: which member sends
-//! it.
+//! Parses just enough of the handshake between members for a proxy to identify the sender.
 //!
-//! It is parsed here without the members' own code, which would bring in Raft, the log and the
-//! store: a length (32 bits, big-endian), and a protobuf message of
-//! `library/peer/proto/peer.proto`.
+//! The handshake is a length (32 bits, big-endian), followed by a protobuf message of
+//! `library/peer/proto/peer.proto`. This module has its own parser, because the members' code would
+//! bring in Raft, the log and the store as dependencies.
 
 use prost::Message;
 
-/// The length before each frame.
+/// The size of the length prefix of each frame.
 const LENGTH_BYTES: usize = 4;
-/// No handshake is longer.
+/// The maximum size of a handshake.
 const MAX_BYTES: usize = 4 << 10;
 
-/// A frame with a handshake.
+/// A peer frame, reduced to its handshake field.
 #[derive(Clone, PartialEq, Message)]
 struct Frame {
     #[prost(message, optional, tag = "1")]
     handshake: Option<Handshake>,
 }
 
-/// The first message of a member.
+/// The first message that a member sends on a connection, reduced to the field that identifies the
+/// member.
 #[derive(Clone, PartialEq, Message)]
 struct Handshake {
-    /// The addresses of the member.
+    /// The sender's peer URLs.
     #[prost(string, repeated, tag = "7")]
     peer_urls: Vec<String>,
 }
 
-/// The length of the frame, including the length field, if there are enough bytes to know it;
-/// `None` also if it is too long for a handshake.
+/// Returns the length of the first frame, including its length prefix. Returns `None` if the prefix
+/// is incomplete, or if the frame is too long for a handshake.
 fn len_bytes(received: &[u8]) -> Option<usize> {
     let length = u32::from_be_bytes(*received.first_chunk::<LENGTH_BYTES>()?) as usize;
     (length <= MAX_BYTES).then_some(LENGTH_BYTES + length)
 }
 
-/// Whether more bytes are needed to know which member sends the handshake, or that it is not one.
+/// Whether `received` may be an incomplete handshake, so that more bytes must be read.
 pub(crate) fn is_cut_off(received: &[u8]) -> bool {
     received.len() < LENGTH_BYTES || len_bytes(received).is_some_and(|len| received.len() < len)
 }
 
-/// The addresses of the member that sends the handshake.
+/// Returns the sender's peer URLs, if `received` begins with a complete handshake.
 pub(crate) fn peer_urls(received: &[u8]) -> Option<Vec<String>> {
     let frame = received.get(LENGTH_BYTES..len_bytes(received)?)?;
     Some(Frame::decode(frame).ok()?.handshake?.peer_urls)
@@ -49,7 +49,7 @@ pub(crate) fn peer_urls(received: &[u8]) -> Option<Vec<String>> {
 pub(crate) mod tests {
     use super::*;
 
-    /// The handshake frame of a member with this address.
+    /// Returns the handshake frame of a member with this peer URL.
     pub(crate) fn hello(peer_url: String) -> Vec<u8> {
         let frame =
             Frame { handshake: Some(Handshake { peer_urls: vec![peer_url] }) }.encode_to_vec();

@@ -1,5 +1,5 @@
-//! Injects faults that a real machine can have into real members of Tenure, and checks every
-//! response to the clients.
+//! Injects the faults of a real machine into real Tenure processes, and checks every response that
+//! the clients receive.
 //!
 //! docs/internals/faults.md describes the faults and the checkers. Exits with 1 if there was a
 //! violation.
@@ -50,17 +50,17 @@ const USAGE: &str = "tests/faults/run [--minutes N] [--seed N] [--members N] [--
   --only WORDS,…  only faults with one of these in their name, as the report has it
 
 TENURE names another binary than the one of this tree.";
-/// How long members may take to be ready for the first time.
+/// Maximum time that a member may take to serve a read after its first start.
 const START_BOUND: Duration = Duration::from_secs(20);
 
-/// The arguments.
+/// The command-line arguments.
 #[derive(Clone, Debug)]
 struct Arguments {
     minutes: f64,
     seed: u64,
     members: usize,
     kinds: Vec<Kind>,
-    /// Whether mounts are private, and go away with this program.
+    /// Whether the program runs in a private mount namespace, so that it may mount small disks.
     may_mount: bool,
 }
 
@@ -104,16 +104,18 @@ fn number<T: FromStr + PartialOrd>(
     number.ok_or_else(|| format!("{option} {word}: no number that would do"))
 }
 
-/// The binary that the members run.
+/// Returns the path of the binary that the members run.
 fn binary() -> PathBuf {
     std::env::var_os("TENURE").map_or_else(|| "target/release/tenure".into(), PathBuf::from)
 }
 
-/// Everything that is drawn from the seed before the first fault.
+/// Creates the cluster, with a checkpoint interval and a choice of small disks that are drawn from
+/// the seed.
 fn set_up(arguments: &Arguments, directory: &Path, random: &mut Random) -> Result<Cluster, String> {
     let binary = binary();
     let snapshot_count = random.pick(&[200, 500, 2_000]);
-    // The others use the real disk, with real syncs.
+    // The number of members with a small disk. The other members use the real disk, with real
+    // fsyncs.
     let small = random.between(1, 1.max(arguments.members as u64 - 1)) as usize;
     let order = random.shuffled(arguments.members);
     if !arguments.may_mount {
@@ -186,7 +188,7 @@ async fn run(arguments: Arguments) -> Result<bool, String> {
     }
 }
 
-/// Faults and clients, and then the checkers.
+/// Starts the members, runs the clients under faults, and then runs the final checks.
 async fn play(
     cluster: &mut Cluster,
     recorder: &Arc<Recorder>,
@@ -234,8 +236,8 @@ async fn play(
     verdict.unwrap_or_else(|error| Err(Violation::new("this program", error.to_string())))
 }
 
-/// Checks each generation of groups when no client uses it any more, so that a violation ends the
-/// run.
+/// Checks the history of each generation of key groups as soon as the clients have stopped using
+/// it, so that a violation ends the run early.
 async fn assess_as_it_goes(recorder: Arc<Recorder>, reports: mpsc::UnboundedSender<Violation>) {
     for generation in 0.. {
         let over_us =
@@ -246,13 +248,14 @@ async fn assess_as_it_goes(recorder: Arc<Recorder>, reports: mpsc::UnboundedSend
         let operations = recorder.operations(|group| groups_of(generation).contains(&group));
         let verdict = tokio::task::spawn_blocking(move || verdict_of(&operations)).await;
         if let Ok(Err(violation)) = verdict {
-            // At the end there is no receiver any more.
+            // The receiver is gone if the run has ended.
             let _ = reports.send(violation);
         }
     }
 }
 
-/// Writes the files that are needed to find the cause.
+/// Saves the violation, the history and the members' data in `directory`, for debugging. Kills the
+/// members first.
 fn keep(
     violation: &Violation,
     operations: &[Operation],
@@ -272,7 +275,7 @@ fn keep(
     Ok(())
 }
 
-/// Ends all processes and removes their files.
+/// Kills all members and deletes their files.
 fn clean_up(cluster: Cluster, directory: &Path) -> Result<(), String> {
     drop(cluster);
     fs::remove_dir_all(directory).map_err(|error| format!("{}: {error}", directory.display()))

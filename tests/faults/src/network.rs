@@ -1,5 +1,5 @@
-//! The network between the members: a proxy in front of each of them, whose address is the only one
-//! that the others know.
+//! The network between the members. Each member has a proxy in front of its peer port, and the
+//! other members know only the proxy's address.
 //!
 //! A member sends only on connections that it opened itself, and first sends its identity and its
 //! address (docs/internals/protocol.md, "Connections"). So the proxy knows the sender, and can
@@ -22,52 +22,52 @@ use tokio::time::Instant;
 use crate::address::at;
 use crate::hello;
 
-/// How much is read at a time.
+/// Maximum size of one read.
 const CHUNK_BYTES: usize = 64 << 10;
-/// How much is read at a time on a narrow link, so that a heartbeat waits for at most this much of
-/// another connection.
+/// Maximum size of one read on a narrow link. It limits how much data of another connection a
+/// heartbeat has to wait for.
 const NARROW_CHUNK_BYTES: usize = 16 << 10;
-/// How late a timer may be.
+/// How late a timer may fire without the delay counting as idle time of a narrow link.
 const OVERSLEPT: Duration = Duration::from_millis(20);
-/// The size of the system's buffer for data that has arrived at a proxy.
+/// The size of the kernel's receive buffer for a proxy's sockets.
 const BUFFER_BYTES: u32 = 256 << 10;
-/// How many chunks may be in flight on one connection.
+/// Maximum number of chunks in flight on one connection.
 const MAX_CHUNKS: usize = 64;
 /// The timeout of the handshake.
 const TIME_LIMIT: Duration = Duration::from_secs(5);
 
-/// How the messages from one member to another are treated.
+/// The state of a link, which determines what happens to the data that one member sends to another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Link {
-    /// They arrive.
+    /// Data is delivered normally.
     Open,
-    /// Connections are closed, and new ones too.
+    /// Existing connections are closed, and new connections are closed after their handshake.
     Cut,
-    /// They wait, and arrive when the link is open again: late, but complete.
+    /// Data is held back, and delivered in full when the link is open again.
     Stalled,
-    /// They are lost; a connection that has lost data is closed when the link is open again.
+    /// Data is dropped. A connection that has lost data is closed when the link is open again.
     Swallowing,
-    /// They arrive with this delay.
+    /// Data is delivered after this delay.
     Slow(Duration),
-    /// They arrive at this rate, which all connections of the link share.
+    /// Data is delivered at a limited rate, which all connections of the link share.
     Narrow { bytes_per_s: u64 },
 }
 
-/// All links.
+/// The proxies, and the links between all pairs of members.
 pub(crate) struct Network {
-    /// `links[from][to]`.
+    /// The links, indexed as `links[from][to]`.
     links: Arc<Vec<Vec<Way>>>,
-    /// Tasks that end when this is dropped.
+    /// The proxies' tasks, which are aborted when the network is dropped.
     _proxies: JoinSet<()>,
 }
 
-/// One direction between two members: its treatment, and its shared state.
+/// One direction between two members: the link's current state, and its rate limiter.
 type Way = (watch::Sender<Link>, Arc<Wire>);
 
-/// Shared by all connections of a link.
+/// The rate limiter of a link, which all connections of that link share.
 #[derive(Debug)]
 pub(crate) struct Wire {
-    /// When a narrow link has transmitted all data that it has accepted.
+    /// The time at which a narrow link will have transmitted all data that it has accepted.
     free_at: Mutex<Instant>,
 }
 
@@ -76,10 +76,11 @@ impl Wire {
         Wire { free_at: Mutex::new(Instant::now()) }
     }
 
-    /// When this many more bytes are transmitted.
+    /// Reserves the link for `bytes` more bytes, and returns the time at which they will have been
+    /// transmitted.
     fn take(&self, bytes: usize, bytes_per_s: u64) -> Instant {
         let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
-        // A task wakes up a little after its time; that must not count as idle time of the link.
+        // A task wakes up slightly late, and that delay must not count as idle time of the link.
         let earliest = Instant::now().checked_sub(OVERSLEPT).unwrap_or(*free_at);
         *free_at =
             free_at.max(earliest) + Duration::from_secs_f64(bytes as f64 / bytes_per_s as f64);
@@ -88,7 +89,8 @@ impl Wire {
 }
 
 impl Network {
-    /// Starts a proxy for each member: it listens on the first port and forwards to the second.
+    /// Starts a proxy for each member. Each pair in `ports` has the port on which the proxy
+    /// listens, and the member's port to which it forwards.
     pub(crate) fn start(ports: &[(u16, u16)]) -> io::Result<Network> {
         let link = || (watch::channel(Link::Open).0, Arc::new(Wire::new()));
         let row = || (0..ports.len()).map(|_| link()).collect();
@@ -108,13 +110,14 @@ impl Network {
         Ok(Network { links, _proxies: proxies })
     }
 
-    /// From now on messages from `from` to `to` are treated like this.
+    /// Sets the state of the link from member `from` to member `to`.
     pub(crate) fn set(&self, from: usize, to: usize, link: Link) {
         self.links[from][to].0.send_replace(link);
     }
 }
 
-/// Listens with a small system buffer, so that a narrow link is not followed by another long queue.
+/// Listens with a small receive buffer, so that the kernel does not add a long queue to a narrow
+/// link.
 fn listen(port: u16) -> io::Result<TcpListener> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
@@ -136,7 +139,7 @@ async fn accept(
     loop {
         tokio::select! {
             accepted = listener.accept() => {
-                // Out of descriptors: the next attempt may succeed.
+                // The process may be out of file descriptors; the next attempt may succeed.
                 let Ok((stream, _)) = accepted else { continue };
                 let link_of = link_of.clone();
                 connections.spawn(async move {
@@ -172,7 +175,8 @@ async fn relay(
     let (from_reader, from_writer) = from.into_split();
     let (to_reader, to_writer) = to.into_split();
     tokio::select! {
-        // The accepting side sends one answer, and after that only the end of the connection.
+        // The accepting member sends one response to the handshake, and after that only closes the
+        // connection.
         () = pump(from_reader, to_writer, link.clone(), wire) => {}
         () = pump(to_reader, from_writer, link.clone(), back) => {}
         () = cut(link) => {}
@@ -182,13 +186,13 @@ async fn relay(
 
 async fn cut(mut link: watch::Receiver<Link>) {
     if link.wait_for(|link| *link == Link::Cut).await.is_err() {
-        // The settings cannot change any more.
+        // The network was dropped, so the link can never be cut.
         std::future::pending::<()>().await;
     }
 }
 
-/// The first frame, and any further bytes that were read; or the bytes that arrived, if they are
-/// not a frame.
+/// Reads until the first frame is complete, or until the bytes cannot be a handshake. Returns all
+/// bytes that were read.
 async fn read_hello(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut hello = Vec::new();
     loop {
@@ -205,19 +209,19 @@ async fn read_hello(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     }
 }
 
-/// The member that sends the handshake: it contains the address of the proxy in front of that
-/// member.
+/// Returns the index of the member that sent the handshake `hello`, which contains the address of
+/// that member's proxy.
 fn sender(hello: &[u8], proxy_ports: &[u16]) -> Option<usize> {
     let peer_urls = hello::peer_urls(hello)?;
     let is_own = |port: &u16| peer_urls.iter().any(|url| url.ends_with(&format!(":{port}")));
     proxy_ports.iter().position(is_own)
 }
 
-/// The data in flight, and when it is due.
+/// A chunk of data in flight, with the time at which to deliver it.
 type Due = (Instant, Vec<u8>);
 
-/// Carries bytes from one side to the other until one of them closes the connection, as the link
-/// allows. The end of the connection is also forwarded only over an open link.
+/// Copies bytes from `reader` to `writer`, as the state of the link allows, until either side
+/// closes the connection. A stalled or swallowing link also holds back the close.
 async fn pump(
     reader: OwnedReadHalf,
     writer: OwnedWriteHalf,
@@ -256,14 +260,14 @@ async fn receive(
             Link::Open | Link::Cut | Link::Stalled => Duration::ZERO,
             Link::Slow(delay) => delay,
             Link::Narrow { bytes_per_s } => {
-                // Further data waits at the sender.
+                // Sleeping here applies backpressure: further data waits at the sender.
                 tokio::time::sleep_until(wire.take(chunk.len(), bytes_per_s)).await;
                 Duration::ZERO
             }
             Link::Swallowing => {
                 has_lost = true;
                 if is_over {
-                    // The other side does not learn of it for now.
+                    // The receiver must not see the close while the link drops data.
                     break;
                 }
                 continue;
@@ -273,7 +277,8 @@ async fn receive(
             return;
         }
     }
-    // Not while the link still drops data: the other side would see the end of the queue.
+    // Returning closes the queue, and with it the connection, so first wait until the link stops
+    // dropping data.
     let _ = link.wait_for(|link| *link != Link::Swallowing).await;
 }
 
@@ -284,7 +289,7 @@ async fn deliver(
 ) {
     while let Some((due, chunk)) = on_the_way.recv().await {
         tokio::time::sleep_until(due).await;
-        // Without its network, the settings of a link cannot change.
+        // An error means that the network was dropped, so the link's state cannot change any more.
         let _ = link.wait_for(|link| *link != Link::Stalled).await;
         if writer.write_all(&chunk).await.is_err() {
             return;

@@ -1,4 +1,4 @@
-//! The operator's requests to the cluster: remove a member, and add it again.
+//! An operator's membership changes: removing a member, and adding it again.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use tenure_workload::Client;
 
 /// The timeout of one request. A change waits for a leader and for its quorum.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How long requests are retried.
+/// Maximum time for which a membership change is retried.
 const TIME_LIMIT: Duration = Duration::from_secs(20);
 
-/// The current id of a member.
+/// Returns the current id of the member at this client port.
 pub(crate) async fn id_of(port: u16) -> Result<u64, String> {
     let client = client::connect(port, TIMEOUT).await.ok_or("it does not listen")?;
     let status = client.status().await.map_err(|status| status.to_string())?;
@@ -24,19 +24,20 @@ pub(crate) async fn id_of(port: u16) -> Result<u64, String> {
 
 /// Removes a member.
 pub(crate) async fn remove(ports: &[u16], id: u64) -> Result<(), String> {
-    // If only the response was lost, the next request is told that there is no such member: that is
-    // as good.
+    // If only the response was lost, the retry fails with `MemberNotFound`, which also means
+    // success.
     ask_until_done(ports, ApiError::MemberNotFound, async |client| client.remove_member(id).await)
         .await
 }
 
-/// Adds a member with this peer address.
+/// Adds a member with this peer URL.
 pub(crate) async fn add(ports: &[u16], peer_url: &str) -> Result<(), String> {
     ask_until_done(ports, ApiError::PeerUrlExist, async |client| client.add_member(peer_url).await)
         .await
 }
 
-/// Asks one member after the other, until one has done it, or reports that it was done.
+/// Sends a request to the members in turn, until it succeeds or fails with `done_already`, the
+/// error which shows that an earlier attempt succeeded.
 async fn ask_until_done(
     ports: &[u16],
     done_already: ApiError,

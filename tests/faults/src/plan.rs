@@ -1,7 +1,7 @@
-//! Draws the faults from the seed: rounds of one to three, each with a beginning and an end.
+//! Draws the faults from the seed, in rounds of one to three faults, each with a start and an end.
 //!
-//! The kinds are drawn like cards from a deck, so that a short run has as many of them as possible,
-//! and a long one has each equally often.
+//! The kinds of faults are drawn like cards from a shuffled deck, so that a short run covers as
+//! many kinds as possible, and a long run has each kind equally often.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,10 +10,11 @@ use std::time::Duration;
 use crate::network::Link;
 use tenure_workload::Random;
 
-/// The rates of narrow links: some below and some above what the clients write.
+/// The rates of narrow links, in bytes per second: some below and some above the clients' write
+/// rate.
 const NARROW_BYTES_PER_S: [u64; 3] = [300_000, 1 << 20, 10 << 20];
 
-/// A kind of fault, for the report.
+/// A kind of fault. The plan draws kinds, and the report counts faults by kind.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Kind {
     Kill,
@@ -69,7 +70,7 @@ impl Kind {
         }
     }
 
-    /// Whether it never disturbs a member for long.
+    /// Whether this kind of fault never disturbs a member for long.
     fn is_gentle(self) -> bool {
         match self {
             Kind::Slow | Kind::Garbage | Kind::MoveLeader => true,
@@ -88,26 +89,26 @@ impl Kind {
     }
 }
 
-/// The actions, with the positions of the members.
+/// The concrete action of a fault. Members are identified by their index.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Action {
-    /// `kill -9` of all of them at once; at the end they are restarted.
+    /// Kills these members at once with SIGKILL, and restarts them when the fault ends.
     Kill(Vec<usize>),
-    /// SIGTERM; at the end it is restarted.
+    /// Stops the member with SIGTERM, and restarts it when the fault ends.
     Stop(usize),
-    /// SIGSTOP, and SIGCONT at the end.
+    /// Pauses these members with SIGSTOP, and resumes them with SIGCONT when the fault ends.
     Pause(Vec<usize>),
-    /// These links are treated like this, and are open again at the end.
+    /// Puts the `links` into the state `link`, and opens them again when the fault ends.
     Links { links: Vec<(usize, usize)>, link: Link },
-    /// The disk is full until the end. The member may be restarted once while it is full.
+    /// Fills the member's disk until the fault ends. With `start_without_space`, also kills and
+    /// restarts the member while its disk is full.
     FillDisk { member: usize, start_without_space: bool },
-    /// Invalid bytes to all ports of all members.
+    /// Sends invalid bytes to all ports of all members.
     Garbage,
-    /// Leadership is transferred again and again, to the member that has not had it for the longest
-    /// time.
+    /// Repeatedly transfers leadership to a random other member.
     MoveLeader,
-    /// It is removed from the cluster, and its data is deleted; at the end it is added again and
-    /// started.
+    /// Removes the member from the cluster and deletes its data. When the fault ends, the member is
+    /// added again and started.
     Replace(usize),
 }
 
@@ -127,8 +128,8 @@ pub(crate) struct Round {
 }
 
 impl Round {
-    /// Whether the faults leave a connected majority, if each is assumed to last for the whole
-    /// round. Then the service must stay available.
+    /// Whether the faults leave a connected majority, assuming that each lasts for the whole round.
+    /// If so, the cluster must stay available.
     pub(crate) fn leaves_a_majority(&self, members: usize) -> bool {
         let harmed = self.harmed();
         let broken: BTreeSet<(usize, usize)> =
@@ -143,14 +144,16 @@ impl Round {
         (0..1_u32 << members).any(works)
     }
 
-    /// A membership change needs a majority, so it is combined only with mild faults, or with none.
+    /// Whether a fault of this kind may be added to the round.
+    ///
+    /// A membership change needs a majority, so it is combined only with gentle faults.
     fn has_space_for(&self, kind: Kind) -> bool {
         let has_change = self.faults.iter().any(|fault| fault.kind == Kind::Replace);
         let is_gentle = self.faults.iter().all(|fault| fault.kind.is_gentle());
         (kind != Kind::Replace || is_gentle) && (!has_change || kind.is_gentle())
     }
 
-    /// The members with a fault of their process or disk.
+    /// Returns the members whose process or disk has a fault in this round.
     fn harmed(&self) -> BTreeSet<usize> {
         self.faults.iter().flat_map(|fault| fault.action.harmed()).collect()
     }
@@ -211,7 +214,7 @@ impl fmt::Display for Action {
     }
 }
 
-/// Draws rounds.
+/// The generator of rounds of faults.
 pub(crate) struct Plan {
     random: Random,
     members: usize,
@@ -234,7 +237,8 @@ impl Plan {
         Plan { random, members, small_disks, kinds, deck: Vec::new() }
     }
 
-    /// The next round. In half of the cases the first member that is hit is the leader.
+    /// Draws the next round. With a probability of one half, a fault picks the leader as its first
+    /// victim.
     pub(crate) fn next_round(&mut self, leader: Option<usize>) -> Round {
         let count = self.random.pick(&[1, 1, 2, 2, 3]);
         let mut round = Round { faults: Vec::new() };
@@ -247,7 +251,7 @@ impl Plan {
             let order = self.victims(leader);
             let order: Vec<usize> =
                 order.into_iter().filter(|at| !round.harmed().contains(at)).collect();
-            // Otherwise all remaining members have been hit already.
+            // There is no action if no suitable member is left for this kind of fault.
             if let Some(action) = self.action(kind, &order) {
                 let begins = if round.faults.is_empty() { 0 } else { self.random.below(2_000) };
                 let lasts = self.lasts_ms(kind);
@@ -269,7 +273,8 @@ impl Plan {
         self.deck.pop().expect("it has just been filled")
     }
 
-    /// The members, in the order in which they are hit.
+    /// Returns all members in the order in which a fault picks its victims: at random, but in half
+    /// of the cases with the leader first.
     fn victims(&mut self, leader: Option<usize>) -> Vec<usize> {
         let mut order = self.random.shuffled(self.members);
         if let Some(leader) = leader.filter(|_| self.random.percent(50)) {
@@ -281,8 +286,8 @@ impl Plan {
     fn lasts_ms(&mut self, kind: Kind) -> u64 {
         let (low, high) = match kind {
             Kind::Kill | Kind::KillSeveral | Kind::Stop => (100, 4_000),
-            // Longer than the election timeout, the idle timeout of connections, and sometimes the
-            // handshake timeout.
+            // A pause outlasts the election timeout and the idle timeout of connections, and
+            // sometimes the handshake timeout.
             Kind::Pause | Kind::PauseSeveral => (3_200, 8_000),
             Kind::Isolate | Kind::OneWay | Kind::Bridge | Kind::Split => (500, 7_000),
             Kind::Slow | Kind::Garbage | Kind::MoveLeader | Kind::Replace => (2_000, 5_000),
@@ -343,7 +348,8 @@ impl Plan {
         Some(action)
     }
 
-    /// More than a minority, up to all.
+    /// Picks at least a majority of all members from the front of `order`. Returns `None` if
+    /// `order` has too few members.
     fn several(&mut self, order: &[usize]) -> Option<Vec<usize>> {
         let fewest = self.members / 2 + 1;
         (order.len() >= fewest).then(|| {

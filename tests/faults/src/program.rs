@@ -1,10 +1,11 @@
-//! The runtime, and the exit code.
+//! The program's entry point: the tokio runtime, and the exit code.
 
 use std::process::ExitCode;
 
 use tokio::runtime::Builder;
 
-/// Runs a program with its arguments. It returns whether there was no violation.
+/// Runs `program` with the parsed arguments, or prints `usage` if they are invalid. `program`
+/// returns `Ok(true)` if it found no violation; any other result gives a failure exit code.
 pub(crate) fn run<A>(
     parsed: Result<A, String>,
     usage: &str,

@@ -1,4 +1,4 @@
-//! The results of a run, in numbers.
+//! The statistics that are printed at the end of a run.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use tenure_workload::Operation;
 
 use crate::plan::Kind;
 
-/// Counts of a run.
+/// The counts of a run's faults and client operations.
 #[derive(Default)]
 pub(crate) struct Tally {
     faults: BTreeMap<Kind, (u64, Duration)>,
@@ -20,14 +20,15 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// A fault has ended, and this was the longest time without an answered write in its round.
+    /// Records a fault that has ended. `gap` is the longest time without a successful write in the
+    /// fault's round.
     pub(crate) fn on_fault(&mut self, kind: Kind, gap: Duration) {
         let (count, longest) = self.faults.entry(kind).or_default();
         *count += 1;
         *longest = gap.max(*longest);
     }
 
-    /// Counts the clients' operations.
+    /// Counts the clients' operations by kind and outcome.
     pub(crate) fn count(&mut self, operations: &[Operation]) {
         for operation in operations {
             let column =
@@ -36,7 +37,7 @@ impl Tally {
         }
     }
 
-    /// Kinds of faults that were requested and never occurred.
+    /// Returns the names of the `wanted` kinds of faults that never occurred.
     pub(crate) fn missing(&self, wanted: &[Kind]) -> Vec<&'static str> {
         wanted
             .iter()

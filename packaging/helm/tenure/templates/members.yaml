@@ -1,7 +1,8 @@
 {{- $name := include "tenure.name" . }}
 {{- $host := printf "$(POD_NAME).%s" (include "tenure.domain" .) }}
 {{- $secrets := list "server" "admin" "peer" }}
-# What only a member without data reads. It is not in the pod template, so that scaling restarts no member.
+# Bootstrap settings, which only a member without data reads. They are not in the pod template, so
+# that scaling restarts no member.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -20,7 +21,7 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-headless
-  # No member is ready before a majority runs.
+  # Pods start in parallel, because no member is ready before a majority runs.
   podManagementPolicy: Parallel
   # The data of a removed member cannot be used again.
   persistentVolumeClaimRetentionPolicy: { whenScaled: Delete, whenDeleted: Retain }
@@ -105,7 +106,8 @@ spec:
             {{- if .Values.zookeeper.enabled }}
             - { name: zookeeper, containerPort: {{ .Values.ports.zookeeper }} }
             {{- end }}
-          # A member may wait for its cluster, or convert a large directory of etcd, before it responds.
+          # A member may wait for its cluster, or convert a large etcd data directory, before it
+          # responds.
           startupProbe:
             httpGet: { path: /livez, port: metrics }
             periodSeconds: 2

@@ -1,5 +1,5 @@
-# Removes members from the cluster before their pods are deleted, so that the quorum shrinks with them. It needs a quorum itself:
-# `--no-hooks` upgrades a cluster that has none.
+# Removes members from the cluster before their pods are deleted, so that the quorum shrinks with
+# them. This job itself needs a quorum: use `--no-hooks` to upgrade a cluster that has none.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -18,7 +18,7 @@ metadata:
   labels: {{- include "tenure.memberLabels" . | nindent 4 }}
 spec:
   clusterIP: None
-  # Members must find each other to become ready.
+  # Members must be able to resolve each other's names before they can become ready.
   publishNotReadyAddresses: true
   selector: {{- include "tenure.memberLabels" . | nindent 4 }}
   ports:

@@ -35,7 +35,7 @@ spec:
               {{- include "tenure.container" $ | nindent 14 }}
               args: [snapshot, save, /snapshots/{{ $file }}.db]
               env:
-                # The service has only members that are ready.
+                # The service routes only to members that are ready.
                 - name: ETCDCTL_ENDPOINTS
                   value: {{ include "tenure.clientScheme" $ }}://{{ $name }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}:{{ $.Values.ports.client }}
                 {{- include "tenure.adminEnv" (dict "root" $ "prefix" "ETCDCTL_") | nindent 16 }}

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Two members that listen, and the network between them.
+/// Two fake members that share one listener, and the network between them.
 struct Pair {
     network: Network,
     listener: TcpListener,
@@ -24,7 +24,8 @@ impl Pair {
         Pair { network, listener, proxy_ports }
     }
 
-    /// The first member connects to the second: both ends, after the handshake.
+    /// Connects the first member to the second, and returns both ends of the connection after the
+    /// handshake.
     async fn connect(&self) -> (TcpStream, TcpStream) {
         let hello = self.hello();
         let mut from = TcpStream::connect(at(self.proxy_ports[1])).await.expect("a proxy");
