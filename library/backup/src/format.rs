@@ -5,7 +5,8 @@
 //! log      = has_state_hash:1 state_hash:8 clock entry…        numbers are little endian
 //! clock    = term:8 cluster_time:8 time:8
 //! entry    = term:8 cluster_time:8 earliest:8 latest:8 kind:1 length:4 payload
-//! manifest = has_state_hash:1 state_hash:8 term:8 cluster_time:8 length:4 state_machine configuration
+//! manifest = has_state_hash:1 state_hash:8 term:8 cluster_time:8 length:4 state_machine
+//!            configuration
 //! ```
 
 use bytes::{Buf, BufMut, Bytes};
