@@ -42,7 +42,12 @@ pub struct GetArguments {
 #[derive(Debug, Args)]
 pub struct RangeArguments {
     /// Number of keys that a request reads
-    #[arg(long, value_name = "KEYS", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(
+        long,
+        value_name = "KEYS",
+        default_value_t = 100,
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
     pub(crate) range_keys: u32,
     /// Let each member answer from its local state, which may be outdated
     #[arg(long)]
@@ -55,7 +60,12 @@ pub struct RangeArguments {
 #[derive(Debug, Args)]
 pub struct MixedArguments {
     /// The percentage of requests that are puts
-    #[arg(long, value_name = "PERCENT", default_value_t = 20, value_parser = clap::value_parser!(u32).range(..=100))]
+    #[arg(
+        long,
+        value_name = "PERCENT",
+        default_value_t = 20,
+        value_parser = clap::value_parser!(u32).range(..=100)
+    )]
     pub(crate) puts: u32,
     #[command(flatten)]
     pub(crate) load: LoadArguments,
@@ -72,13 +82,28 @@ pub struct TxnArguments {
 #[derive(Debug, Args)]
 pub struct WatchArguments {
     /// Number of watches, each on one key; those of one connection share a stream
-    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(..=1_000_000))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 1000,
+        value_parser = clap::value_parser!(u32).range(..=1_000_000)
+    )]
     pub(crate) watches: u32,
     /// Number of distinct keys
-    #[arg(long, value_name = "KEYS", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(
+        long,
+        value_name = "KEYS",
+        default_value_t = 1,
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
     pub(crate) key_space: u32,
     /// The size of a value, at least 8
-    #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = clap::value_parser!(u32).range(8..=1_000_000))]
+    #[arg(
+        long,
+        value_name = "BYTES",
+        default_value_t = 256,
+        value_parser = clap::value_parser!(u32).range(8..=1_000_000)
+    )]
     pub(crate) value_bytes: u32,
     #[command(flatten)]
     pub(crate) rate: RateArguments,
@@ -118,7 +143,12 @@ pub(crate) struct LoadArguments {
     #[arg(long, value_name = "BYTES", default_value = "256")]
     value_bytes: Sizes,
     /// Number of distinct keys
-    #[arg(long, value_name = "KEYS", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(
+        long,
+        value_name = "KEYS",
+        default_value_t = 10_000,
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
     key_space: u32,
     /// How the keys are chosen
     #[arg(long, value_name = "NAME", default_value = "uniform")]
@@ -130,7 +160,13 @@ pub(crate) struct LoadArguments {
     pub(crate) svg: Option<PathBuf>,
     /// The rates to plot, separated by commas [default: 10 % to 110 % of the closed-loop
     /// throughput]
-    #[arg(long, value_name = "RATES", value_delimiter = ',', requires = "svg", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    #[arg(
+        long,
+        value_name = "RATES",
+        value_delimiter = ',',
+        requires = "svg",
+        value_parser = clap::value_parser!(u32).range(1..=1_000_000)
+    )]
     pub(crate) rates: Vec<u32>,
     #[command(flatten)]
     pub(crate) common: CommonArguments,
@@ -157,14 +193,24 @@ pub(crate) struct CommonArguments {
     #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', default_value = "127.0.0.1:2379")]
     endpoints: Vec<String>,
     /// Number of clients, each with one request in flight
-    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 64,
+        value_parser = clap::value_parser!(u32).range(1..=100_000)
+    )]
     pub(crate) clients: u32,
     /// Number of connections that the clients share. Except in watch, lease and lock, fewer clients
     /// use them in turn [default: one for each endpoint]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     connections: Option<u32>,
     /// How long to measure
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(
+        long,
+        value_name = "SECONDS",
+        default_value_t = 10,
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
     seconds: u32,
     /// How long to run before that, as an uncounted warm-up
     #[arg(long, value_name = "SECONDS", default_value_t = 2)]

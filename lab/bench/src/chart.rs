@@ -67,8 +67,9 @@ impl Chart {
     pub(crate) fn svg(&self) -> String {
         let scale = Scale::new(&self.lines);
         let mut out = format!(
-            "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {WIDTH} {HEIGHT}' font-family='sans-serif' \
-             font-size='12'>\n<style>text{{fill:#222}}.grid{{stroke:#8886}}rect{{fill:#fff}}\
+            "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {WIDTH} {HEIGHT}' \
+             font-family='sans-serif' font-size='12'>\n\
+             <style>text{{fill:#222}}.grid{{stroke:#8886}}rect{{fill:#fff}}\
              @media(prefers-color-scheme:dark){{text{{fill:#ddd}}rect{{fill:#111}}}}</style>\n\
              <rect width='{WIDTH}' height='{HEIGHT}'/>\n"
         );

@@ -355,7 +355,7 @@ mod tests {
 
     #[test]
     fn request_heads_are_indexed_by_rpc() {
-        let heads = heads("localhost:2379").expect("a CA");
+        let heads = heads("localhost:2379").expect("a valid authority");
         for rpc in Rpc::ALL {
             assert_eq!(heads[rpc as usize].uri().path(), rpc.path());
         }

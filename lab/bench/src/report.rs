@@ -96,6 +96,7 @@ fn latencies_json(histogram: &Histogram<u64>) -> Value {
 pub(crate) fn json(reported: &Reported) -> Value {
     let Reported { what, parameters, target, measurement } = reported;
     let servers = measurement.servers;
+    let refusal_us = &measurement.refusal_us;
     let mut json = json!({
         "what": what,
         "connections": target.connections,
@@ -110,7 +111,7 @@ pub(crate) fn json(reported: &Reported) -> Value {
         "servers_peak_memory_bytes": servers.map(|servers| servers.peak_memory_bytes),
         "servers_written_bytes": servers.and_then(|servers| servers.written_bytes),
         "own_cpu_us_each": measurement.per_operation(measurement.own_cpu_us),
-        "refusal_us": (!measurement.refusal_us.is_empty()).then(|| latencies_json(&measurement.refusal_us)),
+        "refusal_us": (!refusal_us.is_empty()).then(|| latencies_json(refusal_us)),
         "errors": measurement.errors,
     });
     for (name, value) in parameters {

@@ -151,7 +151,8 @@ pub(crate) fn list(directory: &str) -> RangeRequest {
 
 impl Cluster {
     pub(crate) fn new(plan: &Plan, report: Report) -> Cluster {
-        let (plan, mut random) = (Rc::new(plan.clone()), Random::new(plan.seed));
+        let plan = Rc::new(plan.clone());
+        let mut random = Random::new(plan.seed);
         let simulation = Simulation::new(random.below(u64::MAX));
         let mut server = |index| Server::new(index, &simulation, &plan, random.split(), &report);
         let servers = (0..plan.members).map(&mut server).collect();

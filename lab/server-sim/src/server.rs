@@ -208,7 +208,9 @@ impl Server {
         let (result, downtime) = tokio::select! {
             biased;
             result = &mut process => {
-                self.report.require(result.is_err(), "member-runs", || format!("{} exits without an error", self.name()));
+                self.report.require(result.is_err(), "member-runs", || {
+                    format!("{} exits without an error", self.name())
+                });
                 let has_started = !matches!(result, Err(ServeError::Start(_)));
                 self.report.require(!(must_fail && has_started), "refusal-persists", starts_again);
                 (result, Some(Duration::from_millis(self.random.borrow_mut().between(100, 1500))))
@@ -225,7 +227,9 @@ impl Server {
                     return downtime;
                 }
                 drop(terminate);
-                (self.report.within(Duration::from_mins(1), "member-stops", "SIGTERM ends a server", process).await, downtime)
+                let limit = Duration::from_mins(1);
+                let what = "SIGTERM ends a server";
+                (self.report.within(limit, "member-stops", what, process).await, downtime)
             }
         };
         let has_power_failed =

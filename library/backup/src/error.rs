@@ -38,7 +38,8 @@ pub enum ObjectError {
     /// The hash of the replayed state differs from the hash that the cluster recorded in the
     /// object.
     #[error(
-        "the state hash after it differs from the cluster's: the state machine is not deterministic, or has changed"
+        "the state hash after it differs from the cluster's: the state machine is not \
+         deterministic, or has changed"
     )]
     Diverged,
 }
@@ -51,7 +52,10 @@ pub enum ArchiveError {
     #[error("cannot list the backup: {0}")]
     List(io::Error),
     /// No restorable state matches the target.
-    #[error("no restorable state matches the target{}", nearest(.before.as_deref(), .after.as_deref()))]
+    #[error(
+        "no restorable state matches the target{}",
+        nearest(.before.as_deref(), .after.as_deref())
+    )]
     NotCovered {
         /// The last restorable state before the target, if any.
         before: Option<Box<Moment>>,
@@ -63,8 +67,8 @@ pub enum ArchiveError {
     Ambiguous(Vec<Candidate>),
     /// The leaders' clocks do not determine the state at the target time.
     #[error(
-        "the time is ambiguous, because a leader's clock was wrong or the cluster was down. By one clock the \
-         state at that time is {earliest}, and by another one it is {latest} or later"
+        "the time is ambiguous, because a leader's clock was wrong or the cluster was down. By \
+         one clock the state at that time is {earliest}, and by another one it is {latest} or later"
     )]
     AmbiguousTime {
         /// The state just before the first entry that may have been written after the target time.
@@ -77,7 +81,10 @@ pub enum ArchiveError {
     #[error("the target is on another branch: the backup has {0} at its index")]
     OtherBranch(Point),
     /// An object that the restore needs cannot be used.
-    #[error("cannot use the object {name}: {why}{}", nearest(.before.as_deref(), .after.as_deref()))]
+    #[error(
+        "cannot use the object {name}: {why}{}",
+        nearest(.before.as_deref(), .after.as_deref())
+    )]
     Object {
         /// The object's name in the bucket.
         name: String,

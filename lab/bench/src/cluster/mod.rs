@@ -37,7 +37,12 @@ enum Output {
 #[derive(Debug, Args)]
 pub struct FailoverArguments {
     /// Repetitions of each leader fault in a round
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 3,
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
     gaps: u32,
     /// An etcd server to compare with; without it only Tenure is measured
     #[arg(long, value_name = "PATH")]
@@ -46,16 +51,31 @@ pub struct FailoverArguments {
     #[arg(long, value_name = "PATH")]
     tenure_binary: Option<PathBuf>,
     /// Number of rounds; each one starts and measures every system
-    #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 2,
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
     rounds: u32,
     /// Delay each fsync by this much, to model a slower disk (needs strace)
-    #[arg(long, value_name = "MILLISECONDS", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=1000))]
+    #[arg(
+        long,
+        value_name = "MILLISECONDS",
+        default_value_t = 0,
+        value_parser = clap::value_parser!(u32).range(..=1000)
+    )]
     sync_delay_ms: u32,
     /// Where the members keep their data, in a new directory that is removed at the end
     #[arg(long, value_name = "DIR", default_value = "tenure-bench")]
     data: PathBuf,
     /// The first of six ports on loopback
-    #[arg(long, value_name = "PORT", default_value_t = 25_400, value_parser = clap::value_parser!(u16).range(20_001..65_500))]
+    #[arg(
+        long,
+        value_name = "PORT",
+        default_value_t = 25_400,
+        value_parser = clap::value_parser!(u16).range(20_001..65_500)
+    )]
     base_port: u16,
     /// How to print the result
     #[arg(long, short, value_name = "FORMAT", default_value = "table")]

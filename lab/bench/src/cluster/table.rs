@@ -120,7 +120,8 @@ mod tests {
     #[test]
     fn two_systems_have_a_ratio() {
         let expected = "\
-medians over the rounds                           tenure        etcd       ratio  from round to round
+medians over the rounds                           tenure        etcd       ratio  \
+from round to round
 puts, 64 clients
   throughput, /s                                  15,000       7,500        2.00  2.00 to 2.00
 SIGSTOP to the leader

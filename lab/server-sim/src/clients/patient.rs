@@ -25,7 +25,9 @@ pub(super) async fn run(
         cluster.pause(1000).await;
         let Some(client) = cluster.dialer.root(member, LIVENESS_BOUND / 3).await else { continue };
         let latest = acknowledged.borrow().clone();
-        if let Some(key) = latest.filter(|_| cluster.percent(50)) {
+        if let Some(key) = latest
+            && cluster.percent(50)
+        {
             let is_missing = exists(&client, &key).await == Some(false);
             cluster.report.require(!is_missing, "read-sees-writes", || {
                 format!("n{} does not have {key}", member + 1)

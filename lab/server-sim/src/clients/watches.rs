@@ -164,7 +164,8 @@ impl Watcher {
             } else if let Some(written) = written {
                 let what = || {
                     format!(
-                        "a watch begins after revision {revision}, and its client has written {written}"
+                        "a watch begins after revision {revision}, and its client has written \
+                         {written}"
                     )
                 };
                 cluster.report.require(revision >= written, "watch-created", what);

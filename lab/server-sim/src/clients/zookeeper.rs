@@ -190,12 +190,14 @@ impl Client {
         request.put_i64(self.last_zxid);
         request.put_i32(SESSION_TIMEOUT.as_millis() as i32);
         request.put_i64(self.session.as_ref().map_or(0, |session| session.id));
-        let known = self.session.as_ref().filter(|_| !is_impostor);
+        let known = if is_impostor { None } else { self.session.as_ref() };
         put_bytes(&mut request, known.map_or(&[0; 16][..], |session| &session.password[..]));
         connection.send([request].into_iter()).await?;
 
         let mut response = connection.receive().await?;
-        let (_, is_granted, id) = (response.get_i32(), response.get_i32() > 0, response.get_i64());
+        let _protocol_version = response.get_i32();
+        let is_granted = response.get_i32() > 0;
+        let id = response.get_i64();
         if is_impostor {
             self.require(!is_granted, "permissions", "a session is resumed with a wrong password");
             return None;
@@ -339,7 +341,8 @@ impl Client {
                 session.has_own_node = true;
             }
             (Request::SetOwn(number), 0) => {
-                (session.written, connection.has_written) = (*number, true)
+                session.written = *number;
+                connection.has_written = true;
             }
             (Request::GetOwn, 0) => {
                 let found = get_bytes(&mut body).get_u64();

@@ -129,7 +129,8 @@ impl<'h> Changes<'h> {
             if let Some(newer) = newer {
                 let writer = self.writers.get(newer);
                 return Err(format!(
-                    "key {} at revision {at} shows {pair}, and was changed at {newer} by op {writer:?}",
+                    "key {} at revision {at} shows {pair}, and was changed at {newer} by op \
+                     {writer:?}",
                     seen.key
                 ));
             }

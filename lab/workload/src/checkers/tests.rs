@@ -74,7 +74,8 @@ impl Books {
     fn get_serializable(&mut self, key: u8, pair: Option<KeyState>, revision: i64) {
         let id = self.call(Ask::Get(Scope::One(key)));
         let operation = &mut self.operations[id as usize];
-        (operation.is_linearizable, operation.asker.connection) = (false, 99);
+        operation.is_linearizable = false;
+        operation.asker.connection = 99;
         self.told(id, revision, false, one(key, pair));
     }
 

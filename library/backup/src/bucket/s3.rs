@@ -48,7 +48,8 @@ impl S3 {
             || !bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
         {
             return Err(SettingError::new(
-                "the URL must be s3://BUCKET/PREFIX. The endpoint and the credentials are in the variables AWS_…",
+                "the URL must be s3://BUCKET/PREFIX. The endpoint and the credentials are in \
+                 the variables AWS_…",
             ));
         }
         for (name, value) in std::env::vars_os() {

@@ -277,7 +277,10 @@ impl Archive {
     ) -> Result<Manifest, ArchiveError> {
         loop {
             let result = self.fetch_base(plan, restore, observer).await;
-            let is_unusable = matches!(&result, Err(ArchiveError::Object { why, .. }) if !matches!(why, ObjectError::Bucket(_)));
+            let is_unusable = matches!(
+                &result,
+                Err(ArchiveError::Object { why, .. }) if !matches!(why, ObjectError::Bucket(_))
+            );
             if !is_unusable || !plan.may_fall_back || plan.base == 0 {
                 return result;
             }

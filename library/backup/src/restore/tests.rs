@@ -146,9 +146,8 @@ async fn a_timeline_must_be_named_even_if_only_one_has_the_target() {
     let lost = timeline(0, &[base(10)], &[log(10, 20)]);
     let archive = archive(&[&lost, &timeline(1, &[base(5)], &[log(5, 15), log(15, 90)])]);
     for target in [Target::Latest, time(21)] {
-        assert!(
-            matches!(find(&archive, None, target).await, Err(ArchiveError::Ambiguous(all)) if all.len() == 2)
-        );
+        let found = find(&archive, None, target).await;
+        assert!(matches!(found, Err(ArchiveError::Ambiguous(all)) if all.len() == 2));
     }
     assert_eq!(find(&archive, Some(0), Target::Latest).await.unwrap(), 20);
     assert_eq!(find(&archive, Some(1), time(21)).await.unwrap(), 15);

@@ -213,8 +213,8 @@ impl<M: StateMachine> Context<M> {
         if self.metrics().is_unreadable.set(1) == 0 {
             tracing::error!(
                 object = %name,
-                "this member cannot read the newest object of the continuous backup: {why}. All members \
-                 need the same URL and keys, including the keys that were used before"
+                "this member cannot read the newest object of the continuous backup: {why}. All \
+                 members need the same URL and keys, including the keys that were used before"
             );
         }
     }

@@ -66,7 +66,8 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
         if let Some(other) = listings.iter().find(|it| it.directory.cluster_id != own.cluster_id) {
             tracing::warn!(
                 cluster = format!("{:x}", other.directory.cluster_id),
-                "the backup's URL also has the backup of another cluster; a restore must name its timeline"
+                "the backup's URL also has the backup of another cluster; a restore must name \
+                 its timeline"
             );
         }
         listings.retain(|listing| {
@@ -75,7 +76,8 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
         if listings.is_empty() {
             tracing::info!(
                 index = mark.index(),
-                "the backup's URL has no objects of this cluster: earlier states cannot be restored from it"
+                "the backup's URL has no objects of this cluster: earlier states cannot be \
+                 restored from it"
             );
             return Start { directory: own, tail: None, uptime_ms: 0 };
         }
