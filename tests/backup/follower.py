@@ -1,4 +1,7 @@
-"""follower.py SERVERS: holds a lock with kazoo, and meanwhile prints the data of /config as its watch has it."""
+"""`follower.py SERVERS` acquires a lock with kazoo.
+
+While it holds the lock, it prints the data of /config that its watch has last reported.
+"""
 
 import sys
 import threading

@@ -1,6 +1,6 @@
-"""Has kube-apiserver validate what the chart renders, and plays the part of Kubernetes with the objects that it returns.
+"""Validates the chart's objects with kube-apiserver, and then runs them as Kubernetes would.
 
-A pod is a process with an address of its own on loopback, and a volume is a directory.
+Each pod is a process with its own loopback address, and each volume is a directory.
 """
 
 import json
@@ -34,7 +34,7 @@ def api(path, body, content_type="application/yaml"):
 
 
 def define(kind):
-    """Stands in for a resource of the Prometheus operator, without its schema."""
+    """Defines a stand-in for a custom resource of the Prometheus operator, without its schema."""
     plural, schema = kind.lower() + "s", {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
     version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": schema}}
     spec = {"group": "monitoring.coreos.com", "scope": "Namespaced", "names": {"kind": kind, "plural": plural}, "versions": [version]}
@@ -43,7 +43,7 @@ def define(kind):
 
 
 def render(settings, *flags):
-    """The objects of a release as the server would store them, by kind and also by kind/name."""
+    """Returns a release's objects as kube-apiserver would store them, by kind and by kind/name."""
     words = ["helm", "template", "db", os.environ["CHART"], "--set", f"{SETTINGS},{settings}", *flags]
     objects = {}
     for text in subprocess.run(words, check=True, capture_output=True, text=True).stdout.split("\n---\n"):

@@ -1,5 +1,5 @@
-//! Has the model checker look for the faults of the Raft core. Many are beyond its bounds, or break
-//! only liveness.
+//! Searches for the planted faults of the Raft core with the model checker. Many faults lie beyond
+//! its bounds or break only liveness, so only some are expected to be found.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +7,7 @@ use std::process::Command;
 use crate::fault::Fault;
 use crate::tree::VARIABLE;
 
-/// The scenarios that take about a second at most, the quick ones first.
+/// The model checker's scenarios that take at most about a second, with the fastest first.
 const SCENARIOS: [&str; 8] = [
     "election-small",
     "figure-8-small",
@@ -18,9 +18,11 @@ const SCENARIOS: [&str; 8] = [
     "replication-with-crash",
     "figure-8",
 ];
+/// Minimum number of faults that the model checker must find.
 const AT_LEAST: usize = 10;
 
-/// Prints what is found; returns whether that is enough.
+/// Searches for each fault of the Raft core, and prints the faults that are found. Returns whether
+/// at least `AT_LEAST` were found, or all if there are fewer.
 pub fn search_all(binary: &Path, faults: &[&Fault]) -> Result<bool, String> {
     if let Some(failure) = search(binary, "")? {
         return Err(format!("WITH NONE SWITCHED ON: {failure}"));
@@ -40,7 +42,8 @@ pub fn search_all(binary: &Path, faults: &[&Fault]) -> Result<bool, String> {
     Ok(found >= AT_LEAST.min(tried))
 }
 
-/// The first violation in any scenario. A search that runs out of memory has found nothing.
+/// Returns the first violation in any scenario with `fault` enabled. A search that runs out of
+/// memory or time counts as finding nothing.
 fn search(binary: &Path, fault: &str) -> Result<Option<String>, String> {
     for scenario in SCENARIOS {
         let mut command = Command::new("timeout");

@@ -1,4 +1,4 @@
-//! The format of `faults/*.fault`: the description of each fault, and the edits that plant it.
+//! The parser of `faults/*.fault`, the files that describe each fault and the edits that plant it.
 //!
 //! ```text
 //! fault commit-by-counting
@@ -8,13 +8,14 @@
 //! put   ($on || $it)
 //! ```
 //!
-//! An edit applies to a function of a crate, in any file of the crate. `find` is a piece of that
-//! function, which must occur there exactly once; spaces and line breaks are ignored. `put`
-//! replaces it. `$it` stands for the original piece, and `$on` for the switch of the fault: while
-//! that is off, `put` must behave like the original. Without `find`, `put` is inserted before the
-//! first statement. A text continues in the next line if that is indented. A fault may have several
-//! edits; one without `in` is in the same function as the one before it. Lines that begin with `#`
-//! are comments.
+//! An edit applies to the function that `in` names, in any file of that crate. `find` is a snippet
+//! that must occur exactly once in the function; spaces and line breaks are ignored. `put` replaces
+//! the snippet. In `put`, `$it` stands for the original snippet, and `$on` for the fault's switch:
+//! while the switch is off, `put` must behave like the original. Without `find`, `put` is inserted
+//! before the function's first statement.
+//!
+//! An indented line continues the previous line. A fault may have several edits; an edit without
+//! `in` applies to the same function as the previous edit. Lines that begin with `#` are comments.
 //!
 //! A fault of whole servers may have a line like `needs Backup, Disaster(Forced)`. The search then
 //! skips the seeds whose plan lacks one of these texts.
@@ -24,32 +25,33 @@ use std::path::Path;
 /// A known fault, and how to plant it.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Fault {
-    /// Its theme: the name of the file that it is written in.
+    /// The fault's theme: the name of the file that defines it, without the extension.
     pub theme: String,
-    /// Its name.
+    /// The fault's unique name.
     pub name: String,
-    /// A description in one line.
+    /// A one-line description of the bug.
     pub what: String,
-    /// Texts that the plan of a seed must contain, for the fault to take effect.
+    /// Texts that a seed's plan must contain for the fault to take effect.
     pub needs: Vec<String>,
-    /// The edits that plant it.
+    /// The edits that plant the fault.
     pub edits: Vec<Edit>,
 }
 
-/// A piece of source and its replacement.
+/// A source snippet and its replacement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Edit {
     /// The name of the crate's directory.
     pub in_crate: String,
-    /// The function.
+    /// The name of the function that contains the snippet.
     pub function: String,
-    /// The piece; `None` for the place before the first statement.
+    /// The snippet to replace, or `None` to insert before the function's first statement.
     pub find: Option<String>,
-    /// The replacement, in which `$it` is still to be filled in.
+    /// The replacement text. `$on` is already expanded, but `$it` is not.
     pub put: String,
 }
 
-/// Reads the faults of every theme, in the order of the names of the files.
+/// Reads the faults of all `.fault` files in `directory`, in the order of the file names. Fails if
+/// two faults have the same name.
 pub fn read_all(directory: &Path) -> Result<Vec<Fault>, String> {
     let entries = std::fs::read_dir(directory)
         .map_err(|error| format!("{}: {error}", directory.display()))?;
@@ -116,8 +118,8 @@ fn parse(theme: &str, text: &str) -> Result<Vec<Fault>, String> {
     }
 }
 
-/// The fields of a file: the line number, the keyword, and the text after it, with all indented
-/// lines that follow.
+/// Splits a file into fields. Each field has its line number, its keyword, and the text after the
+/// keyword, including all indented lines that follow.
 fn fields(text: &str) -> Vec<(usize, &str, String)> {
     let mut fields: Vec<(usize, &str, String)> = Vec::new();
     for (line, number) in text.lines().zip(1..) {

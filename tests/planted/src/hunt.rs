@@ -1,4 +1,4 @@
-//! Plays seeds with one fault switched on until a checker detects it.
+//! Plays seeds with one fault enabled, until a checker detects the fault.
 
 use std::fmt;
 use std::io::Read;
@@ -9,37 +9,37 @@ use std::time::{Duration, Instant};
 use crate::fault::Fault;
 use crate::tree::{Simulator, VARIABLE};
 
-/// How often it checks whether the seeds are done.
+/// The interval at which the simulator's process is polled for its exit.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// The seeds to play, and the time limit.
+/// The limits of a search: the seeds to play, and the time limit.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// The program that plays them.
+    /// The simulator that plays the seeds.
     pub simulator: Simulator,
     /// The first seed.
     pub from: u64,
-    /// How many.
+    /// Maximum number of seeds to play.
     pub max_seeds: u64,
-    /// A run that takes longer is given up.
+    /// Time limit for the whole search, after which the simulator is killed.
     pub time_limit: Duration,
 }
 
-/// The result.
+/// The outcome of the search for one fault.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// A checker detected it.
+    /// A checker detected the fault.
     Caught {
-        /// The checker.
+        /// The name of the checker.
         checker: String,
-        /// Its message.
+        /// The checker's message.
         cause: String,
-        /// The number of seeds up to that one.
+        /// The number of seeds played, including the seed that failed.
         seeds: u64,
     },
-    /// No checker detected it.
+    /// All seeds passed: no checker detected the fault.
     Passed,
-    /// The simulator itself failed.
+    /// The search itself failed, for this reason. For example, the simulator crashed or timed out.
     Broken(String),
 }
 
@@ -54,8 +54,8 @@ impl fmt::Display for Outcome {
 }
 
 impl Outcome {
-    /// The name of the checker in the table. The members' own assertions are not checkers, and are
-    /// listed separately.
+    /// Returns the text of the table's column "caught by": the checker's name, "an assertion" if
+    /// one of the members' own assertions failed, or "none".
     pub fn verdict_of(&self) -> String {
         match self {
             Outcome::Caught { checker, .. } if checker == "assertion" => "an assertion".into(),
@@ -65,7 +65,7 @@ impl Outcome {
     }
 }
 
-/// Plays seeds with one fault switched on, or with none.
+/// Plays seeds with `fault` enabled, or with no fault if it is `None`.
 pub fn hunt(binary: &Path, fault: Option<&Fault>, bounds: Bounds) -> Outcome {
     let Bounds { simulator, from, max_seeds, time_limit } = bounds;
     let mut command = Command::new(binary);
@@ -83,7 +83,7 @@ pub fn hunt(binary: &Path, fault: Option<&Fault>, bounds: Bounds) -> Outcome {
     let ended = wait(&mut child, time_limit);
     let mut output = String::new();
     if let Some(stdout) = &mut child.stdout {
-        // Output that cannot be read names no failure, and that is reported below.
+        // If the output cannot be read, it names no failing seed, which is reported below.
         let _ = stdout.read_to_string(&mut output);
     }
     match ended {
@@ -96,7 +96,8 @@ pub fn hunt(binary: &Path, fault: Option<&Fault>, bounds: Bounds) -> Outcome {
     }
 }
 
-/// Waits for the end of the process; returns whether it succeeded.
+/// Waits for the process to exit, and returns whether it succeeded. After `time_limit`, kills the
+/// process and returns an error.
 fn wait(child: &mut Child, time_limit: Duration) -> Result<bool, String> {
     let began = Instant::now();
     loop {
@@ -116,7 +117,8 @@ fn wait(child: &mut Child, time_limit: Duration) -> Result<bool, String> {
     }
 }
 
-/// `seed 17 fails after 3.141592 s: checker: cause`
+/// Parses a line of the form `seed 17 fails after 3.141592 s: checker: cause`. `from` is the first
+/// seed of the search.
 fn parse_failure(line: &str, from: u64) -> Option<Outcome> {
     let (seed, rest) = line.strip_prefix("seed ")?.split_once(" fails after ")?;
     let (_, violation) = rest.split_once(" s: ")?;

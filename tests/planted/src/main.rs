@@ -1,8 +1,8 @@
 //! Plants known faults in a copy of the tree, and checks that the simulator detects each of them.
 //!
-//! The copy is built once, with every fault behind a switch of its own
-//! (docs/internals/adr/0009-planted-faults.md). Exits with 1 if a fault no longer applies or is not
-//! detected, or if a checker fails while none is switched on.
+//! The copy is built once, with each fault behind its own run-time switch
+//! (docs/internals/adr/0009-planted-faults.md). The program exits with 1 if a fault no longer
+//! applies to the source or is not detected, or if a checker fails while no fault is enabled.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -39,7 +39,7 @@ const USAGE: &str =
   --servers      those of tests/planted/servers, with the simulator of whole servers
   --unproven     hunt those that are known not to be found: has that changed?";
 
-/// The arguments.
+/// The command-line arguments, which `USAGE` describes.
 #[derive(Debug)]
 struct Arguments {
     only: Vec<String>,
@@ -123,7 +123,7 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
         return Ok(true);
     }
     let began = Instant::now();
-    // All faults are planted, even if only some are tested: so every run checks that they still
+    // Plants all faults even if only some are tested, so that every run checks that they all still
     // apply.
     let binary =
         tree::build(&root, &target_dir(&root), arguments.source, arguments.simulator, &faults)?;
@@ -134,7 +134,7 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
     if arguments.exhaustive {
         return exhaustive::search_all(&binary, &chosen);
     }
-    // Not needed when a single fault is tested repeatedly.
+    // The control run is skipped with `--only`, which is used to test a few faults repeatedly.
     let is_sound = !arguments.only.is_empty() || hunt_nothing(&binary, arguments);
     let rows: Vec<Row<'_>> =
         chosen.into_iter().map(|fault| hunt_one(&binary, fault, arguments)).collect();
@@ -175,7 +175,7 @@ fn target_dir(root: &Path) -> PathBuf {
 }
 
 fn bounds(simulator: Simulator, from: u64, max_seeds: u64) -> Bounds {
-    // Even on the slowest machine a seed takes less.
+    // An upper bound on the time of one seed, even on the slowest machine.
     let seed_ms = if simulator == Simulator::Core { 100 } else { 5000 };
     Bounds {
         simulator,
@@ -185,7 +185,8 @@ fn bounds(simulator: Simulator, from: u64, max_seeds: u64) -> Bounds {
     }
 }
 
-/// The switches themselves must break nothing.
+/// Plays seeds with no fault enabled, and returns whether they all pass. This control run shows
+/// that the switches themselves break nothing.
 fn hunt_nothing(binary: &Path, &Arguments { simulator, from, .. }: &Arguments) -> bool {
     let sound_seeds = if simulator == Simulator::Core { 500 } else { 50 };
     let began = Instant::now();
@@ -209,7 +210,8 @@ fn hunt_nothing(binary: &Path, &Arguments { simulator, from, .. }: &Arguments) -
     true
 }
 
-/// If the same seed also fails without a fault, the fault is not the cause.
+/// Replays a failing seed without the fault. If the seed fails then too, the fault is not the
+/// cause, and the outcome becomes `Broken`.
 fn check_innocence(
     binary: &Path,
     &Arguments { simulator, from, .. }: &Arguments,

@@ -1,10 +1,11 @@
-//! Finds a piece of source in a function, whatever the file and the surrounding code.
+//! Finds a source snippet in a named function, regardless of the file and the surrounding code.
 
 use std::ops::Range;
 
-/// The places of `piece` in the functions named `function`, as byte ranges of `text`. Spaces and
-/// line breaks are ignored, so that the source may be reformatted. Without a piece: the place
-/// before the first statement.
+/// Returns the byte ranges in `text` at which `piece` occurs within the functions named `function`.
+///
+/// Spaces and line breaks are ignored, so that the source may be reformatted. If `piece` is `None`,
+/// returns an empty range before the first statement of each such function.
 pub fn find(text: &str, function: &str, piece: Option<&str>) -> Vec<Range<usize>> {
     let mut places: Vec<Range<usize>> = functions(text, function)
         .into_iter()
@@ -17,13 +18,14 @@ pub fn find(text: &str, function: &str, piece: Option<&str>) -> Vec<Range<usize>
             found.into_iter().map(move |place| extent.start + place.start..extent.start + place.end)
         })
         .collect();
-    // A function within another one of the same name is found twice.
+    // A snippet in a function that is nested in another of the same name is found twice.
     places.sort_by_key(|place| (place.start, place.end));
     places.dedup();
     places
 }
 
-/// From `fn` to the closing brace, which rustfmt puts at the indentation of the first line.
+/// Returns the byte ranges of all functions with this name, from the line with `fn` to the closing
+/// brace. Relies on rustfmt, which indents that brace like the first line.
 fn functions(text: &str, name: &str) -> Vec<Range<usize>> {
     let sought = format!("fn {name}");
     let mut extents = Vec::new();
@@ -61,7 +63,7 @@ fn occurrences(source: &str, piece: &str) -> Vec<Range<usize>> {
     found.map(|(at, _)| places[at]..places[at + piece.len() - 1] + 1).collect()
 }
 
-/// The text without spaces and line breaks, and the original position of each byte.
+/// Returns `text` without whitespace, and the original position of each remaining byte.
 fn squeeze(text: &str) -> (String, Vec<usize>) {
     let kept = || text.char_indices().filter(|(_, letter)| !letter.is_whitespace());
     let places = kept().flat_map(|(at, letter)| at..at + letter.len_utf8()).collect();

@@ -1,4 +1,4 @@
-//! The results, as the table of docs/internals/planted-faults.md.
+//! Formats the results as the table in docs/internals/planted-faults.md or server-simulation.md.
 
 use std::fs;
 use std::path::Path;
@@ -10,18 +10,18 @@ use crate::hunt::Outcome;
 const BEGIN: &str = "<!-- planted: begin -->";
 const END: &str = "<!-- planted: end -->";
 
-/// One fault and its result.
+/// One row of the table: a fault, and the outcome of the search for it.
 #[derive(Clone, Debug)]
 pub struct Row<'a> {
-    /// The fault.
+    /// The planted fault.
     pub fault: &'a Fault,
-    /// The result.
+    /// The outcome of the search.
     pub outcome: Outcome,
-    /// How long it took.
+    /// The duration of the search.
     pub took: Duration,
 }
 
-/// The table in Markdown, one row per fault.
+/// Returns the table in Markdown, with one row per fault.
 pub fn markdown(rows: &[Row<'_>]) -> String {
     let mut text =
         String::from("| fault | what is wrong | caught by | seeds | s |\n|---|---|---|---|---|\n");
@@ -40,7 +40,7 @@ pub fn markdown(rows: &[Row<'_>]) -> String {
     text
 }
 
-/// Replaces the table in the file.
+/// Replaces the text between the two marker comments in the file at `path` with `table`.
 pub fn write(path: &Path, table: &str) -> Result<(), String> {
     let say = |error: std::io::Error| format!("{}: {error}", path.display());
     let text = fs::read_to_string(path).map_err(say)?;

@@ -1,4 +1,4 @@
-//! The copy of the tree: creates it, plants all faults, builds it once.
+//! Creates a copy of the source tree, plants all faults in it, and builds it once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,16 +9,16 @@ use std::process::Command;
 use crate::fault::{Edit, Fault};
 use crate::place;
 
-/// The variable that names the fault to be switched on.
+/// The environment variable that names the fault to enable.
 pub const VARIABLE: &str = "TENURE_PLANTED";
-/// The binary of the copy: its name differs from the released one, since they share a target
-/// directory.
+/// The name of the copy's binary. It differs from the name of the released binary, because both are
+/// built in the same target directory.
 const BINARY: &str = "tenure-planted";
 
-/// The binary of the copy with the simulator of whole servers.
+/// The name of the copy's binary for the simulator of whole servers.
 const SERVERS_BINARY: &str = "tenure-server-sim-planted";
 
-/// The module that is added to each crate with planted faults.
+/// The source of the module `planted`, which is added to each crate that has planted faults.
 const SWITCH: &str = "//! Which of the planted faults is on.
 
 use std::sync::OnceLock;
@@ -30,7 +30,7 @@ pub(crate) fn on(name: &str) -> bool {
 }
 ";
 
-/// The dependencies of the copy's binary.
+/// The `[dependencies]` section of the manifest of the copy's binary.
 const DEPENDENCIES: &str = "[dependencies]
 anyhow.workspace = true
 axum.workspace = true
@@ -41,7 +41,7 @@ tenure-sim.workspace = true
 tokio.workspace = true
 ";
 
-/// The main function: `tenure sim` and `tenure lab`, and nothing else.
+/// The `main.rs` of the copy's binary, which has only the commands `sim` and `lab`.
 const MAIN: &str = "
 // The laboratory needs one module of the console, which depends on the whole client.
 extern crate self as tenure_console;
@@ -70,7 +70,7 @@ fn main() -> std::process::ExitCode {
 }
 ";
 
-/// The source of the copy.
+/// The version of the files from which the copy is made.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Source {
     /// The files in the working tree, except for those that git ignores.
@@ -79,7 +79,7 @@ pub enum Source {
     Head,
 }
 
-/// The simulator that is to find the faults.
+/// The simulator that searches for the faults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Simulator {
     /// `tenure sim`, which runs replicas.
@@ -89,7 +89,7 @@ pub enum Simulator {
 }
 
 impl Simulator {
-    /// The directory of its faults, below the root.
+    /// The directory of this simulator's faults, relative to the root of the repository.
     pub fn faults(self) -> &'static str {
         match self {
             Simulator::Core => "tests/planted/faults",
@@ -98,8 +98,8 @@ impl Simulator {
     }
 }
 
-/// Copies the tree below `root` into `target_dir`, plants the faults, builds it, and returns the
-/// binary.
+/// Copies the tree below `root` into `target_dir`, plants the faults, and builds the copy. Returns
+/// the path of the binary.
 pub fn build(
     root: &Path,
     target_dir: &Path,
@@ -157,7 +157,7 @@ fn git(root: &Path, arguments: &[&str]) -> Result<Vec<u8>, String> {
     }
 }
 
-/// The files that the build needs, by their paths.
+/// Reads the files that the build needs, keyed by their paths relative to `root`.
 fn read_tree(root: &Path, source: Source) -> Result<BTreeMap<String, Vec<u8>>, String> {
     let list: &[&str] = match source {
         Source::WorkingTree => &[
@@ -194,7 +194,7 @@ fn read_tree(root: &Path, source: Source) -> Result<BTreeMap<String, Vec<u8>>, S
     let mut files = BTreeMap::new();
     for name in names.split_terminator('\0') {
         let bytes = match source {
-            // A file that was removed since is still in git's list.
+            // Git still lists a tracked file that was deleted from the working tree.
             Source::WorkingTree if !root.join(name).exists() => continue,
             Source::WorkingTree => {
                 fs::read(root.join(name)).map_err(|error| format!("{name}: {error}"))?
@@ -248,8 +248,8 @@ pub fn plant(files: &mut BTreeMap<String, Vec<u8>>, faults: &[Fault]) -> Result<
     Ok(())
 }
 
-/// Gives the crates of the copy a version of their own. Cargo would otherwise take them for those
-/// of the workspace, and link them into its next build.
+/// Gives the copy's crates a distinct version. Otherwise Cargo would confuse them with the
+/// workspace's crates, and link them into the workspace's next build.
 fn mark_version(files: &mut BTreeMap<String, Vec<u8>>, mark: &str) -> Result<(), String> {
     let manifest = source(files, "Cargo.toml");
     let (head, rest) =
@@ -264,8 +264,8 @@ fn source(files: &BTreeMap<String, Vec<u8>>, file: &str) -> String {
     String::from_utf8_lossy(&files[file]).into_owned()
 }
 
-/// The file and the place of an edit: there must be exactly one such place in the crate. Tests are
-/// ignored.
+/// Returns the file and the byte range to which an edit applies. Fails unless there is exactly one
+/// match in the crate, not counting its tests.
 fn locate(
     files: &BTreeMap<String, Vec<u8>>,
     edit: &Edit,
@@ -290,7 +290,7 @@ fn locate(
     }
 }
 
-/// Only the simulator and the laboratory are needed from the binary: the server and its own
+/// Reduces the binary crate to the simulator and the laboratory, so that the server and its
 /// dependencies are not built.
 fn keep_simulator_only(files: &mut BTreeMap<String, Vec<u8>>) -> Result<(), String> {
     let manifest = files.get_mut("tenure/Cargo.toml").ok_or("there is no binary")?;
@@ -304,15 +304,15 @@ fn keep_simulator_only(files: &mut BTreeMap<String, Vec<u8>>) -> Result<(), Stri
     Ok(())
 }
 
-/// An edit with a known place.
+/// An edit whose byte range in its file has been located.
 struct Planted<'a> {
     name: &'a str,
     place: Range<usize>,
     put: &'a str,
 }
 
-/// Makes all edits of a file. Their places were found in the original file, so that no fault
-/// depends on another; they must not overlap.
+/// Applies all edits of one file. Their ranges refer to the original text, so that no fault depends
+/// on another. Fails if two ranges overlap.
 fn apply(text: &str, mut edits: Vec<Planted<'_>>) -> Result<String, String> {
     edits.sort_by_key(|edit| (edit.place.start, edit.place.end));
     let mut planted = String::with_capacity(2 * text.len());
@@ -330,7 +330,8 @@ fn apply(text: &str, mut edits: Vec<Planted<'_>>) -> Result<String, String> {
     Ok(planted)
 }
 
-/// Unchanged files are left alone, so that cargo rebuilds only changed ones.
+/// Writes `files` below `tree`, and deletes all other files there. Unchanged files are not
+/// rewritten, so that Cargo rebuilds only the crates that changed.
 fn write_tree(tree: &Path, files: &BTreeMap<String, Vec<u8>>) -> Result<(), String> {
     let say = |path: &Path, error: std::io::Error| format!("{}: {error}", path.display());
     remove_others(tree, tree, files).map_err(|error| say(tree, error))?;
@@ -386,7 +387,7 @@ mod tests {
         assert!(refused.starts_with("one and other"), "{refused}");
     }
 
-    /// Unproven faults are checked too: one that no longer applies proves nothing.
+    /// Covers the unproven faults too, because a fault that no longer applies proves nothing.
     #[test]
     fn every_fault_applies_to_the_current_source() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");

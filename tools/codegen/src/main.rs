@@ -1,6 +1,6 @@
-//! Compiles the .proto files of `api` and `peer` to their `src/generated`. That code is checked in,
-//! so that no build has to compile a code generator first (ADR 34). With `--check`, this fails
-//! instead if a file is out of date.
+//! Compiles the .proto files of the crates `api` and `peer` into their `src/generated` directories.
+//! The generated code is checked in, so that no build has to compile a code generator first (ADR
+//! 34). With `--check`, the program writes nothing, and fails if a file is out of date.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -9,8 +9,8 @@ use std::{env, fs};
 use prost::Message;
 use prost_types::FileDescriptorSet;
 
-/// Fields whose names in etcd's files would be converted badly (`peer_ur_ls`). Names are not on the
-/// wire.
+/// Protobuf fields to rename, with their new names. Their names in etcd's files would convert badly
+/// to snake case (`peer_ur_ls`). The wire format does not contain field names.
 const RENAMED: [(&str, &str); 2] = [("peerURLs", "peer_urls"), ("clientURLs", "client_urls")];
 
 fn main() -> ExitCode {
@@ -42,7 +42,8 @@ fn main() -> ExitCode {
 fn api(sources: &Path, out: &Path) {
     let names = ["rpc.proto", "auth.proto", "lock.proto", "election.proto"];
     let mut files = protox::compile(names, [sources]).expect("the files compile");
-    // With the names of the fields in etcd's JSON, and without comments.
+    // The descriptors are saved before the renaming, so that they keep the field names of etcd's
+    // JSON. Their comments are stripped.
     let mut descriptors = files.clone();
     descriptors.file.iter_mut().for_each(|file| file.source_code_info = None);
     fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec()).expect("a file");
@@ -57,8 +58,9 @@ fn peer(sources: &Path, out: &Path) {
     prost_build::Config::new().bytes(["."]).out_dir(out).compile_fds(files).expect("code");
 }
 
-/// Keeps only the trait and the name of each service. The server routes requests itself, and
-/// tonic's routers are 3,000 lines to compile.
+/// Removes tonic's routers from generated code, keeping only the trait and the name of each
+/// service. The server routes requests itself, and the routers would be 3,000 more lines to
+/// compile.
 fn without_routers(mut code: &str) -> String {
     let mut kept = String::new();
     while let Some(at) = code.find("\n    pub trait ") {
@@ -67,7 +69,7 @@ fn without_routers(mut code: &str) -> String {
         let (router, after) = rest.split_at(rest.find("\n}\n").expect("the module ends"));
         let name =
             router.lines().find(|line| line.contains("const SERVICE_NAME")).expect("it has a name");
-        // The trait's comment refers to its router.
+        // Cuts the reference to the removed router from the trait's comment.
         let (before, comment) =
             before.rsplit_once(" for use with ").expect("the trait has a comment");
         kept.extend([before, &comment[comment.find('.').expect("a sentence")..], "\n", name]);
