@@ -50,8 +50,9 @@ pub async fn list(client: &Client, pause: Option<Duration>) -> Result<(usize, us
         let page = kv.get(start, Some(options.with_revision(revision))).await?;
         keys += page.kvs().len();
         bytes += page.kvs().iter().map(|pair| pair.value().len()).sum::<usize>();
-        let Some(last) = page.kvs().last().filter(|_| page.more()) else {
-            return Ok((keys, bytes));
+        let last = match page.kvs().last() {
+            Some(last) if page.more() => last,
+            _ => return Ok((keys, bytes)),
         };
         start = [last.key(), &[0]].concat();
         if revision == 0 {

@@ -145,7 +145,9 @@ impl Load {
                     swap(kv, key, value(), &mut revisions[at]).await?
                 }
             }
-            latencies.extend(Some(sent.elapsed()).filter(|_| sent >= start));
+            if sent >= start {
+                latencies.push(sent.elapsed());
+            }
         }
         Ok(latencies)
     }
@@ -183,7 +185,10 @@ async fn swap(kv: &mut KvClient, key: String, value: Vec<u8>, revision: &mut i64
     let response = kv
         .txn(txn.and_then([TxnOp::put(&*key, value, None)]).or_else([TxnOp::get(key, None)]))
         .await?;
-    *revision = response.header().filter(|_| response.succeeded()).ok_or("a conflict")?.revision();
+    if !response.succeeded() {
+        return Err("a conflict".into());
+    }
+    *revision = response.header().ok_or("a conflict")?.revision();
     Ok(())
 }
 

@@ -12,7 +12,8 @@ use crate::Result;
 /// each direction.
 pub fn run(address: &str, target: &str, delay: Duration) -> Result<()> {
     for near in TcpListener::bind(address)?.incoming() {
-        let (near, Ok(far)) = (near?, TcpStream::connect(target)) else { continue };
+        let near = near?;
+        let Ok(far) = TcpStream::connect(target) else { continue };
         forward(near.try_clone()?, far.try_clone()?, delay)?;
         forward(far, near, delay)?;
     }

@@ -351,7 +351,8 @@ async fn move_leader(ports: Vec<u16>, mut random: Random, moved: Arc<AtomicU64>)
             let id = status.header.map_or(0, |header| header.member_id);
             if id == status.leader { leader = Some(client) } else { ids.push(id) }
         }
-        if let Some(leader) = leader.filter(|_| !ids.is_empty())
+        if let Some(leader) = leader
+            && !ids.is_empty()
             && leader.move_leader(random.pick(&ids)).await.is_ok()
         {
             moved.fetch_add(1, Ordering::Relaxed);

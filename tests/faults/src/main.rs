@@ -159,8 +159,12 @@ async fn run(arguments: Arguments) -> Result<bool, String> {
     let mut terminated = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;
     let end = tokio::select! {
         end = play(&mut cluster, &recorder, &mut tally, &mut random, &arguments) => end,
-        _ = interrupted.recv() => return clean_up(cluster, &directory).and(Err("interrupted".to_owned())),
-        _ = terminated.recv() => return clean_up(cluster, &directory).and(Err("terminated".to_owned())),
+        _ = interrupted.recv() => {
+            return clean_up(cluster, &directory).and(Err("interrupted".to_owned()));
+        }
+        _ = terminated.recv() => {
+            return clean_up(cluster, &directory).and(Err("terminated".to_owned()));
+        }
     };
     let operations = recorder.operations(|_| true);
     tally.count(&operations);

@@ -277,7 +277,9 @@ impl Plan {
     /// of the cases with the leader first.
     fn victims(&mut self, leader: Option<usize>) -> Vec<usize> {
         let mut order = self.random.shuffled(self.members);
-        if let Some(leader) = leader.filter(|_| self.random.percent(50)) {
+        if let Some(leader) = leader
+            && self.random.percent(50)
+        {
             order.sort_by_key(|&at| at != leader);
         }
         order

@@ -19,10 +19,10 @@ const SCENARIOS: [&str; 8] = [
     "figure-8",
 ];
 /// Minimum number of faults that the model checker must find.
-const AT_LEAST: usize = 10;
+const MIN_FOUND: usize = 10;
 
 /// Searches for each fault of the Raft core, and prints the faults that are found. Returns whether
-/// at least `AT_LEAST` were found, or all if there are fewer.
+/// at least `MIN_FOUND` were found, or all if there are fewer.
 pub fn search_all(binary: &Path, faults: &[&Fault]) -> Result<bool, String> {
     if let Some(failure) = search(binary, "")? {
         return Err(format!("WITH NONE SWITCHED ON: {failure}"));
@@ -39,7 +39,7 @@ pub fn search_all(binary: &Path, faults: &[&Fault]) -> Result<bool, String> {
         }
     }
     println!("the model checker finds {found} of {tried} faults of the core");
-    Ok(found >= AT_LEAST.min(tried))
+    Ok(found >= MIN_FOUND.min(tried))
 }
 
 /// Returns the first violation in any scenario with `fault` enabled. A search that runs out of

@@ -10,7 +10,7 @@ use crate::fault::Fault;
 use crate::tree::{Simulator, VARIABLE};
 
 /// The interval at which the simulator's process is polled for its exit.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The limits of a search: the seeds to play, and the time limit.
 #[derive(Clone, Copy, Debug)]
@@ -103,7 +103,7 @@ fn wait(child: &mut Child, time_limit: Duration) -> Result<bool, String> {
     loop {
         match child.try_wait() {
             Ok(Some(status)) => return Ok(status.success()),
-            Ok(None) if began.elapsed() < time_limit => std::thread::sleep(LOOK),
+            Ok(None) if began.elapsed() < time_limit => std::thread::sleep(POLL_INTERVAL),
             Ok(None) => {
                 let killed = child.kill().and_then(|()| child.wait());
                 return Err(format!(

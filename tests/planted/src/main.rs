@@ -24,7 +24,8 @@ use table::Row;
 use tree::{Simulator, Source, VARIABLE};
 
 const USAGE: &str =
-    "tests/planted/run [--only NAME…] [--tenth K] [--max-seeds N] [--from N] [--head] [--write] [--list]
+    "tests/planted/run [--only NAME…] [--tenth K] [--max-seeds N] [--from N] [--head] \
+    [--write] [--list]
     [--build] [--unproven] [--exhaustive] [--servers]
 
   --only NAME…   these faults alone
