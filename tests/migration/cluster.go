@@ -20,12 +20,13 @@ import (
 	"google.golang.org/grpc/backoff"
 )
 
-// A Cluster has members that run either program, with the same flags.
+// A Cluster is a set of members, each of which runs either etcd or Tenure, with the same flags.
 type Cluster struct {
 	version, directory string
 	secure, hasUsers   bool
 	hasWalDir          bool
-	// Whether there are requests after which Tenure needs a snapshot.
+	// isUnusual is set if a Tenure member may need a snapshot before it agrees with the other
+	// members, as it does after certain requests. mix then also sends such requests.
 	isUnusual      bool
 	compactsAtZero bool
 	seed           uint64
@@ -36,7 +37,7 @@ type Cluster struct {
 	clients        []*etcd.Client
 }
 
-// A Member is a data directory and its addresses.
+// A Member is a data directory with its addresses, and the process that currently runs on it.
 type Member struct {
 	cluster                     *Cluster
 	name, client, peer, dataDir string
@@ -63,7 +64,7 @@ func newCluster(version string, size int, secure bool, seed uint64) *Cluster {
 	return cluster
 }
 
-// output runs a program that must succeed.
+// output runs a program and returns its stdout and stderr. The scenario fails if the program does.
 func output(program string, arguments ...string) string {
 	text, err := exec.Command(program, arguments...).CombinedOutput()
 	check(err == nil, "%s %v: %v: %s", program, arguments, err, text)
@@ -106,7 +107,7 @@ func (c *Cluster) initialCluster() string {
 	return strings.Join(entries, ",")
 }
 
-// begin starts a cluster of etcd, and enables users if it is secure.
+// begin starts all members as etcd, and enables authentication if the cluster is secure.
 func (c *Cluster) begin() {
 	c.startAll(false)
 	if c.secure {
@@ -144,14 +145,16 @@ func (c *Cluster) killAll() {
 	c.clients = nil
 }
 
-// connect makes a client of root, for some members or for all.
+// connect returns a client for the given members, or for all members if none is given. The client
+// logs in as root if authentication is enabled.
 func (c *Cluster) connect(members ...*Member) *etcd.Client { return c.connectAs("root", members...) }
 
 func (c *Cluster) connectAs(user string, members ...*Member) (client *etcd.Client) {
 	if len(members) == 0 {
 		members = c.members
 	}
-	// By default a member that was down for a while is not dialled again for seconds, which would hide its pause.
+	// With gRPC's default backoff, a member that was down for a while is not dialled again for
+	// seconds, which would mask the real length of its pause.
 	retry := grpc.WithConnectParams(grpc.ConnectParams{
 		Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1, MaxDelay: 50 * time.Millisecond},
 		MinConnectTimeout: 5 * time.Second,
@@ -179,7 +182,7 @@ func within(limit time.Duration) context.Context {
 
 func soon() context.Context { return within(20 * time.Second) }
 
-// leader waits until a running member leads.
+// leader waits until a running member is the leader, and returns that member.
 func (c *Cluster) leader() (leader *Member) {
 	eventually("a leader", func() error {
 		for _, member := range c.members {
@@ -197,7 +200,7 @@ func (c *Cluster) leader() (leader *Member) {
 	return leader
 }
 
-// others are all members but some.
+// others returns all members except the given ones.
 func (c *Cluster) others(some ...*Member) []*Member {
 	return slices.DeleteFunc(slices.Clone(c.members), func(member *Member) bool { return slices.Contains(some, member) })
 }
@@ -263,7 +266,7 @@ func (m *Member) stop(signal syscall.Signal) {
 	m.wait()
 }
 
-// awaitReady waits for a linearizable read.
+// awaitReady waits until the member serves a linearizable read.
 func (m *Member) awaitReady() {
 	client := m.cluster.connect(m)
 	defer client.Close()
@@ -274,7 +277,7 @@ func (m *Member) awaitReady() {
 	})
 }
 
-// replace restarts the member as an operator would.
+// replace stops the member gracefully, restarts it as Tenure or as etcd, and waits until it serves.
 func (m *Member) replace(isTenure bool) {
 	m.stop(syscall.SIGTERM)
 	m.start(isTenure)

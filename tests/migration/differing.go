@@ -1,6 +1,7 @@
 package main
 
-// Scenarios in which members have different states, or Tenure cannot execute what etcd has.
+// This file has the scenarios in which the members' states differ, or in which Tenure cannot
+// execute a request as etcd does.
 
 import (
 	"bytes"
@@ -22,7 +23,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// edit changes the database of a stopped etcd. Its pages have no checksums.
+// edit changes the bytes of a stopped etcd's database in place. etcd does not notice, because the
+// data pages have no checksums.
 func (m *Member) edit(change func([]byte) []byte) {
 	path := filepath.Join(m.dataDir, "member", "snap", "db")
 	before := must(os.ReadFile(path))
@@ -35,7 +37,7 @@ func (m *Member) damage() {
 	m.edit(func(file []byte) []byte { return bytes.ReplaceAll(file, []byte("the value"), []byte("different")) })
 }
 
-// awaitValue waits until the member serves the key, which must never have the damaged value.
+// awaitValue waits until the member serves "key", and fails if it ever serves the damaged value.
 func (m *Member) awaitValue(client *etcd.Client) {
 	eventually(m.name+" serves", func() error {
 		check(m.isRunning(), "%s has exited", m.name)
@@ -45,7 +47,8 @@ func (m *Member) awaitValue(client *etcd.Client) {
 	})
 }
 
-// conclude checks that all members have one state, without an alarm, and take writes.
+// conclude checks that all members have the same state, have no alarm, and that the cluster accepts
+// a write. It returns the state before that write.
 func (c *Cluster) conclude() string {
 	c.isUnusual = true
 	for _, member := range c.members {
@@ -57,8 +60,9 @@ func (c *Cluster) conclude() string {
 	return state
 }
 
-// diverged has the damaged member replaced first, second or last, by the seed, and compacted in
-// every other run. It needs three members.
+// diverged migrates a cluster whose etcd leader has a damaged value. The seed decides whether that
+// member is replaced first, second or last, and whether the history is compacted beforehand. It
+// needs three members.
 func diverged(c *Cluster) {
 	c.begin()
 	revision := must(c.connect().Put(soon(), "key", "the value")).Header.Revision
@@ -80,9 +84,9 @@ func diverged(c *Cluster) {
 		member.stop(syscall.SIGTERM)
 		member.start(true)
 		if position == 1 && turn == 2 {
-			// Nobody but the damaged leader can be asked.
+			// The damaged leader is the only etcd left to compare keys with.
 			member.awaitLog("no other member can break the tie")
-			// These do not make the others take its snapshot either.
+			// Requests that normally need a snapshot must not make the others take the damaged one.
 			addManyPermissions(c.connect(odd), "many")
 			time.Sleep(3 * time.Second)
 			continue
@@ -98,8 +102,12 @@ func diverged(c *Cluster) {
 	}
 }
 
-// witness needs three members. By the seed, the member that lags catches up by the log; or by a
-// snapshot; or by a snapshot, and the leader has compacted its log when the healthy member starts.
+// witness starts Tenure on a member with a damaged value and on a lagging member, so that the
+// damaged one is elected. The healthy member starts last. It needs three members.
+//
+// The seed selects one of three cases: the lagging member catches up from the log; it catches up
+// from a snapshot; or it does so from a snapshot, and the leader has also compacted its log when
+// the healthy member starts.
 func witness(c *Cluster) {
 	c.begin()
 	leader := c.leader()
@@ -132,7 +140,7 @@ func witness(c *Cluster) {
 		must(client.Put(soon(), "other", "value"))
 	}
 	if isLate {
-		// The leader keeps its log for a follower that has been down for less than this.
+		// The leader retains its log for a follower that was reachable recently. Wait that out.
 		time.Sleep(12 * time.Second)
 		must(client.Put(soon(), "other", "value"))
 	}
@@ -152,7 +160,7 @@ func witness(c *Cluster) {
 	}
 	check(healthy.isRunning() && !strings.Contains(healthy.log(), "snapshot;"), "the healthy member was stopped or overwritten")
 	if isFar {
-		// As the log advises.
+		// Recover as the error message advises: force a new cluster from the healthy member.
 		c.signalAll(syscall.SIGTERM)
 		c.members, healthy.flags = []*Member{healthy}, []string{"--force-new-cluster"}
 		c.startAll(true)
@@ -162,7 +170,8 @@ func witness(c *Cluster) {
 	healthy.awaitValue(c.connect(healthy))
 }
 
-// authRevisions gives each member another auth revision. Odd runs replace all members at once.
+// authRevisions gives each etcd member a different auth revision, and checks that Tenure repairs
+// all members but one. With an odd seed, etcd 3.4 or users, all members are replaced at once.
 func authRevisions(c *Cluster) {
 	c.begin()
 	client := c.connect()
@@ -190,8 +199,8 @@ func authRevisions(c *Cluster) {
 	check(len(repaired) == len(c.members)-1, "%d members have logged a repair", len(repaired))
 }
 
-// shortLeases has leases granted during the migration, whose TTL etcd raises to one and a half
-// election timeouts.
+// shortLeases grants leases during the migration whose TTL etcd raises to its minimum of one and a
+// half election timeouts. Tenure must compute the same TTL, without a repair.
 func shortLeases(c *Cluster) {
 	c.flags = append(c.flags, "--election-timeout", []string{"5000", "600"}[c.seed%2], "--heartbeat-interval", "100")
 	c.begin()
@@ -211,7 +220,7 @@ func shortLeases(c *Cluster) {
 	}
 }
 
-// addManyPermissions makes a role whose permissions etcd may put into any order.
+// addManyPermissions creates a role with so many permissions that etcd may reorder them.
 func addManyPermissions(client *etcd.Client, role string) {
 	must(client.RoleAdd(soon(), role))
 	for number := range 20 {
@@ -219,7 +228,7 @@ func addManyPermissions(client *etcd.Client, role string) {
 	}
 }
 
-// nested is a transaction of this depth with one put.
+// nested returns a put that is nested in depth transactions.
 func nested(depth int, key string) etcd.Op {
 	operation := etcd.OpPut(key, fmt.Sprint("at depth ", depth))
 	for range depth {
@@ -228,27 +237,29 @@ func nested(depth int, key string) etcd.Op {
 	return operation
 }
 
-// verbatim sends bytes that the client would not encode.
+// verbatim is a gRPC codec that sends raw bytes, for requests that the client refuses to encode.
 type verbatim struct{}
 
 func (verbatim) Marshal(message any) ([]byte, error) { return message.([]byte), nil }
 func (verbatim) Unmarshal([]byte, any) error         { return nil }
 func (verbatim) Name() string                        { return "proto" }
 
-// withName calls a method of the Auth service whose request is a name.
+// withName calls a method of the Auth service whose request has only a name. The name need not be
+// UTF-8.
 func withName(client *etcd.Client, method, name string) error {
 	request := protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), name)
 	return client.ActiveConnection().Invoke(soon(), "/etcdserverpb.Auth/"+method, request, nil, grpc.ForceCodec(verbatim{}))
 }
 
-// unusual has all members but the leader replaced, so that etcd commits nothing without Tenure.
+// unusual has etcd's leader execute unusual requests, and checks which of them make Tenure need a
+// snapshot. All other members are replaced first, so that etcd commits nothing without Tenure.
 func unusual(c *Cluster) {
 	c.flags = append(c.flags, "--max-txn-ops", "1000")
 	c.isUnusual, c.compactsAtZero = true, true
 	c.begin()
 	leader := c.leader()
 	client := c.connect(leader)
-	// etcd keeps a hash for this revision, which then stands for the latest one.
+	// etcd caches a hash for revision 0, and from then on returns it for the latest revision.
 	must(client.Compact(soon(), 0))
 	must(client.Put(soon(), "key", "first"))
 	must(client.Compact(soon(), must(client.Put(soon(), "key", "second")).Header.Revision))
@@ -299,7 +310,7 @@ func unusual(c *Cluster) {
 			must(0, withName(client, "RoleDelete", "r\xf4le"))
 		})
 	}
-	// The last etcd is stopped or killed before anybody has its snapshot.
+	// Stop or kill the last etcd before any other member has received its snapshot.
 	received := func() (count int) {
 		for _, member := range c.others(leader) {
 			count += strings.Count(member.log(), "receiving a snapshot")
@@ -311,7 +322,7 @@ func unusual(c *Cluster) {
 	if c.seed%2 == 0 {
 		leader.stop(syscall.SIGKILL)
 		time.Sleep(3 * time.Second)
-		// On a busy machine a snapshot may have been faster than the signal.
+		// On a busy machine, a snapshot may have arrived before the signal.
 		if received() == before {
 			check(!follower.hasSwitched(), "the others have switched without the last etcd")
 			leader.start(false)
@@ -324,8 +335,8 @@ func unusual(c *Cluster) {
 	check(must(c.connect().Get(soon(), "last")).Count == 1, "the last write is lost")
 }
 
-// random replaces members with random flags among random requests, also those that Tenure may
-// execute otherwise than etcd.
+// random replaces members that have random flags, with random requests in between. These include
+// requests that Tenure may execute differently from etcd.
 func random(c *Cluster) {
 	c.flags = append(c.flags, "--max-txn-ops", []string{"128", "1000"}[c.random.IntN(2)])
 	if c.random.IntN(2) == 0 {
@@ -343,7 +354,7 @@ func random(c *Cluster) {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	for _, member := range c.shuffled() {
-		// Each member raises its TTL by its own flags.
+		// Members may disagree on this lease: each computes the minimum TTL from its own flags.
 		client := c.connect()
 		var lease *etcd.LeaseGrantResponse
 		eventually("a short lease", func() (err error) {

@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
-// A Load writes new keys, watches them, and holds a lock with a lease.
+// A Load is a background workload: it writes new keys, watches them, and holds a lock with a lease.
 type Load struct {
 	cluster *Cluster
 	client  *etcd.Client
@@ -44,7 +44,8 @@ func (c *Cluster) startLoad(leaseSeconds int) *Load {
 	return l
 }
 
-// write tries each key once, so a key that is written twice was executed twice.
+// write puts new keys until ctx is done. It never retries a key, so a key with a version above 1
+// shows that a request was executed twice.
 func (l *Load) write(ctx context.Context, writer int) {
 	for number := 0; ctx.Err() == nil; number++ {
 		key := fmt.Sprintf("load/%d/%d", writer, number)
@@ -58,7 +59,8 @@ func (l *Load) write(ctx context.Context, writer int) {
 	}
 }
 
-// watch goes on after a token that a member does not know, as programs have to with etcd.
+// watch records the events after revision. If the watch ends, such as when a member does not know
+// its token, it starts a new one, as applications must with etcd too.
 func (l *Load) watch(revision int64) {
 	for l.client.Ctx().Err() == nil {
 		ctx, cancel := context.WithCancel(context.Background())
@@ -78,7 +80,7 @@ func (l *Load) watch(revision int64) {
 	}
 }
 
-// awaitWrites waits until some more writes are acknowledged.
+// awaitWrites waits until count more writes are acknowledged.
 func (l *Load) awaitWrites(count int) {
 	written := func() int {
 		l.Lock()
@@ -94,7 +96,7 @@ func (l *Load) awaitWrites(count int) {
 	})
 }
 
-// takePause returns the longest time without a write since the last call.
+// takePause returns the longest interval between two acknowledged writes since the last call.
 func (l *Load) takePause() time.Duration {
 	l.Lock()
 	defer l.Unlock()
@@ -103,8 +105,8 @@ func (l *Load) takePause() time.Duration {
 	return pause.Round(time.Millisecond)
 }
 
-// finish checks that no write was lost or repeated, that the watch has seen each, and that the lock
-// was never lost.
+// finish stops the writers. It checks that no write was lost or repeated, that the watch has seen
+// every write, and that the lock was never lost.
 func (l *Load) finish() {
 	l.awaitWrites(20)
 	l.stop()
@@ -137,8 +139,8 @@ func (l *Load) finish() {
 	}
 }
 
-// mix makes random requests of every kind, many of which are refused. Only `compacts` lets it drop
-// history.
+// mix sends count random requests of every kind, many of which are rejected. Compactions are
+// included only if compacts is set.
 func (c *Cluster) mix(count int, compacts bool) {
 	var roots, anns []*etcd.Client
 	var running []*Member
@@ -160,7 +162,8 @@ func (c *Cluster) mix(count int, compacts bool) {
 			clients = anns
 		}
 		at := c.random.IntN(len(clients))
-		// Before 3.7, etcd's members may disagree among themselves if a read fails, and then no state is the right one.
+		// Before 3.7, etcd's members may diverge from each other if a restricted user's read fails,
+		// and then no state is the right one. Such reads are left out where that could happen.
 		etcds := len(slices.DeleteFunc(slices.Clone(c.members), func(member *Member) bool { return member.isTenure }))
 		reads := !isRestricted || running[at].isTenure || c.version >= "3.7" || etcds == 1
 		err := c.randomRequest(clients[at], compacts, reads)
@@ -172,7 +175,8 @@ func (c *Cluster) randomRequest(client *etcd.Client, compacts, reads bool) (err 
 	random := c.random
 	name := func(prefix string, count int) string { return fmt.Sprint(prefix, random.IntN(count)) }
 	lease := func() etcd.LeaseID { return etcd.LeaseID(1 + random.IntN(4)) }
-	// Whether etcd permits a range that ends before it begins depends on the user's other permissions.
+	// Whether etcd permits a range that ends before it begins depends on the user's other
+	// permissions, so the restricted user sends such ranges only in unusual runs.
 	until := func(key string) etcd.OpOption {
 		if client.Username == "ann" && !c.isUnusual {
 			return etcd.WithRange(max(key, name("k", 10)))
@@ -214,7 +218,8 @@ func (c *Cluster) randomRequest(client *etcd.Client, compacts, reads bool) (err 
 		_, err = client.Revoke(ctx, lease())
 	case 3:
 		if response, _ := client.Get(ctx, "k0"); response != nil && compacts {
-			// After a compaction at revision 0, etcd's HashKV of the latest revision returns the hash of that compaction.
+			// Avoid revision 0: after a compaction there, etcd's HashKV of the latest revision
+			// returns the hash of that compaction.
 			_, err = client.Compact(ctx, max(1, response.Header.Revision-2+random.Int64N(4)))
 		}
 	case 4:
@@ -230,7 +235,8 @@ func (c *Cluster) randomRequest(client *etcd.Client, compacts, reads bool) (err 
 	case 9:
 		_, err = client.UserRevokeRole(ctx, user, role)
 	case 10, 11:
-		// etcd does not keep the order of more than twelve, on which the effect of a grant may depend.
+		// etcd may reorder a role's permissions if there are more than twelve, and the effect of a
+		// grant may depend on the order. Stay below that number, except in unusual runs.
 		if response, _ := client.RoleGet(ctx, role); response != nil && len(response.Perm) >= 11 && !c.isUnusual {
 			_, err = client.RoleRevokePermission(ctx, role, string(response.Perm[0].Key), string(response.Perm[0].RangeEnd))
 			break

@@ -1,4 +1,4 @@
-// Migrates real etcd clusters to Tenure and back. See the script `run`.
+// Migration migrates real etcd clusters to Tenure and back. See the script `run` for its usage.
 package main
 
 import (
@@ -41,7 +41,7 @@ var scenarios = []struct {
 	{"export", "a cluster goes back to etcd after the switch", export},
 }
 
-// A failure of a scenario.
+// A failure is the panic value of a failed check in a scenario.
 type failure string
 
 func check(holds bool, format string, arguments ...any) {
@@ -55,7 +55,7 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// eventually repeats an attempt until it succeeds.
+// eventually repeats an attempt until it succeeds, and fails the scenario after a minute.
 func eventually(what string, attempt func() error) {
 	for end := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
 		err := attempt()
@@ -94,7 +94,8 @@ func main() {
 	}
 }
 
-// play exits if the scenario fails, and then keeps its files.
+// play runs a scenario and removes its files. If the scenario fails, play keeps the files, prints
+// the end of each log, and exits the program.
 func play(title string, cluster *Cluster, run func(*Cluster)) {
 	started, signals := time.Now(), make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)

@@ -17,15 +17,15 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// shuffled are the members in a random order.
+// shuffled returns the members in a random order.
 func (c *Cluster) shuffled() []*Member {
 	members := slices.Clone(c.members)
 	c.random.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
 	return members
 }
 
-// roll restarts the members one after the other. Tenure must keep following for as long as there is
-// an etcd.
+// roll restarts the members one at a time, as Tenure or as etcd. It checks that no member switches
+// to Tenure's protocol while an etcd member remains.
 func (c *Cluster) roll(load *Load, toTenure bool) {
 	for _, member := range c.shuffled() {
 		check(!slices.ContainsFunc(c.members, (*Member).hasSwitched), "a member has switched while %s is an etcd", member.name)
@@ -74,7 +74,7 @@ func following(c *Cluster) {
 	c.agree()
 	first.awaitLog("HashKV matches")
 
-	// One token is good at all members.
+	// A token that one member has issued is valid at all members.
 	for _, issuer := range c.members {
 		if !c.hasUsers {
 			break
@@ -88,9 +88,9 @@ func following(c *Cluster) {
 		}
 	}
 
-	// All members execute a restricted user's transaction, or none.
+	// A restricted user's transaction is executed either by all members or by none.
 	if c.hasUsers {
-		// The load may have revoked the permissions of her other roles.
+		// The random requests may have revoked the permissions of the user's other roles.
 		must(c.connect().RoleAdd(soon(), "own"))
 		must(c.connect().RoleGrantPermission(soon(), "own", "k1", "k3", etcd.PermissionType(etcd.PermReadWrite)))
 		must(c.connect().UserGrantRole(soon(), "ann", "own"))
@@ -102,7 +102,7 @@ func following(c *Cluster) {
 		}
 	}
 
-	// A lease lives by renewals at Tenure, and ends without.
+	// Renewals at a Tenure member keep a lease alive, and the lease expires when they stop.
 	client := c.connect(first)
 	lease := must(client.Grant(soon(), 3)).ID
 	for range 10 {
@@ -118,7 +118,7 @@ func following(c *Cluster) {
 	_, err := client.MemberAdd(soon(), []string{"http://127.0.0.1:1"})
 	check(err != nil && strings.Contains(err.Error(), "to an etcd member"), "a membership change at Tenure: %v", err)
 
-	// A transfer to Tenure goes to an etcd instead.
+	// A leadership transfer to a Tenure member is redirected to an etcd member.
 	leader, id := c.leader(), must(client.Get(soon(), "ready")).Header.MemberId
 	c.connect(leader).MoveLeader(within(time.Second), id)
 	check(!c.leader().isTenure && c.leader() != leader && !first.hasSwitched(), "the transfer was not redirected")
@@ -131,7 +131,7 @@ func following(c *Cluster) {
 	c.mix(100, true)
 	state := c.agree()
 
-	// The members have begun at different indexes, and must still find their states equal.
+	// The members are taken over at different indexes, and must still find their states equal.
 	for _, member := range c.others(first) {
 		member.replace(true)
 		c.mix(50, true)
@@ -139,8 +139,8 @@ func following(c *Cluster) {
 	check(c.agree() != state && first.hasSwitched(), "nothing has happened")
 }
 
-// join adds a member at an etcd, which refuses that for the first seconds after a peer has
-// connected.
+// join adds a new member through the etcd member at, and starts it. The request is retried, because
+// etcd rejects it in the first seconds after a peer has connected.
 func (c *Cluster) join(at *Member, isLearner, isTenure bool) (member *Member, id uint64) {
 	client, member := c.connect(at), c.addMember()
 	add := client.MemberAdd
@@ -173,14 +173,14 @@ func learner(c *Cluster) {
 		return err
 	})
 	member.awaitReady()
-	// An etcd can join beside it.
+	// An etcd member can join a cluster that has a Tenure member.
 	other, _ := c.join(first, false, false)
 	other.awaitReady()
 	load.finish()
 	c.mix(100, false)
 	c.agree()
 
-	// It does not come back without its data.
+	// The Tenure member refuses to restart without its data directory.
 	member.stop(syscall.SIGKILL)
 	must(0, os.Rename(member.dataDir, c.path("aside")))
 	member.start(true)
@@ -201,7 +201,8 @@ func learner(c *Cluster) {
 	c.agree()
 }
 
-// retreat needs three members.
+// retreat replaces two members by Tenure, and then removes each and adds a new etcd member in its
+// place. It needs three members.
 func retreat(c *Cluster) {
 	c.begin()
 	load, leader := c.startLoad(10), c.leader()
@@ -227,7 +228,8 @@ func retreat(c *Cluster) {
 	c.agree()
 }
 
-// longestLog needs three members.
+// longestLog kills etcd's leader when only a Tenure member has its last entries, and checks that
+// they are not lost. It needs three members.
 func longestLog(c *Cluster) {
 	c.begin()
 	leader := c.leader()
@@ -244,7 +246,8 @@ func longestLog(c *Cluster) {
 	check(string(must(c.connect(behind).Get(soon(), "key")).Kvs[0].Value) == "9", "a write is lost")
 	check(!follower.hasSwitched(), "it has switched without a majority")
 
-	// An etcd that comes back after the switch is told, takes no part, and can still be replaced.
+	// An etcd that returns after the switch causes a log message. It takes no part in the
+	// cluster, but keeps running and can still be replaced.
 	behind.stop(syscall.SIGKILL)
 	leader.start(true)
 	leader.awaitReady()
@@ -258,8 +261,8 @@ func longestLog(c *Cluster) {
 	c.agree()
 }
 
-// kills waits for nothing but its own random times, so that members are killed in every step, and
-// often have no quorum.
+// kills migrates the members while it kills them at random times. It never waits for a member to be
+// ready, so members are killed in every step of the migration, and the cluster often has no quorum.
 func kills(c *Cluster) {
 	if c.random.IntN(2) == 0 {
 		c.snapshotOften()

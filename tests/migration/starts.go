@@ -1,6 +1,6 @@
 package main
 
-// Scenarios with directories and flags that etcd starts with, and that are not the usual ones.
+// This file has the scenarios with unusual data directories and flags that etcd accepts at startup.
 
 import (
 	"fmt"
@@ -12,8 +12,8 @@ import (
 	"syscall"
 )
 
-// absentFounder needs three members. etcd sets the version of a cluster only when it has reached
-// all of them.
+// absentFounder migrates a cluster in which one founder has never started. Such a cluster has no
+// version, because etcd sets it only after it has reached all members. It needs three members.
 func absentFounder(c *Cluster) {
 	all := c.members
 	for _, member := range all[1:] {
@@ -41,7 +41,8 @@ func absentFounder(c *Cluster) {
 	}
 }
 
-// withoutSnapFiles has a WAL without its first segment. etcd starts without the files from 3.7 on.
+// withoutSnapFiles takes over a directory that lacks the .snap files and the first WAL segment.
+// etcd starts on such a directory from 3.7 on.
 func withoutSnapFiles(c *Cluster) {
 	c.members = c.members[:1]
 	c.flags = append(c.flags, "--snapshot-count", "10")
@@ -58,7 +59,7 @@ func withoutSnapFiles(c *Cluster) {
 		must(0, os.Remove(path))
 	}
 	if c.version >= "3.7" {
-		// On a copy, since it writes a new file.
+		// Run etcd on a copy, since it writes a new file.
 		original := member.dataDir
 		member.dataDir += ".copy"
 		output("cp", "-a", original, member.dataDir)
@@ -71,8 +72,8 @@ func withoutSnapFiles(c *Cluster) {
 	same("Tenure", state, c.agree())
 }
 
-// oldFlags gives Tenure each flag that this etcd lists, and then runs both with some that etcd 3.7
-// has dropped.
+// oldFlags checks that Tenure knows each flag that this version of etcd lists. It then runs both
+// servers with some flags that etcd 3.7 has dropped.
 func oldFlags(c *Cluster) {
 	help, _ := exec.Command(c.tool("etcd"), "--help").CombinedOutput()
 	listed := regexp.MustCompile(`(?m)^\s+(--[a-z0-9-]+)`).FindAllStringSubmatch(string(help), -1)
@@ -101,13 +102,14 @@ func oldFlags(c *Cluster) {
 	same("Tenure", state, c.agree())
 }
 
-// cleanup needs two members or more.
+// cleanup checks that `tenure migrate cleanup` removes etcd's backup and temporary files, and that
+// it rejects another member's WAL directory. It needs at least two members.
 func cleanup(c *Cluster) {
 	c.hasWalDir = true
 	c.begin()
 	c.signalAll(syscall.SIGTERM)
 	member, other := c.members[0], c.members[1]
-	// As an interrupted defragmentation and an interrupted transfer leave them.
+	// Create the files that an interrupted defragmentation and snapshot transfer leave behind.
 	for _, name := range []string{"db.tmp.2938475610", "tmp1029384756"} {
 		must(0, os.WriteFile(filepath.Join(member.dataDir, "member", "snap", name), []byte("etcd"), 0o600))
 	}

@@ -21,13 +21,14 @@ func raise(client *etcd.Client) {
 	must(pb.NewMaintenanceClient(client.ActiveConnection()).Alarm(soon(), request))
 }
 
-// hashAt is the member's HashKV up to a revision.
+// hashAt returns the member's HashKV up to a revision, and its compaction revision, as text.
 func (m *Member) hashAt(revision int64) string {
 	response := must(m.cluster.connect(m).HashKV(soon(), m.client, revision))
 	return fmt.Sprint("hash ", response.Hash, " above ", response.CompactRevision)
 }
 
-// rest is all that a member has but its keys.
+// rest returns the member's state apart from its keys, as sorted lines: the cluster id, members,
+// leases, users, roles, alarms and auth status.
 func (m *Member) rest() string {
 	client := m.cluster.connect(m)
 	header := must(client.Get(soon(), "ready")).Header
@@ -65,8 +66,9 @@ func (m *Member) revision() int64 {
 	return must(m.cluster.connect(m).Get(soon(), "ready")).Header.Revision
 }
 
-// keys are the member's revision and HashKV. After a compaction at 0, etcd's HashKV is that of the
-// empty store, so the pairs are read.
+// keys returns the member's revision and a hash of its keys, as text. The hash is HashKV, except
+// after a compaction at revision 0: etcd's HashKV is then that of the empty store, so the pairs are
+// read and hashed instead.
 func (m *Member) keys() string {
 	revision := m.revision()
 	if !m.cluster.compactsAtZero {
@@ -76,7 +78,7 @@ func (m *Member) keys() string {
 	return fmt.Sprint("revision ", revision, "\npairs ", crc32.ChecksumIEEE(fmt.Append(nil, pairs)))
 }
 
-// state is all that a member has.
+// state returns the member's whole state as text.
 func (m *Member) state() string { return m.keys() + "\n" + m.rest() }
 
 func same(what, expected, found string) {
@@ -86,7 +88,7 @@ func same(what, expected, found string) {
 	check(expected == found, "%s: %q instead of %q", what, only(found, expected), only(expected, found))
 }
 
-// compare returns an error unless all members respond, and are alike in some respect.
+// compare returns an error unless all members respond and respect returns the same text for each.
 func (c *Cluster) compare(respect func(*Member) string) (err error) {
 	for _, member := range c.members {
 		check(member.isRunning(), "%s has exited", member.name)
@@ -107,8 +109,8 @@ func (c *Cluster) compare(respect func(*Member) string) (err error) {
 	return nil
 }
 
-// agree checks that all members run and have the same state, and returns it. Nothing may be
-// writing.
+// agree checks that all members run and have the same state, and returns that state. No writes may
+// be in progress.
 func (c *Cluster) agree() (state string) {
 	compare := func() error {
 		return c.compare(func(member *Member) string {
@@ -117,7 +119,7 @@ func (c *Cluster) agree() (state string) {
 		})
 	}
 	if c.isUnusual {
-		// A member may be about to get a snapshot.
+		// A member may still be waiting for the snapshot that repairs its state.
 		eventually("the members agree", compare)
 	} else {
 		must(0, compare())

@@ -17,7 +17,7 @@ func (m *Member) migrate(command string, words ...string) string {
 	return output(tenure(), append(append([]string{"migrate", command, m.dataDir}, m.walFlags()...), words...)...)
 }
 
-// refusesEtcd checks that etcd exits on the member's directory.
+// refusesEtcd checks that etcd exits with an error when it is started on the member's directory.
 func (m *Member) refusesEtcd() {
 	m.start(false)
 	m.wait()
@@ -25,7 +25,8 @@ func (m *Member) refusesEtcd() {
 }
 
 func takeOver(c *Cluster) {
-	// So that the members come from a snapshot file in some runs, and from the WAL in others.
+	// Vary the snapshot count, so that the membership comes from a snapshot file in some runs, and
+	// from the WAL in others.
 	c.flags = append(c.flags, "--snapshot-count", []string{"100", "100000"}[c.random.IntN(2)])
 	c.begin()
 	c.mix(300, true)
@@ -34,7 +35,7 @@ func takeOver(c *Cluster) {
 	revision := first.revision()
 	hash, rest := first.hashAt(revision), first.rest()
 
-	// It is locked.
+	// Tenure refuses to start on the directory while etcd has it locked.
 	locked, _ := exec.Command(tenure(), append([]string{"serve", "--data-dir", first.dataDir}, first.walFlags()...)...).CombinedOutput()
 	check(strings.Contains(string(locked), "an etcd is running on this data directory"), "beside etcd: %s", locked)
 
@@ -84,7 +85,7 @@ func restored(c *Cluster) {
 	c.agree()
 	hash, snapshot := c.members[0].hashAt(0), c.saveSnapshot("snapshot.db")
 	c.killAll()
-	// The new cluster has other addresses, and its databases may still have the old members.
+	// The new cluster has other addresses, while its databases may still list the old members.
 	size, tool := len(c.members), c.tool("etcdutl")
 	if c.isOld() {
 		tool = c.tool("etcdctl")
@@ -114,8 +115,8 @@ func restored(c *Cluster) {
 	}
 }
 
-// interrupted kills Tenure at random times of a conversion. etcd must then start with all its data,
-// or not at all.
+// interrupted kills Tenure at random times while it converts a directory. Afterwards etcd must
+// either start with all its data or refuse to start, and Tenure must start with all the data.
 func interrupted(c *Cluster) {
 	c.members = c.members[:1]
 	c.begin()
@@ -126,7 +127,7 @@ func interrupted(c *Cluster) {
 	}
 	state := c.agree()
 	member.stop(syscall.SIGTERM)
-	// Each of these files marks a step.
+	// The appearance of each of these files marks a step of the conversion.
 	steps := []string{"member/lock", "member/snap/*.manifest", "member/wal/segment-*", "proxy", "member/snap/etcd-backup/db", "member/identity"}
 	output("cp", "-a", member.dataDir, c.path("original"))
 	for _, step := range steps {
@@ -151,7 +152,8 @@ func interrupted(c *Cluster) {
 	}
 }
 
-// exportAll stops Tenure and starts etcd on its exports.
+// exportAll stops all Tenure members, exports their directories, and starts etcd on the exports. It
+// checks that the state is unchanged.
 func (c *Cluster) exportAll() {
 	state := c.agree()
 	for _, member := range c.members {
@@ -176,7 +178,7 @@ func export(c *Cluster) {
 	must(c.connect().AlarmDisarm(soon(), &etcd.AlarmMember{}))
 	c.mix(50, true)
 	state := c.agree()
-	// etcd can restart on what it has added, and Tenure can take that over again.
+	// etcd can restart after it has written to an export, and Tenure can take that over again.
 	for _, isTenure := range []bool{false, true} {
 		c.signalAll(syscall.SIGKILL)
 		c.startAll(isTenure)

@@ -3,7 +3,12 @@ import org.apache.curator.framework.*;
 import org.apache.curator.framework.recipes.leader.LeaderLatch;
 import org.apache.curator.retry.RetryForever;
 
-/** Chroot SERVERS ROOT: a Curator client stays below its chroot when its session expires, so only one of two latches leads. */
+/**
+ * Checks that a Curator client stays below its chroot after its session expires, so that only one
+ * of two latches leads.
+ *
+ * <p>Usage: Chroot SERVERS ROOT
+ */
 public class Chroot {
     static CuratorFramework connect(String servers) throws Exception {
         var client = CuratorFrameworkFactory.newClient(servers, 10_000, 10_000, new RetryForever(100));

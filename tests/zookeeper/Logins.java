@@ -5,7 +5,12 @@ import org.apache.zookeeper.*;
 import org.apache.zookeeper.client.ZKClientConfig;
 import org.apache.zookeeper.data.*;
 
-/** Logins SERVER [refused]: prints what Java's client makes of SASL logins, right and wrong, and of the ACLs that depend on them. */
+/**
+ * Prints the outcomes, as the Java client sees them, of valid and invalid SASL logins and of the
+ * ACLs that depend on them. With the argument "refused", it stops before the ACLs.
+ *
+ * <p>Usage: Logins SERVER [refused]
+ */
 public class Logins {
     interface Call {
         Object on(ZooKeeper client) throws Exception;
@@ -13,7 +18,10 @@ public class Logins {
 
     static String server;
 
-    /** The login is USER:PASSWORD, or null for none. */
+    /**
+     * Runs a call in a new session, and prints the session's state and the result. The login is
+     * USER:PASSWORD, or null for none.
+     */
     static void show(String what, String login, Call call) throws Exception {
         var config = new ZKClientConfig();
         config.setProperty("zookeeper.fips-mode", "false");

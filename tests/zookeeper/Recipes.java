@@ -10,7 +10,11 @@ import org.apache.curator.framework.recipes.locks.*;
 import org.apache.curator.framework.recipes.nodes.PersistentTtlNode;
 import org.apache.curator.retry.RetryForever;
 
-/** Recipes SERVERS LEADER_PID: Curator's recipes and CuratorCache, in four threads, while the leader is killed. */
+/**
+ * Runs Curator's recipes in four threads, with a CuratorCache, and kills the leader meanwhile.
+ *
+ * <p>Usage: Recipes SERVERS LEADER_PID
+ */
 public class Recipes {
     static final int WORKERS = 4, ROUNDS = 20;
 

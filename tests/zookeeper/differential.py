@@ -1,7 +1,11 @@
-"""differential.py ZOOKEEPER TENURE FIRST_SEED COUNT: runs random programs against both, and compares every response and event.
+"""Runs random programs against ZooKeeper and Tenure, and compares every response and event.
 
-A program has three sessions. In each step one of them sends a few requests at once, and then all send a sync and collect what they
-get. Zxids and session ids are numbered by their first appearance. Times are checked, and left out.
+Usage: differential.py ZOOKEEPER TENURE FIRST_SEED COUNT
+
+A program has three sessions. In each step, one session sends a few pipelined requests. Then every
+session sends a sync, and collects the frames that it receives. For the comparison, zxids and
+session ids are numbered in order of first appearance. Timestamps are checked for plausibility, and
+then left out.
 """
 
 import collections
@@ -21,7 +25,11 @@ BAD_IDS = [("world", "all"), ("digest", "u"), ("digest", "a:b:c"), ("ip", "host"
 
 
 class Program(random.Random):
-    """Draws requests. `zxids` are those of the writes so far, which differ between the servers; their number does not."""
+    """A seeded generator of requests.
+
+    `zxids` lists the zxids of the writes so far. Their values differ between the servers, but their
+    number does not, so both servers get equivalent requests.
+    """
 
     def begin(self, seed):
         self.root, self.zxids = f"/p{seed}", [0]
@@ -75,7 +83,7 @@ class Program(random.Random):
 
 
 class Run:
-    """One program on one system."""
+    """The execution of one program on one system, ZooKeeper or Tenure."""
 
     def __init__(self, servers, seed):
         self.program, self.servers = Program(seed).begin(seed), servers.split(",")
@@ -107,7 +115,8 @@ class Run:
             own = frames.setdefault(other, [])
             while (frame := session.receive())[0] == "event":
                 own.append(frame)
-            # ZooKeeper deletes the znodes of a session in the order of a hash set.
+            # Sort the frames after a close: ZooKeeper deletes a session's znodes in the order of a
+            # hash set.
             frames[other] = [self.normal(other, frame) for frame in (sorted(own, key=repr) if fate == 4 else own)]
         return (number, requests), frames
 
@@ -116,7 +125,8 @@ class Run:
         if opcode not in ("event", AUTH):
             assert zxid >= self.seen[number], f"the zxid goes back in {frame}"
             self.seen[number] = zxid
-        # Tenure gives a zxid to the move of a session too, so that of a read cannot be compared.
+        # Tenure also assigns a zxid when a session moves to another server, so the zxids of reads
+        # cannot be compared.
         is_exact = opcode in ("event", AUTH) or opcode in WRITES and error != -5
         return opcode, self.name(zxid) if is_exact else None, error, self.normal_body(body)
 

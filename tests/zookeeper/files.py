@@ -1,4 +1,7 @@
-"""files.py fill|owners|login SERVER: the client's part in the tests of unusual files."""
+"""The client side of the tests that import unusual ZooKeeper files.
+
+Usage: files.py fill|owners|login SERVER
+"""
 
 import sys
 import time
@@ -9,7 +12,7 @@ session = Session(sys.argv[2])
 
 
 def fill():
-    """Only what ZooKeeper 3.4 has."""
+    """Creates the test znodes, using only features that ZooKeeper 3.4 has."""
     session.call(AUTH, 0, "digest", "u:p")
     session.call(CREATE, "/grüße-€", b"text", OPEN, 0)
     session.call(CREATE, "/secret", b"data", [(31, "auth", "")], 0)
@@ -18,7 +21,7 @@ def fill():
 
 
 def owners():
-    """Waits until the znode of the short session is gone."""
+    """Waits until the short session's ephemeral znode expires; the long session's must remain."""
     exists = lambda path: session.exchange((EXISTS, path, False))[-1][2] == 0
     while exists("/owned-6000"):
         time.sleep(0.1)

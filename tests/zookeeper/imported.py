@@ -1,4 +1,7 @@
-"""imported.py fill|dump SERVER: fills ZooKeeper with all kinds of znodes, or prints a server's tree."""
+"""Fills ZooKeeper with all kinds of znodes, or prints a server's tree, for the import test.
+
+Usage: imported.py fill|dump SERVER
+"""
 
 import random
 import sys
@@ -10,7 +13,7 @@ session.call(AUTH, 0, "digest", "u:p")
 
 
 def fill():
-    """The writes are pipelined, so that they go on while snapshots are written."""
+    """Sends random writes, pipelined so that they continue while ZooKeeper writes snapshots."""
     draw, others = random.Random(1), [Session(sys.argv[2]) for _ in range(3)]
     path = lambda: "/i" + "".join(f"/{draw.randrange(12)}" for _ in range(draw.randint(1, 3)))
     acl = lambda: draw.choice([OPEN, OPEN + [(draw.randrange(32), "ip", f"10.0.0.{draw.randrange(99)}")], [(31, "auth", "")]])

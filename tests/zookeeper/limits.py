@@ -1,4 +1,7 @@
-"""limits.py fill|check SERVER MAX_BYTES: requests and responses as large as ZooKeeper takes them with this jute.maxbuffer."""
+"""Tests requests and responses as large as ZooKeeper allows with a jute.maxbuffer of MAX_BYTES.
+
+Usage: limits.py fill|check SERVER MAX_BYTES
+"""
 
 import sys
 
@@ -11,7 +14,7 @@ NAMES = [f"{number:05}".ljust(10_000, "n").encode() for number in range(7_300)]
 
 
 def acl(count):
-    """Only the last entry matches, so each check reads all."""
+    """Returns an ACL of `count` entries. Only the last matches, so each check reads them all."""
     return [(31, "digest", f"user{number}:hash") for number in range(count - 1)] + OPEN
 
 

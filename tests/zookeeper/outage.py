@@ -1,4 +1,9 @@
-"""outage.py SERVERS PIDS STALL_FILE: what a client with a short session needs of three servers that cannot commit."""
+"""Checks how three servers that cannot commit treat clients with short session timeouts.
+
+First all disks stall, and then the quorum is lost.
+
+Usage: outage.py SERVERS PIDS STALL_FILE
+"""
 
 import os
 import select
@@ -40,13 +45,14 @@ for number, client in enumerate(clients):
     client.stop()
 print("ok: clients stay connected, and can read, while all disks stall")
 
-# A follower that has not noticed yet that it is alone, and then one that has. Either must close
-# before the socket's timeout.
+# Connect to a follower without a quorum: first before it has noticed the loss (its peers are
+# stopped), then after (they are killed). Both times it must close the connection before the
+# socket's timeout.
 follower = next(place for place, server in enumerate(servers) if "Mode: follower" in word(server, b"srvr"))
 for number in (signal.SIGSTOP, signal.SIGKILL):
     for pid in pids[:follower] + pids[follower + 1 :]:
         os.kill(pid, number)
-    # ZooKeeper waits for a frozen leader for syncLimit.
+    # Skip the first case with ZooKeeper, which waits for a frozen leader until syncLimit.
     if number == signal.SIGKILL or "tenure" in word(servers[follower], b"envi"):
         try:
             Session(servers[follower], TIMEOUT_S * 1000, wait_s=TIMEOUT_S)

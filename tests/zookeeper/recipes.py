@@ -1,4 +1,7 @@
-"""recipes.py SERVERS LEADER_PID: kazoo's recipes, in four threads, while the leader is killed."""
+"""Runs kazoo's recipes in four threads, and kills the leader meanwhile.
+
+Usage: recipes.py SERVERS LEADER_PID
+"""
 
 import logging
 import os

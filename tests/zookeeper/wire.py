@@ -1,4 +1,7 @@
-"""ZooKeeper's protocol on a plain socket, for requests that client libraries would correct or refuse."""
+"""A minimal ZooKeeper client on a plain socket.
+
+The tests use it to send requests that client libraries would correct or reject.
+"""
 
 import socket
 import struct
@@ -12,11 +15,14 @@ STAT = "czxid mzxid ctime mtime version cversion aversion owner length children 
 
 
 class Long(int):
-    """Is encoded with eight bytes."""
+    """An integer that is encoded with eight bytes instead of four."""
 
 
 def encode(*fields):
-    """A tuple is a record, a list has a count, and None is a null buffer."""
+    """Encodes fields in ZooKeeper's wire format.
+
+    A tuple is a record, a list is a vector prefixed with its count, and None is a null buffer.
+    """
     out = b""
     for field in fields:
         if isinstance(field, bool):
@@ -55,7 +61,7 @@ class Reader:
         return dict(zip(STAT, self.take("qqqqiiiqiiq")))
 
     def result(self, opcode):
-        """The body of a response. Lists that ZooKeeper takes from a hash set are sorted."""
+        """Decodes the body of a response. Sorts the lists that ZooKeeper takes from hash sets."""
         if opcode in (MULTI, MULTI_READ):
             results = []
             while not (header := self.take("i?i"))[1]:
@@ -90,7 +96,7 @@ class Session:
         return Reader(self.input.read(struct.unpack(">i", length)[0]))
 
     def send(self, *requests):
-        """Each request is its opcode and its fields."""
+        """Sends requests without waiting. Each is a tuple of an opcode and its fields."""
         frames = []
         for request in requests:
             self.xid += 1
@@ -99,7 +105,7 @@ class Session:
         self.socket.sendall(b"".join(frames))
 
     def receive(self):
-        """The next frame: its opcode or "event", its zxid, its error and its body."""
+        """Returns the next frame as (opcode or "event", zxid, error code, body)."""
         reader = self.frame()
         xid, zxid, error = reader.take("iqi")
         if xid == -1:
@@ -111,7 +117,7 @@ class Session:
         return opcode, zxid, error, body
 
     def exchange(self, *requests):
-        """All frames up to the response to the last request."""
+        """Sends requests, and returns all frames up to the response to the last one."""
         self.send(*requests)
         frames = []
         while sum(frame[0] != "event" for frame in frames) < len(requests):

@@ -1,4 +1,9 @@
-"""words.py SERVER [ready]: what monitoring parses in the four-letter words. With `ready`, only that a leader has both followers."""
+"""Checks the parts of the four-letter words' responses that monitoring tools parse.
+
+Usage: words.py SERVER [ready]
+
+With `ready`, it stops after `mntr`, which shows whether a leader has both followers.
+"""
 
 import re
 import socket
@@ -23,7 +28,7 @@ values = dict(line.split("\t") for line in word("mntr").splitlines())
 assert 0 < int(values["zk_open_file_descriptor_count"]) < int(values["zk_max_file_descriptor_count"])
 if values["zk_server_state"] == "leader":
     assert [values[f"zk_{key}"] for key in ("learners", "synced_followers", "pending_syncs")] == ["2", "2", "0"], values
-    # ZooKeeper has had no such key since 3.6.
+    # ZooKeeper dropped `zk_followers` in 3.6; Tenure reports it.
     assert values.get("zk_followers") == ("2" if "tenure" in values["zk_version"] else None)
 if sys.argv[2:]:
     sys.exit()

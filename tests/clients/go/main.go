@@ -1,5 +1,5 @@
-// A client of etcd in Go: go.etcd.io/etcd/client/v3 and its concurrency package. Leaders are killed
-// meanwhile.
+// This program tests etcd's Go client, go.etcd.io/etcd/client/v3 with its concurrency package,
+// against a cluster whose leader is killed repeatedly. tests/clients/suites runs it.
 package main
 
 import (
@@ -27,7 +27,8 @@ import (
 
 const (
 	writers = 8
-	// How many changes a writer makes, and how often a contender gets the lock, before a leader is killed and after it.
+	// rounds is the number of writes per writer, and of lock acquisitions per contender, before
+	// the leader is killed and again afterwards.
 	rounds = 100
 	ttl    = 5
 )
@@ -83,14 +84,15 @@ func expect(holds bool, format string, arguments ...any) {
 	}
 }
 
-// killLeader returns when the leader has been killed and started again. It may not serve yet.
+// killLeader has tests/clients/suites kill and restart the leader, and waits until that is done.
+// The restarted member may not serve requests yet.
 func killLeader() {
 	fmt.Println("kill")
 	expect(answers.Scan() && answers.Text() == "killed", "no leader was killed: %v", answers.Err())
 }
 
-// retry repeats an operation that may fail because a leader was killed. It must be one that can be
-// repeated.
+// retry repeats an operation until it succeeds, and panics on an error that a killed leader does
+// not explain. The operation must be safe to repeat.
 func retry(operation func() error) {
 	for {
 		err := operation()
@@ -138,8 +140,9 @@ func checkKeys() {
 	expect(none.Count == 0, "get of a deleted key: %v", none)
 }
 
-// checkWatches has a watcher on each member, and one that may use any. Each must see all changes
-// once and in order.
+// checkWatches checks that watchers see every change exactly once and in order while the leader is
+// killed. There is one watcher per member, and one that may use any member. It returns the number
+// of changes.
 func checkWatches() int {
 	var watchers, writing sync.WaitGroup
 	var written [writers]int
@@ -187,8 +190,8 @@ func clientsOfOneMember() (clients []*clientv3.Client) {
 	return clients
 }
 
-// writeOnce puts a key that does not exist. If an attempt was executed but not answered, the next
-// one changes nothing.
+// writeOnce creates a key, with retries. The put is conditional, so a retry changes nothing if an
+// earlier attempt was executed but its response was lost.
 func writeOnce(key string) {
 	retry(func() error {
 		_, err := client.Txn(ctx).
@@ -199,7 +202,8 @@ func writeOnce(key string) {
 	})
 }
 
-// watchToEnd returns how many changes of each writer it has seen.
+// watchToEnd reads events up to the key watch/end and checks their order. It returns the number of
+// changes seen from each writer.
 func watchToEnd(changes clientv3.WatchChan) (seen [writers]int) {
 	revision := int64(0)
 	for response := range changes {
@@ -221,7 +225,9 @@ func watchToEnd(changes clientv3.WatchChan) (seen [writers]int) {
 	return seen
 }
 
-// checkLeases grants two leases. The first one would end first, but only it is kept alive.
+// checkLeases checks that, across a leader kill, a renewed lease survives and an unrenewed one
+// expires, but not before its TTL. The renewed lease is the older one, so without its renewals it
+// would expire first.
 func checkLeases() {
 	kept, err := client.Grant(ctx, ttl)
 	check(err)
@@ -265,7 +271,8 @@ func newSession() (session *concurrency.Session) {
 	return session
 }
 
-// checkLock has two contenders for a lock. One of them holds it while a leader is killed.
+// checkLock checks mutual exclusion between two contenders for a lock, one of which holds it while
+// the cluster's leader is killed. It returns the number of acquisitions.
 func checkLock() (turns int) {
 	var contenders sync.WaitGroup
 	var holders atomic.Int32
@@ -276,7 +283,7 @@ func checkLock() (turns int) {
 			for round := range 2 * rounds {
 				retry(func() error { return mutex.Lock(ctx) })
 				expect(holders.Add(1) == 1, "two hold the lock")
-				turns++ // The lock guards it.
+				turns++ // The lock guards this counter.
 				if contender == 0 && round == rounds {
 					killLeader()
 				}
@@ -291,8 +298,8 @@ func checkLock() (turns int) {
 	return turns
 }
 
-// checkElection has a leader whose session ends without a word. The other candidate must follow,
-// and not before.
+// checkElection checks an election whose winner stops renewing its session without resigning. The
+// second candidate must take over then, and not earlier.
 func checkElection() {
 	first, second := newSession(), newSession()
 	leader := concurrency.NewElection(first, "election")
@@ -317,7 +324,9 @@ func checkElection() {
 	check(second.Close())
 }
 
-// checkExpiry keeps a watch and a lease through all that ends a token.
+// checkExpiry checks that a watch and a lease survive each event that invalidates an auth token:
+// its expiry, a restart of all members, and a change of the user's roles. In this mode, each call
+// of killLeader triggers the next of these events.
 func checkExpiry() {
 	session, err := concurrency.NewSession(client, concurrency.WithTTL(ttl))
 	check(err)

@@ -1,6 +1,7 @@
-// A client of etcd in Java: jetcd. Leaders are killed meanwhile.
+// Tests jetcd, etcd's Java client, against a cluster whose leader is killed repeatedly.
+// tests/clients/suites runs this program.
 //
-// Its locks and elections are etcd's own: the server does the waiting.
+// jetcd uses etcd's Lock and Election services, so the waiting is done in the server.
 
 import io.etcd.jetcd.ByteSequence;
 import io.etcd.jetcd.Client;
@@ -48,7 +49,10 @@ import javax.net.ssl.SSLException;
 
 public class Main {
     static final int WRITERS = 8;
-    /** How many changes a writer makes, and how often a contender gets the lock, before and after a kill. */
+    /**
+     * The number of writes per writer, and of lock acquisitions per contender, before the leader is
+     * killed and again afterwards.
+     */
     static final int ROUNDS = 50;
     static final int TTL = 5;
 
@@ -104,16 +108,22 @@ public class Main {
         }
     }
 
-    /** Returns when the leader has been killed and started again. It may not serve yet. */
+    /**
+     * Has tests/clients/suites kill and restart the leader, and waits until that is done. The
+     * restarted member may not serve requests yet.
+     */
     static void killLeader() throws IOException {
         System.out.println("kill");
         expect("killed".equals(answers.readLine()), "no leader was killed");
     }
 
-    /** Some of jetcd's errors are gRPC's, and some are its own. */
+    /**
+     * Returns whether an error means that a member is unavailable. jetcd throws both gRPC's
+     * exceptions and its own.
+     */
     static boolean isUnavailable(Throwable error) {
-        // gRPC for Java has no better code when the connection is lost while something is being
-        // sent.
+        // gRPC for Java does not report UNAVAILABLE if the connection is lost during a send, so the
+        // cause is checked too.
         if (error instanceof EtcdException own) {
             return own.getErrorCode() == ErrorCode.UNAVAILABLE || own.getCause() instanceof ClosedChannelException;
         }
@@ -121,7 +131,10 @@ public class Main {
         return status.getCode() == Status.Code.UNAVAILABLE || status.getCause() instanceof ClosedChannelException;
     }
 
-    /** Repeats an operation that may fail because a leader was killed. It must be one that can be repeated. */
+    /**
+     * Repeats an operation for as long as it fails because a member is unavailable. The operation
+     * must be safe to repeat.
+     */
     static <T> T retry(Supplier<CompletableFuture<T>> operation) throws Exception {
         while (true) {
             try {
@@ -162,7 +175,10 @@ public class Main {
         expect(keys.get(a).get().getCount() == 0, "a deleted key exists");
     }
 
-    /** Puts a key that does not exist. If an attempt was executed but not answered, the next one changes nothing. */
+    /**
+     * Creates a key, with retries. The put is conditional, so a retry changes nothing if an earlier
+     * attempt was executed but its response was lost.
+     */
     static void writeOnce(String key) throws Exception {
         retry(() -> client.getKVClient().txn()
                 .If(new Cmp(bytes(key), Cmp.Op.EQUAL, CmpTarget.createRevision(0)))
@@ -170,7 +186,10 @@ public class Main {
                 .commit());
     }
 
-    /** The events of a prefix, from now on, and errors that end the watch. */
+    /**
+     * Watches a prefix from the current revision. Returns a queue that receives the events, and any
+     * error that ends the watch.
+     */
     static BlockingQueue<Object> watch(Client client, String prefix) throws InterruptedException {
         var events = new LinkedBlockingQueue<Object>();
         var created = new CountDownLatch(1);
@@ -191,7 +210,8 @@ public class Main {
             next.compareAndSet(0, response.getHeader().getRevision() + 1);
             created.countDown();
         }, error -> {
-            // jetcd continues the watch by itself after these errors, and ends it after others.
+            // jetcd resumes the watch by itself after the errors below. Any other error ends the
+            // watch.
             String message = String.valueOf(error.getMessage());
             boolean isExpired = message.equals("rpc error: code = Unauthenticated desc = etcdserver: invalid auth token");
             boolean isControl = !System.getenv().getOrDefault("ETCD", "").isEmpty();
@@ -209,7 +229,10 @@ public class Main {
         return (WatchEvent) event;
     }
 
-    /** Returns how many changes of each writer were seen. */
+    /**
+     * Reads events up to the key watch/end and checks their order. Returns the number of changes
+     * seen from each writer.
+     */
     static int[] watchToEnd(BlockingQueue<Object> events) throws InterruptedException {
         int[] seen = new int[WRITERS];
         long revision = 0;
@@ -228,7 +251,11 @@ public class Main {
         }
     }
 
-    /** There is a watcher on each member, and one that may use any. Each must see all changes once and in order. */
+    /**
+     * Checks that watchers see every change exactly once and in order while the leader is killed.
+     * There is one watcher per member, and one that may use any member. Returns the number of
+     * changes.
+     */
     static int checkWatches() throws Exception {
         var watchers = new ArrayList<BlockingQueue<Object>>();
         for (String endpoint : endpoints) {
@@ -264,7 +291,10 @@ public class Main {
         return Arrays.stream(written).sum();
     }
 
-    /** Fails as soon as one of them fails: the others may wait for it. */
+    /**
+     * Runs the tasks concurrently and waits for all of them. Throws as soon as one task fails,
+     * since the remaining tasks may be waiting for it.
+     */
     static void awaitAll(List<Callable<Void>> tasks) throws Exception {
         var done = new ExecutorCompletionService<Void>(threads);
         tasks.forEach(done::submit);
@@ -278,11 +308,16 @@ public class Main {
     }
 
     static CloseableClient keepAlive(long lease) {
-        // Errors are told here too when the client is about to try again.
+        // Errors are ignored, because the observer also receives those that jetcd is about to
+        // retry.
         return client.getLeaseClient().keepAlive(lease, Observers.observer(response -> {}));
     }
 
-    /** Grants two leases. The first one would end first, but only it is kept alive. */
+    /**
+     * Checks that, across a leader kill, a renewed lease survives and an unrenewed one expires, but
+     * not before its TTL. The renewed lease is the older one, so without its renewals it would
+     * expire first.
+     */
     static void checkLeases() throws Exception {
         long kept = grant();
         long began = System.nanoTime();
@@ -307,7 +342,11 @@ public class Main {
         expect(next(events).getKeyValue().getKey().equals(bytes("lease/kept")), "another lease ended");
     }
 
-    /** Keeps a watch and a lease through all that ends a token. */
+    /**
+     * Checks that a watch and a lease survive each event that invalidates an auth token: its
+     * expiry, a restart of all members, and a change of the user's roles. In this mode, each call
+     * of killLeader triggers the next of these events.
+     */
     static void checkExpiry() throws Exception {
         long lease = grant();
         var events = watch(client, "expiry/");
@@ -315,8 +354,8 @@ public class Main {
         keys.put(bytes("expiry/leased"), ByteSequence.EMPTY, PutOption.builder().withLeaseId(lease).build()).get();
         next(events);
         keepAlive(lease);
-        // jetcd renews a lease with an expired JWT until the lease is lost, also at etcd. Only a
-        // unary call makes it sign in again.
+        // jetcd keeps sending renewals with an expired JWT until the lease is lost, with etcd too.
+        // Only a unary call makes it authenticate again, so make one periodically.
         Executors.newSingleThreadScheduledExecutor()
                 .scheduleAtFixedRate(() -> keys.get(bytes("expiry/leased")), 0, 500, TimeUnit.MILLISECONDS);
         // This client opens a watch after its token has expired.
@@ -336,7 +375,10 @@ public class Main {
         System.out.println("a watch and a lease through expiry, restarts and a new role: passed");
     }
 
-    /** Two contend for a lock. One of them holds it while a leader is killed. */
+    /**
+     * Checks mutual exclusion between two contenders for a lock, one of which holds it while the
+     * cluster's leader is killed. Returns the number of acquisitions.
+     */
     static int checkLock() throws Exception {
         var holders = new AtomicInteger();
         var turns = new AtomicInteger();
@@ -365,7 +407,10 @@ public class Main {
         return turns.get();
     }
 
-    /** The leaders of the election, as they are seen. jetcd leaves it to its users to observe again after an error. */
+    /**
+     * Adds the value of each observed leader of the election to the queue. Observes again whenever
+     * the stream ends, which jetcd leaves to its users.
+     */
     static void observe(BlockingQueue<String> leaders) {
         client.getElectionClient().observe(bytes("election"), new Election.Listener() {
             @Override
@@ -388,13 +433,16 @@ public class Main {
     static void awaitLeader(BlockingQueue<String> leaders, String expected) throws InterruptedException {
         String leader = leaders.take();
         while (!leader.equals(expected)) {
-            // The earlier leader may be told again.
+            // The previous leader may be reported again.
             expect(!leader.equals("second"), leader);
             leader = leaders.take();
         }
     }
 
-    /** The leader's lease ends, because nothing renews it any more. The other candidate must follow, and not before. */
+    /**
+     * Checks an election whose winner stops renewing its lease. The second candidate must take over
+     * when the lease expires, and not earlier.
+     */
     static void checkElection() throws Exception {
         var election = client.getElectionClient();
         ByteSequence name = bytes("election");

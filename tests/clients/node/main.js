@@ -1,4 +1,5 @@
-// A client of etcd in JavaScript: etcd3. Leaders are killed meanwhile.
+// Tests etcd3, a JavaScript client of etcd, against a cluster whose leader is killed repeatedly.
+// tests/clients/suites runs this program.
 
 import assert from 'node:assert/strict';
 import { EventEmitter, on, once } from 'node:events';
@@ -8,12 +9,12 @@ import { createInterface } from 'node:readline';
 import { Etcd3, EtcdInvalidAuthTokenError, EtcdLockFailedError, GRPCDeadlineExceededError, GRPCUnavailableError } from 'etcd3';
 
 const WRITERS = 8;
-// How many changes a writer makes, and how often a contender gets the lock, before a leader is
-// killed and after it.
+// The number of writes per writer, and of lock acquisitions per contender, before the leader is
+// killed and again afterwards.
 const ROUNDS = 50;
 const TTL = 5;
-// etcd3 1.1.2 sometimes loses a request before a member gets it. Without a time limit it would wait
-// forever.
+// The timeout of unary calls. etcd3 1.1.2 sometimes loses a request before it reaches a member, and
+// would wait forever without a timeout.
 const TIME_LIMIT_MS = 3000;
 
 const endpoints = process.argv[2].split(',');
@@ -30,22 +31,24 @@ const connect = (hosts) =>
   });
 const client = connect(endpoints);
 
-// Returns when the leader has been killed and started again. It may not serve yet.
+// Has tests/clients/suites kill and restart the leader, and waits until that is done. The restarted
+// member may not serve requests yet.
 async function killLeader() {
   console.log('kill');
   assert.equal((await answers.next()).value, 'killed');
 }
 
-// Repeats an operation that may fail because a leader was killed. It must be one that can be
-// repeated.
+// Repeats an operation for as long as it fails with a transient error, such as one caused by a
+// killed leader. The operation must be safe to repeat.
 async function retry(operation) {
   for (;;) {
     try {
       return await operation();
     } catch (error) {
-      // etcd3 does not ask a member for a while (it opens a circuit) after some errors.
+      // After some errors, etcd3's circuit breaker opens, and fails calls to that member for a
+      // while.
       const isPassing = [GRPCUnavailableError, GRPCDeadlineExceededError].some((kind) => error instanceof kind);
-      // After a change of roles, etcd3 logs in again only when its JWT has expired.
+      // After a change of roles, etcd3 authenticates again only when its JWT has expired.
       const isOldToken = error.message.includes('revision of auth store is old');
       if (!isPassing && !isOldToken && !error.isBrokenCircuitError) {
         throw error;
@@ -75,14 +78,14 @@ async function checkKeys() {
   assert.equal(await client.get('keys/a').string(), null);
 }
 
-// Puts a key that does not exist. If an attempt was executed but not answered, the next one changes
-// nothing.
+// Creates a key, with retries. The put is conditional, so a retry changes nothing if an earlier
+// attempt was executed but its response was lost.
 function writeOnce(key) {
   return retry(() => client.if(key, 'Create', '==', 0).then(client.put(key).value('')).commit());
 }
 
-// Resolves when the watcher has seen the last change, to how many changes of each writer it has
-// seen.
+// Checks the order of a watcher's events up to the key watch/end. Resolves to the number of changes
+// seen from each writer.
 function watchToEnd(watcher) {
   return new Promise((resolve, reject) => {
     const seen = Array(WRITERS).fill(0);
@@ -105,8 +108,8 @@ function watchToEnd(watcher) {
   });
 }
 
-// There is a watcher on each member, and one that may use any. Each must see all changes once and
-// in order.
+// Checks that watchers see every change exactly once and in order while the leader is killed. There
+// is one watcher per member, and one that may use any member. Returns the number of changes.
 async function checkWatches() {
   const clients = [...endpoints, endpoints].map(connect);
   const watchers = await Promise.all(clients.map((each) => each.watch().prefix('watch/').create()));
@@ -135,7 +138,9 @@ async function checkWatches() {
   return written.reduce((sum, count) => sum + count);
 }
 
-// Grants two leases. The first one would end first, but only it is kept alive.
+// Checks that, across a leader kill, a renewed lease survives and an unrenewed one expires, but not
+// before its TTL. The renewed lease is the older one, so without its renewals it would expire
+// first.
 async function checkLeases() {
   const kept = client.lease(TTL);
   kept.on('lost', (error) => assert.fail(error));
@@ -155,7 +160,8 @@ async function checkLeases() {
   await watcher.cancel();
 }
 
-// A lock of etcd3 does not wait, but fails when another one holds it.
+// Acquires a lock. etcd3's locks fail instead of waiting when they are held, so this function
+// retries after the watcher has seen a release.
 async function acquire(lock, watcher) {
   for (;;) {
     const released = once(watcher, 'delete');
@@ -166,14 +172,15 @@ async function acquire(lock, watcher) {
       if (error instanceof EtcdLockFailedError) {
         await released;
       } else {
-        // The lock may be held all the same.
+        // The failed attempt may have acquired the lock nevertheless.
         await retry(() => lock.release());
       }
     }
   }
 }
 
-// Two contend for a lock. One of them holds it while a leader is killed.
+// Checks mutual exclusion between two contenders for a lock, one of which holds it while the
+// cluster's leader is killed. Returns the number of acquisitions.
 async function checkLock() {
   let holders = 0;
   let turns = 0;
@@ -202,8 +209,8 @@ async function checkLock() {
   return turns;
 }
 
-// The leader's lease ends, because nothing renews it any more. The other candidate must follow, and
-// not before.
+// Checks an election whose winner stops renewing its lease. The second candidate must take over
+// when the lease expires, and not earlier.
 async function checkElection() {
   const leader = client.election('election', TTL).campaign('first');
   await leader.wait();
@@ -218,7 +225,7 @@ async function checkElection() {
   await retry(() => leader.proclaim('still first'));
   assert.equal((await leaders.next()).value[0], 'still first');
   ended = true;
-  // This stops the renewals. Closing the client would not.
+  // Releasing the lease stops its renewals. Closing the client would not stop them.
   leader.lease.release();
   await elected;
   assert.equal((await leaders.next()).value[0], 'second');
@@ -226,18 +233,20 @@ async function checkElection() {
   await follower.resign();
 }
 
-// Keeps a watch and a lease through all that ends a token.
+// Checks that a watch and a lease survive each event that invalidates an auth token: its expiry, a
+// restart of all members, and a change of the user's roles. In this mode, each call of killLeader
+// triggers the next of these events.
 async function checkExpiry() {
   const kept = client.lease(TTL);
   kept.on('lost', (error) => assert.fail(error));
   const leased = await kept.put('expiry/leased').value('');
-  // etcd3 renews a lease with an expired JWT until the lease is lost, also at etcd. Only a unary
-  // call makes it log in again.
+  // etcd3 keeps sending renewals with an expired JWT until the lease is lost, with etcd too. Only a
+  // unary call makes it authenticate again, so make one periodically.
   setInterval(() => client.get('expiry/leased').catch(() => {}), 500);
   const changes = new EventEmitter();
   const puts = on(changes, 'put');
-  // etcd3 ends a watch that it resumes with an expired token, also at etcd. A new client has a new
-  // token.
+  // A watch fails if etcd3 resumes it with an expired token, with etcd too. The watch is then
+  // continued on a new client, which gets a new token.
   const watchFrom = (revision) =>
     connect(endpoints).watch().prefix('expiry/').startRevision(String(revision)).watcher()
       .on('put', (change) => {

@@ -1,7 +1,7 @@
-"""A client of etcd's HTTP and JSON gateway in Python: etcd3gw. Leaders are killed meanwhile.
+"""Tests etcd3gw, a Python client of etcd's JSON gateway, while the leader is killed repeatedly.
 
-etcd3gw leaves some things to its users, which are done here: to sign in, to turn to another member, and to continue a
-watch.
+etcd3gw leaves three tasks to its users, which this program implements: authenticating, failing over
+to another member, and resuming a watch.
 """
 
 import contextlib
@@ -18,25 +18,29 @@ import requests
 from etcd3gw.exceptions import ConnectionFailedError, Etcd3Exception, WatchTimedOut
 
 WRITERS = 8
-# How many changes a writer makes, and how often a contender gets the lock, before a leader is
-# killed and after it.
+# The number of writes per writer, and of lock acquisitions per contender, before the leader is
+# killed and again afterwards.
 ROUNDS = 25
 TTL = 5
 
 ENDPOINTS = [endpoint.split(':') for endpoint in sys.argv[1].split(',')]
 CA = os.environ.get('SUITE_CA')
-# A watch, and an answer that breaks off, fail with the errors of requests.
+# The exceptions that indicate a lost connection. Watches and truncated responses raise those of the
+# `requests` library, not etcd3gw's own.
 CONNECTION_LOST = (ConnectionFailedError, requests.RequestException)
 
 
 class Client(etcd3gw.Etcd3Client):
-    """Begins with one of the members. Each thread needs a client of its own."""
+    """A client that starts at the member `first`, and fails over to the other members.
+
+    Each thread needs its own client.
+    """
 
     def __init__(self, first=0):
         self.others = itertools.cycle(ENDPOINTS[first + 1:] + ENDPOINTS[:first + 1])
         host, port = ENDPOINTS[first]
         super().__init__(host, int(port), protocol='https' if CA else 'http', ca_cert=CA)
-        # Or else the certificates that REQUESTS_CA_BUNDLE names would count, and not `ca_cert`.
+        # Otherwise the environment variable REQUESTS_CA_BUNDLE would override `ca_cert`.
         self.session.trust_env = False
         if CA:
             self.retry(self.sign_in)
@@ -47,7 +51,10 @@ class Client(etcd3gw.Etcd3Client):
         self.session.headers['Authorization'] = self.post(self.get_url('auth/authenticate'), json=user)['token']
 
     def retry(self, operation, *arguments, **options):
-        """Repeats an operation that may fail because a leader was killed. It must be one that can be repeated."""
+        """Repeats an operation that may fail because of a killed leader or an invalid token.
+
+        The operation must be safe to repeat.
+        """
         while True:
             try:
                 return operation(*arguments, **options)
@@ -60,10 +67,10 @@ class Client(etcd3gw.Etcd3Client):
                 self.retry(self.sign_in)
 
     def events_of(self, prefix, revision):
-        """All events of a prefix from a revision on.
+        """Yields all events of a prefix from a revision on.
 
-        A watch of etcd3gw goes silent when the connection is lost. So each one ends after a second, and the next one
-        continues where it was.
+        An etcd3gw watch reports no error when its connection is lost. Therefore each watch is
+        cancelled after a second, and a new one resumes after the last event.
         """
         while True:
             events, cancel = self.retry(self.watch_prefix, prefix, start_revision=revision)
@@ -79,14 +86,20 @@ class Client(etcd3gw.Etcd3Client):
 
 
 def kill_leader():
-    """Returns when the leader has been killed and started again. It may not serve yet."""
+    """Has tests/clients/suites kill and restart the leader, and waits until that is done.
+
+    The restarted member may not serve requests yet.
+    """
     print('kill', flush=True)
     answer = sys.stdin.readline()
     assert answer == 'killed\n', answer
 
 
 def run_all(tasks):
-    """Fails as soon as one of them fails: the others may wait for it."""
+    """Runs each task, a tuple of a function and its arguments, in its own thread.
+
+    Raises as soon as one task fails, since the remaining tasks may be waiting for it.
+    """
     threads = ThreadPoolExecutor(len(tasks))
     for done in as_completed([threads.submit(*task) for task in tasks]):
         done.result()
@@ -108,7 +121,10 @@ def check_keys(client):
 
 
 def check_watches(client):
-    """There is a watcher that begins on each member. Each must see all changes once and in order."""
+    """Checks that watchers see every change exactly once and in order while the leader is killed.
+
+    One watcher starts at each member. Returns the number of changes.
+    """
     client.put('start', '')
     revision = int(client.get('start', metadata=True)[0][1]['mod_revision'])
     written = [0] * WRITERS
@@ -122,7 +138,8 @@ def check_watches(client):
         client = Client(writer % len(ENDPOINTS))
         after = 0
         while after < ROUNDS:
-            # If an attempt was executed but not answered, the next one changes nothing.
+            # `create` is conditional, so a retry changes nothing if an earlier attempt was executed
+            # but its response was lost.
             client.retry(client.create, f'watch/{writer}/{written[writer]}', '')
             written[writer] += 1
             if writer == 0 and written[0] == ROUNDS:
@@ -152,7 +169,11 @@ def check_watches(client):
 
 
 def check_leases(client):
-    """Grants two leases. The first one would end first, but only it is kept alive."""
+    """Checks that a renewed lease survives a leader kill, and an unrenewed one expires.
+
+    The unrenewed lease must last for its TTL. The renewed lease is the older one, so without its
+    renewals it would expire first.
+    """
     kept = client.lease(TTL)
     began = time.monotonic()
     client.put('lease/kept', '', kept)
@@ -177,7 +198,7 @@ def check_leases(client):
         assert time.monotonic() - began >= TTL, f'a lease ended after {time.monotonic() - began} s'
         assert client.retry(kept.ttl) > 0 and client.retry(kept.keys) == [b'lease/kept']
         ended.set()
-        # It must not be renewed while it is revoked.
+        # Wait until the renewals have stopped: a renewal of the revoked lease would fail.
         at_rest.wait()
         client.retry(kept.revoke)
         event = next(events)
@@ -188,13 +209,17 @@ def check_leases(client):
 
 
 def acquire(client, lock):
-    """A lock of etcd3gw does not wait, but tells that another one holds it."""
+    """Acquires a lock.
+
+    etcd3gw's locks return False instead of waiting when they are held, so this function watches the
+    lock's key and retries.
+    """
     while True:
         try:
             if lock.acquire():
                 return
         except CONNECTION_LOST:
-            # The lock may be held all the same.
+            # The failed attempt may have acquired the lock nevertheless.
             client.retry(lock.release)
             continue
         for _, held in client.retry(client.get, lock.key, metadata=True):
@@ -205,7 +230,10 @@ def acquire(client, lock):
 
 
 def check_lock():
-    """Two contend for a lock. One of them holds it while a leader is killed."""
+    """Checks mutual exclusion between two contenders, and returns the number of acquisitions.
+
+    One contender holds the lock while the cluster's leader is killed.
+    """
     holders = turns = 0
 
     def contend(contender):
@@ -230,7 +258,11 @@ def check_lock():
 
 
 def check_expiry(client):
-    """Keeps a watch and a lease through all that ends a token."""
+    """Checks that a watch and a lease survive each event that invalidates an auth token.
+
+    The events are its expiry, a restart of all members, and a change of the user's roles. In this
+    mode, each call of kill_leader triggers the next one.
+    """
     def renew():
         renewer = Client()
         while True:

@@ -1,7 +1,7 @@
-"""A client of etcd in Python: aetcd. Leaders are killed meanwhile.
+"""Tests aetcd, a Python client of etcd, against a cluster whose leader is killed repeatedly.
 
-aetcd leaves some things to its users, which are done here: to continue a watch after an error, to renew a lease
-regularly, and elections.
+aetcd leaves three tasks to its users, which this program implements: resuming a watch after an
+error, renewing a lease periodically, and elections.
 """
 
 import asyncio
@@ -15,8 +15,8 @@ import aetcd
 import grpc
 
 WRITERS = 8
-# How many changes a writer makes, and how often a contender gets the lock, before a leader is
-# killed and after it.
+# The number of writes per writer, and of lock acquisitions per contender, before the leader is
+# killed and again afterwards.
 ROUNDS = 50
 TTL = 5
 
@@ -26,12 +26,13 @@ CA = os.environ.get('SUITE_CA')
 
 def secure_channel(target, options):
     credentials = grpc.ssl_channel_credentials(pathlib.Path(CA).read_bytes())
-    # With a list of addresses gRPC does not know for which of them the certificate has to be.
+    # With a list of addresses, gRPC needs the name to verify the server's certificate against.
     return grpc.aio.secure_channel(target, credentials, [*options, ('grpc.ssl_target_name_override', '127.0.0.1')])
 
 
 def connect(*endpoints):
-    # aetcd takes one host and port. gRPC takes a list of addresses in their place.
+    # aetcd takes only one host and port, but passes them on to gRPC, which accepts a list of
+    # addresses.
     host, port = ('ipv4:' + ','.join(endpoints)).rsplit(':', 1)
     options = {'grpc.lb_policy_name': 'round_robin'}
     user = {'username': os.environ['SUITE_USER'], 'password': os.environ['SUITE_PASSWORD']} if CA else {}
@@ -39,14 +40,20 @@ def connect(*endpoints):
 
 
 async def kill_leader():
-    """Returns when the leader has been killed and started again. It may not serve yet."""
+    """Has tests/clients/suites kill and restart the leader, and waits until that is done.
+
+    The restarted member may not serve requests yet.
+    """
     print('kill', flush=True)
     answer = await asyncio.to_thread(sys.stdin.readline)
     assert answer == 'killed\n', answer
 
 
 async def retry(operation, *arguments, **options):
-    """Repeats an operation that may fail because a leader was killed. It must be one that can be repeated."""
+    """Repeats an operation for as long as its connection fails, as after a leader kill.
+
+    The operation must be safe to repeat.
+    """
     while True:
         try:
             return await operation(*arguments, **options)
@@ -75,13 +82,16 @@ async def check_keys(client):
 
 
 async def write_once(client, key, value=b'', lease=None):
-    """Puts a key that does not exist, and tells whether it did. After an error the outcome is unknown."""
+    """Creates a key unless it exists, and returns whether it was created.
+
+    After an error the outcome is unknown.
+    """
     of = client.transactions
     return (await client.transaction(compare=[of.create(key) == 0], success=[of.put(key, value, lease)], failure=[]))[0]
 
 
 async def events_of(client, prefix, revision):
-    """All events of a prefix from a revision on. After an error the watch continues where it was."""
+    """Yields all events of a prefix from a revision on, resuming after connection errors."""
     while True:
         try:
             async for event in await client.watch_prefix(prefix, start_revision=revision):
@@ -92,7 +102,10 @@ async def events_of(client, prefix, revision):
 
 
 async def check_watches(client):
-    """There is a watcher on each member, and one that may use any. Each must see all changes once and in order."""
+    """Checks that watchers see every change exactly once and in order while the leader is killed.
+
+    There is one watcher per member, and one that may use any member. Returns the number of changes.
+    """
     revision = (await client.put(b'start', b'')).header.revision
     written = [0] * WRITERS
     killed = None
@@ -147,7 +160,11 @@ async def kept_alive(lease):
 
 
 async def check_leases(client):
-    """Grants two leases. The first one would end first, but only it is kept alive."""
+    """Checks that a renewed lease survives a leader kill, and an unrenewed one expires.
+
+    The unrenewed lease must last for its TTL. The renewed lease is the older one, so without its
+    renewals it would expire first.
+    """
     kept = await client.lease(TTL)
     began = time.monotonic()
     left = await client.lease(TTL)
@@ -171,12 +188,16 @@ async def acquire(lock):
             assert await lock.acquire(timeout=None)
             return
         except aetcd.ConnectionFailedError:
-            # The lock may be held all the same, and nothing renews its lease.
+            # The failed attempt may have acquired the lock nevertheless, with a lease that nothing
+            # renews.
             await retry(lock.release)
 
 
 async def check_lock(client):
-    """Two contend for a lock. One of them holds it while a leader is killed."""
+    """Checks mutual exclusion between two contenders, and returns the number of acquisitions.
+
+    One contender holds the lock while the cluster's leader is killed.
+    """
     holders = turns = 0
 
     async def contend(contender):
@@ -202,7 +223,7 @@ async def check_lock(client):
 
 
 async def campaign(client, name, lease):
-    """Returns when the candidate leads: when it has put the key."""
+    """Waits until the candidate has won the election, which it does by creating the key."""
     while True:
         await retry(write_once, client, b'election', name, lease)
         leader = await retry(client.get, b'election')
@@ -216,7 +237,10 @@ async def campaign(client, name, lease):
 
 
 async def check_election(client):
-    """The leader's lease ends, because nothing renews it any more. The other candidate must follow, and not before."""
+    """Checks an election whose winner stops renewing its lease.
+
+    The second candidate must take over when the lease expires, and not earlier.
+    """
     first, second = await client.lease(TTL), await client.lease(TTL)
     async with kept_alive(second):
         async with kept_alive(first):
@@ -230,7 +254,12 @@ async def check_election(client):
 
 
 async def check_expiry():
-    """aetcd signs in once. So when something fails, this goes on with a new client."""
+    """Checks that a watch and a lease survive each event that invalidates an auth token.
+
+    The events are its expiry, a restart of all members, and a change of the user's roles. In this
+    mode, each call of kill_leader triggers the next one. aetcd authenticates only once, so a failed
+    operation is retried with a new client.
+    """
     async def signed_in(operation):
         while True:
             try:
@@ -278,6 +307,6 @@ async def main():
 
 
 if CA:
-    # aetcd 1.0.0 knows no TLS. This is what it opens all channels with.
+    # aetcd 1.0.0 does not support TLS, so replace the function with which it opens all channels.
     aetcd.rpc.insecure_channel = secure_channel
 asyncio.run(main())

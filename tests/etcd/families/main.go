@@ -1,6 +1,6 @@
-// Reads a server's /metrics with the parser library that scrapers use, and prints every family
-// except those that only Tenure has, with its type and its labels, one per line, sorted. A content
-// type or a line that the parser rejects is an error.
+// Families reads a server's /metrics with the parser library that scrapers use. It prints the
+// metric families, except Tenure's own, with their types and labels, sorted and one per line. It
+// fails if the parser rejects the content type or any line.
 package main
 
 import (

@@ -1,7 +1,8 @@
-// Compares Tenure's verifier with Go's on NIST's Public Key Interoperability Test Suite.
-// tests/clients/pkits runs it.
+// Pkits compares Tenure's certificate verifier with Go's on NIST's Public Key Interoperability Test
+// Suite. tests/clients/pkits runs it.
 //
-// Usage: pkits CERTS_DIRECTORY VERIFY_PROGRAM, in a directory for temporary files.
+// Usage: pkits CERTS_DIRECTORY VERIFY_PROGRAM. Temporary files are written to the working
+// directory.
 package main
 
 import (
@@ -18,7 +19,8 @@ import (
 	"time"
 )
 
-// The suite's certificates are valid from 2010 to 2030.
+// now is the Unix time at which chains are verified. The suite's certificates are valid from 2010
+// to 2030.
 const now = 1600000000
 
 func must[T any](value T, err error) T {
@@ -56,7 +58,7 @@ func main() {
 	roots.AddCert(all["TrustAnchorRootCertificate"])
 	write("root", all["TrustAnchorRootCertificate"])
 
-	// Each leaf comes with all certificates that its issuer's name leads to.
+	// A leaf's chain consists of all certificates that can be reached from it by issuer names.
 	byGo := map[string]bool{}
 	for _, name := range leaves {
 		chain, pool := []*x509.Certificate{all[name]}, x509.NewCertPool()

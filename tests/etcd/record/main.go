@@ -1,13 +1,13 @@
-// Record replays operations on a real etcd and records its answers, with which server/store is
-// compared.
+// Record runs operations on a real etcd and records its responses as test vectors, against which
+// server/store is tested.
 //
 //	cd tests/etcd && go build -o bin/ go.etcd.io/etcd/etcdctl/v3 go.etcd.io/etcd/server/v3 ./record
 //	bin/record -etcd bin/server -random 42 -steps 1000 -out ../../server/store/tests/vectors/random_42
 //	bin/record -etcd bin/server -replay ../../server/store/tests/vectors/transactions_within_transactions
 //
-// A vector file has a line for each operation, followed by a line with the answer, which begins
-// with "> ". Lines that begin with # are kept. Replaying a file ignores its answers and writes new
-// ones, so to begin a new file, write only the operations.
+// A vector file has a line for each operation, followed by a line with the response, which begins
+// with "> ". Lines that begin with # are kept. Replaying a file ignores its responses and writes
+// new ones, so to begin a new file, write only the operations.
 package main
 
 import (
@@ -21,8 +21,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// maxTxnOps is set low, so that short transactions exceed it.
-// server/store/tests/integration/vectors.rs has it too.
+// maxTxnOps is etcd's limit on operations per transaction. It is low, so that short transactions
+// exceed it, and must equal the limit in server/store/tests/integration/vectors.rs.
 const maxTxnOps = 8
 
 func main() {
@@ -62,7 +62,7 @@ func check(err error) {
 type vector struct {
 	etcd *server
 	text strings.Builder
-	// The part of the state that the random operations need to know.
+	// revision is etcd's current revision, near which the random operations choose theirs.
 	revision int64
 }
 
@@ -120,7 +120,8 @@ func (v *vector) ask(w *words) (string, error) {
 		v.revision = r.Header.Revision
 		return renderTxn(r), nil
 	case "compact":
-		// Physical: the answer comes when the removal is done, so that later hashes are computed after it.
+		// A physical compaction responds only after the old revisions are removed, so that later
+		// hashes are computed on the compacted store.
 		r, err := kv.Compact(ctx, &pb.CompactionRequest{Revision: number(w.arguments()["rev"]), Physical: true})
 		if err != nil {
 			return "", err
@@ -133,7 +134,7 @@ func (v *vector) ask(w *words) (string, error) {
 		}
 		return renderHashKV(r), nil
 	case "restart":
-		// etcd forgets the hashes that it has kept from its compactions.
+		// A restart clears etcd's cache of the hashes that its compactions have computed.
 		check(v.etcd.stop())
 		check(v.etcd.start())
 		return "restart", nil

@@ -8,9 +8,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// The text of an operation is one line of words. Byte strings are written literally, with \xNN for
-// anything but letters, digits and a few signs. In a transaction each comparison and operation is
-// in parentheses:
+// words is the unparsed rest of an operation's text, which is one line of words. Byte strings are
+// written literally, with \xNN for anything but letters, digits and the characters "_-./". In a
+// transaction, each comparison and operation is in parentheses:
 //
 //	put k=a v=1 prev
 //	del k=a e=c
@@ -44,7 +44,8 @@ func (w *words) expect(word string) {
 	}
 }
 
-// arguments takes `name=value` and `name` words up to the next bracket or the end.
+// arguments consumes `name=value` and `name` words up to the next parenthesis or the end, and
+// returns the values by name.
 func (w *words) arguments() map[string]string {
 	arguments := map[string]string{}
 	for w.peek() != "" && w.peek() != "(" && w.peek() != ")" {
@@ -101,7 +102,7 @@ func parseDelete(a map[string]string) *pb.DeleteRangeRequest {
 	return &pb.DeleteRangeRequest{Key: unescape(a["k"]), RangeEnd: unescape(a["e"]), PrevKv: given(a, "prev")}
 }
 
-// undefined is a number that none of etcd's enumerations has.
+// undefined is a value that none of etcd's enumerations defines.
 const undefined = 9
 
 var sortTargets = map[string]int32{"": 0, "key": 0, "version": 1, "create": 2, "mod": 3, "value": 4, "undefined": undefined}
@@ -161,7 +162,8 @@ func parseOp(w *words) *pb.RequestOp {
 
 var relations = map[string]int32{"=": 0, ">": 1, "<": 2, "!=": 3, "undefined": undefined}
 
-// parseCompare takes `target key relation operand`; a range goes into the key as `key..end`.
+// parseCompare parses `target key relation operand`. A range is written as `key..end` in place of
+// the key.
 func parseCompare(w *words) *pb.Compare {
 	target, keys, relation, operand := w.next(), w.next(), w.next(), w.next()
 	key, end, _ := strings.Cut(keys, "..")

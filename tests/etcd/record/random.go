@@ -6,11 +6,13 @@ import (
 	"strings"
 )
 
-// generator makes operations that often conflict: few keys, revisions near the present one.
+// generator generates random operations that often conflict: they use few keys, and revisions near
+// the current one.
 //
-// It uses only what etcd guarantees. Ranges have at most twelve keys, because etcd's sort keeps
-// equal pairs in order only up to there. It does not request the hash at a compacted revision
-// before a restart, because etcd would return the one that it computed before the removal.
+// The operations rely only on behaviour that etcd guarantees. Ranges have at most twelve keys,
+// because etcd's sort is stable only up to that size. The hash at a compaction's revision is
+// requested only after a restart, because until then etcd returns the hash that it cached before
+// the removal.
 type generator struct {
 	*rand.Rand
 	vector    *vector
@@ -21,9 +23,9 @@ type generator struct {
 
 var keys = []string{"a", `a\x00`, "ab", "b", "c", "d", "dd", "e", "f", `\xff`}
 
-// In transactions, deletes use only the keys from here on and puts only those before: etcd lets a
-// key be deleted and put again in one transaction in ways that its own rule forbids, and loses the
-// pair if it is compacted at that revision.
+// firstDeletable is the index that splits keys for use in transactions: puts use only the keys
+// before it, and deletes only the rest. etcd lets one transaction delete a key and put it again in
+// ways that its own rule forbids, and loses the pair in a compaction at that revision.
 const firstDeletable = 5
 
 func (v *vector) random(seed uint64, steps int) {
@@ -69,7 +71,7 @@ func (g *generator) key(from []string) string {
 	return from[g.IntN(len(from))]
 }
 
-// maybe gives the text one time in five.
+// maybe returns text with a probability of one in five, and otherwise the empty string.
 func (g *generator) maybe(text string) string {
 	if g.IntN(5) == 0 {
 		return text
@@ -77,8 +79,8 @@ func (g *generator) maybe(text string) string {
 	return ""
 }
 
-// span is a range of keys: mostly between two, sometimes the wrong way round, sometimes without an
-// end.
+// span returns the arguments for a random range of keys. The range usually lies between two keys,
+// which may be in reverse order, and sometimes has no upper bound.
 func (g *generator) span() string {
 	end := g.key(keys)
 	if g.IntN(4) == 0 {
@@ -104,7 +106,8 @@ func (g *generator) put(from []string) string {
 	return line + g.maybe(" prev")
 }
 
-// nearRevision is mostly a readable revision, sometimes a compacted or a future one.
+// nearRevision returns a random revision: usually a readable one, sometimes a compacted or a future
+// one.
 func (g *generator) nearRevision() int64 {
 	oldest := max(g.compacted-1, 1)
 	return oldest + g.Int64N(g.vector.revision-oldest+2)
@@ -179,7 +182,8 @@ func (g *generator) compare() string {
 	}
 }
 
-// compact is often at a delete, whose tombstone must stay.
+// compact returns a random compaction. Its revision is often that of a recent delete, whose
+// tombstone must be kept.
 func (g *generator) compact() string {
 	revision := g.nearRevision()
 	if len(g.deletes) > 0 && g.IntN(2) == 0 {

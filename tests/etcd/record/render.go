@@ -9,13 +9,13 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// The text of an answer: its content without ids and terms.
+// The functions in this file render responses as text, without cluster ids, member ids and terms.
 
 func renderError(err error) string {
 	return "error: " + status.Convert(err).Message()
 }
 
-// renderKV gives key, value, and the create revision, mod revision, version and lease.
+// renderKV renders a pair's key, value, create revision, mod revision, version and lease.
 func renderKV(kv *mvccpb.KeyValue) string {
 	return fmt.Sprintf("[%s=%s c%d m%d v%d l%d]",
 		escape(kv.Key), escape(kv.Value), kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease)

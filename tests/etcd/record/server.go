@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// server is one etcd member of its own cluster, on loopback.
+// server is a single-member etcd cluster on loopback.
 type server struct {
 	binary    string
 	directory string
@@ -47,7 +47,7 @@ func (s *server) start() error {
 	return s.awaitLeader()
 }
 
-// awaitLeader makes a linearizable request and lets gRPC wait until a member answers.
+// awaitLeader waits until the member has served a linearizable read, which needs a leader.
 func (s *server) awaitLeader() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -61,11 +61,11 @@ func (s *server) stop() error {
 	if err := s.process.Process.Signal(syscall.SIGTERM); err != nil {
 		return err
 	}
-	s.process.Wait() // etcd ends itself with the signal it was sent, which is no failure here
+	s.process.Wait() // etcd exits by raising the signal again, which is not a failure here.
 	return nil
 }
 
-// freePort finds a port that is free now, above 20000.
+// freePort returns a loopback address whose port is above 20000 and currently free.
 func freePort() (string, error) {
 	for {
 		listener, err := net.Listen("tcp", "127.0.0.1:0")

@@ -1,5 +1,5 @@
-// go-zookeeper's lock, watches and multi while the leader is killed. Arguments: the servers, and
-// the leader's process id.
+// This program tests go-zookeeper's lock, watches and multi across a kill of the leader. Its
+// arguments are the servers and the leader's process id.
 package main
 
 import (

@@ -3,7 +3,10 @@ package org.apache.zookeeper.test;
 import java.util.*;
 import javax.management.ObjectName;
 
-/** Takes the place of the tests' class of this name, which waits for the beans of a server in the same JVM. */
+/**
+ * A no-op replacement for the class of this name in ZooKeeper's tests, which waits for the JMX
+ * beans of a server in the same JVM.
+ */
 public class JMXEnv {
     public static void setUp() {}
 

@@ -7,11 +7,14 @@ import javax.security.auth.login.Configuration;
 import org.apache.zookeeper.PortAssignment;
 import org.apache.zookeeper.server.*;
 
-/** Where a test starts a ZooKeeper server, this starts a Tenure member, with the flags that stand for the test's system properties. */
+/**
+ * A connection factory that starts a Tenure member wherever a test starts a ZooKeeper server. It
+ * translates the test's system properties into flags.
+ */
 public class Member extends ServerCnxnFactory {
-    /** How many were started. */
+    /** The number of members started so far. */
     static volatile int starts;
-    /** A member that is started again keeps its peer URL. */
+    /** The peer URL of each data directory, so that a restarted member keeps its URL. */
     static final Map<Path, String> peerUrls = new HashMap<>();
 
     InetSocketAddress address;
@@ -55,7 +58,10 @@ public class Member extends ServerCnxnFactory {
         starts++;
     }
 
-    /** Writes the users of the server's login context, which a test may have made in memory. Returns null if there are none. */
+    /**
+     * Writes a JAAS file with the users of the server's login context, which a test may have
+     * created in memory. Returns the file, or null if there are no users.
+     */
     static Path jaasFile(Path file) throws IOException {
         var entries = Configuration.getConfiguration().getAppConfigurationEntry(System.getProperty("zookeeper.sasl.serverconfig", "Server"));
         if (entries == null) return null;
@@ -77,7 +83,7 @@ public class Member extends ServerCnxnFactory {
     @Override public int getSocketListenBacklog() { return -1; }
     @Override public void start() {}
 
-    // The rest would reach into the server.
+    // The remaining methods would need access to the server's internals.
     @Override public Iterable<ServerCnxn> getConnections() { throw new UnsupportedOperationException(); }
     @Override public Iterable<Map<String, Object>> getAllConnectionInfo(boolean isBrief) { throw new UnsupportedOperationException(); }
     @Override public void reconfigure(InetSocketAddress address) { throw new UnsupportedOperationException(); }

@@ -5,7 +5,11 @@ import org.junit.platform.engine.support.descriptor.MethodSource;
 import org.junit.platform.launcher.*;
 import org.junit.platform.launcher.core.*;
 
-/** Suite CLASS [EXCLUDED METHOD…]: runs one class of ZooKeeper's tests, and prints a line for each test. */
+/**
+ * Runs one class of ZooKeeper's tests, and prints a result line for each test.
+ *
+ * <p>Usage: Suite CLASS [EXCLUDED METHOD…]
+ */
 public class Suite implements TestExecutionListener {
     int startsBefore;
 

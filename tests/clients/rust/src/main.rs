@@ -1,8 +1,9 @@
-//! A client of etcd in Rust: the crate `etcd-client`. Leaders are killed meanwhile.
+//! Tests the crate `etcd-client` against a cluster whose leader is killed repeatedly.
+//! `tests/clients/suites` runs this program.
 //!
-//! Its locks and elections are etcd's own: the server does the waiting. The crate leaves some
-//! things to its users, which are done here: to continue a watch after an error, and to renew a
-//! lease regularly.
+//! The crate uses etcd's Lock and Election services, so the waiting is done in the server. It
+//! leaves two tasks to its users, which this program implements: resuming a watch after an error,
+//! and renewing a lease periodically.
 
 use std::cell::Cell;
 use std::error::Error as _;
@@ -20,17 +21,20 @@ use tokio::task::{JoinHandle, JoinSet, LocalSet, spawn_local};
 use tonic::Code;
 
 const WRITERS: usize = 8;
-/// How many changes a writer makes, and how often a contender gets the lock, before a leader is
-/// killed and after it.
+/// The number of writes per writer, and of lock acquisitions per contender, before the leader is
+/// killed and again afterwards.
 const ROUNDS: usize = 50;
+/// The TTL of leases, in seconds.
 const TTL: i64 = 5;
 
-/// Whoever runs this program, and kills leaders for it.
+/// A handle to the script `tests/clients/suites`, which kills the leader on request. Requests are
+/// written to standard output, and the script's confirmations are read from standard input.
 #[derive(Clone)]
 struct Killer(Rc<Mutex<Lines<BufReader<Stdin>>>>);
 
 impl Killer {
-    /// Returns when the leader has been killed and started again. It may not serve yet.
+    /// Has the script kill and restart the leader, and waits until that is done. The restarted
+    /// member may not serve requests yet.
     async fn kill_leader(&self) {
         println!("kill");
         let response = self.0.lock().await.next_line().await.expect("standard input can be read");
@@ -40,7 +44,7 @@ impl Killer {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    // A task that fails must end the program, and not leave others to wait for it.
+    // A panic in any task must end the program, because other tasks may be waiting for that task.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
@@ -48,7 +52,7 @@ async fn main() {
     }));
 
     LocalSet::new().run_until(check_all()).await;
-    // Not by returning: a thread waits for standard input.
+    // Returning could block: the runtime's shutdown waits for a thread that reads standard input.
     std::process::exit(0);
 }
 
@@ -88,17 +92,19 @@ fn is_about_token(message: &str) -> bool {
         .any(|text| message.contains(text))
 }
 
-/// Fails unless a killed leader explains the error.
+/// Sleeps briefly before a retry. Panics unless the error is explained by a killed leader or, in
+/// the token expiry test, by an invalid token.
 async fn pause_after(error: Error) {
     let explained = match &error {
-        // A status with a source is no response of a server. tonic makes it when a connection
-        // breaks, with several codes. The crate does not log in again for a stream, nor after a
-        // change of roles: `check_expiry` does.
+        // The crate does not authenticate again for a stream, nor after a change of roles. Such
+        // errors last until `check_expiry` refreshes the token.
         Error::GRpcStatus(status)
             if std::env::var_os("SUITE_EXPIRY").is_some() && is_about_token(status.message()) =>
         {
             true
         }
+        // A status with a source does not come from a server: tonic creates it, with one of several
+        // codes, when a connection breaks.
         Error::GRpcStatus(status) => {
             status.code() == Code::Unavailable || status.source().is_some()
         }
@@ -108,8 +114,8 @@ async fn pause_after(error: Error) {
     tokio::time::sleep(Duration::from_millis(10)).await;
 }
 
-/// Repeats an operation that may fail because a leader was killed, or is not back yet. It must be
-/// safe to repeat.
+/// Repeats an operation for as long as it fails because the leader was killed or is still
+/// restarting. The operation must be safe to repeat.
 async fn retry<T>(mut operation: impl AsyncFnMut() -> Result<T, Error>) -> T {
     loop {
         match operation().await {
@@ -147,8 +153,8 @@ async fn check_keys(mut client: Client) {
     assert_eq!(client.get("keys/a", None).await.unwrap().count(), 0);
 }
 
-/// Puts a key that does not exist. If an attempt was executed but not answered, the next one
-/// changes nothing.
+/// Creates a key, with retries. The put is conditional, so a retry changes nothing if an earlier
+/// attempt was executed but its response was lost.
 async fn write_once(client: &mut Client, key: String) {
     let txn = Txn::new()
         .when([Compare::create_revision(key.clone(), CompareOp::Equal, 0)])
@@ -156,10 +162,11 @@ async fn write_once(client: &mut Client, key: String) {
     retry(async || client.txn(txn.clone()).await).await;
 }
 
-/// A change: what happened, the key, and the revision.
+/// A watch event: its type, its key, and its revision.
 type Change = (EventType, String, i64);
 
-/// The changes of a prefix after a revision. After an error the watch continues where it was.
+/// Spawns a task that watches `prefix` for changes after `revision`, and returns a channel of those
+/// changes. After an error, the task resumes the watch from the last event received.
 fn watch(
     mut client: Client,
     prefix: &'static str,
@@ -206,7 +213,8 @@ fn watch(
     receiver
 }
 
-/// Returns how many changes of each writer were seen.
+/// Reads changes up to the key `watch/end` and checks their order. Returns the number of changes
+/// seen from each writer.
 async fn watch_to_end(mut changes: mpsc::UnboundedReceiver<Change>) -> [usize; WRITERS] {
     let mut seen = [0; WRITERS];
     let mut last = 0;
@@ -225,8 +233,8 @@ async fn watch_to_end(mut changes: mpsc::UnboundedReceiver<Change>) -> [usize; W
     }
 }
 
-/// There is a watcher on each member, and one that may use any. Each must see all changes once and
-/// in order.
+/// Checks that watchers see every change exactly once and in order while the leader is killed.
+/// There is one watcher per member, and one that may use any member. Returns the number of changes.
 async fn check_watches(client: &Client, endpoints: &[String], killer: &Killer) -> usize {
     let mut client = client.clone();
     let revision = client.put("start", "", None).await.unwrap().header().unwrap().revision();
@@ -284,14 +292,14 @@ async fn put_with_lease(client: &mut Client, key: &str, lease: i64) -> i64 {
         .revision()
 }
 
-/// Renews a lease until the task is aborted.
+/// Spawns a task that renews a lease every second until the task is aborted.
 fn keep_alive(mut client: Client, lease: i64) -> JoinHandle<()> {
     spawn_local(async move {
         loop {
             let renewed: Result<(), Error> = async {
                 let (mut keeper, mut answers) = client.lease_keep_alive(lease).await?;
                 loop {
-                    // If the stream is broken, the next line tells why.
+                    // If the stream is broken, reading the response reports the cause.
                     let _ = keeper.keep_alive().await;
                     let response = answers
                         .message()
@@ -307,7 +315,9 @@ fn keep_alive(mut client: Client, lease: i64) -> JoinHandle<()> {
     })
 }
 
-/// Grants two leases. The first one would end first, but only it is kept alive.
+/// Checks that, across a leader kill, a renewed lease survives and an unrenewed one expires, but
+/// not before its TTL. The renewed lease is the older one, so without its renewals it would expire
+/// first.
 async fn check_leases(mut client: Client, killer: &Killer) {
     let kept = grant(&mut client).await;
     let began = Instant::now();
@@ -331,7 +341,8 @@ async fn check_leases(mut client: Client, killer: &Killer) {
     assert_eq!(changes.recv().await.unwrap().1, "lease/kept");
 }
 
-/// Two contend for a lock. One of them holds it while a leader is killed.
+/// Checks mutual exclusion between two contenders for a lock, one of which holds it while the
+/// cluster's leader is killed. Returns the number of acquisitions.
 async fn check_lock(client: &Client, killer: &Killer) -> usize {
     let holders = Rc::new(Cell::new(0));
     let mut contenders = JoinSet::new();
@@ -360,8 +371,8 @@ async fn check_lock(client: &Client, killer: &Killer) -> usize {
     contenders.join_all().await.iter().sum()
 }
 
-/// The leader's lease ends, because nothing renews it any more. The other candidate must follow,
-/// and not before.
+/// Checks an election whose winner stops renewing its lease. The second candidate must take over
+/// when the lease expires, and not earlier.
 async fn check_election(mut client: Client, killer: &Killer) {
     let first = grant(&mut client).await;
     let second = grant(&mut client).await;
@@ -386,7 +397,9 @@ async fn check_election(mut client: Client, killer: &Killer) {
     assert_eq!(leads.kv().unwrap().lease(), second);
 }
 
-/// Keeps a watch and a lease through all that ends a token.
+/// Checks that a watch and a lease survive each event that invalidates an auth token: its expiry, a
+/// restart of all members, and a change of the user's roles. In this mode, each call of
+/// `kill_leader` triggers the next of these events.
 async fn check_expiry(mut client: Client, killer: &Killer) {
     let lease = grant(&mut client).await;
     let revision = put_with_lease(&mut client, "expiry/leased", lease).await;

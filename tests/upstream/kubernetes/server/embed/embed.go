@@ -1,5 +1,5 @@
-// Package embed stands in for etcd's package of that name, as far as the tests of k8s.io/apiserver
-// use it. It starts the program in $SERVER_BINARY instead of an etcd within the process.
+// Package embed replaces etcd's package of that name, to the extent that the tests of
+// k8s.io/apiserver use it. It starts the program $SERVER_BINARY instead of an in-process etcd.
 package embed
 
 import (
@@ -25,7 +25,7 @@ type Config struct {
 	WatchProgressNotifyInterval                                              time.Duration
 	QuotaBackendBytes                                                        int64
 
-	// These have no effect.
+	// The tests set the following fields, which have no effect.
 	UnsafeNoFsync    bool
 	ZapLoggerBuilder *zap.Logger
 }
@@ -38,7 +38,8 @@ func (config *Config) InitialClusterFromName(name string) string {
 	return name + "=" + config.AdvertisePeerUrls[0].String()
 }
 
-// Etcd is a running server. It plays all roles of etcd's object graph.
+// Etcd is a running server. It also stands in for etcd's nested objects, so that both Server and
+// Cluster refer to the Etcd itself.
 type Etcd struct {
 	Server *Etcd
 
@@ -81,7 +82,7 @@ func StartEtcd(config *Config) (*Etcd, error) {
 	if err != nil {
 		return nil, err
 	}
-	// tests/upstream/run counts only the tests that print this.
+	// tests/upstream/run counts only the tests that print this line.
 	fmt.Println("started the server under test")
 	server := &Etcd{clientURLs: texts(config.AdvertiseClientUrls), process: command.Process}
 	server.Server, server.ready, server.ended = server, make(chan struct{}), make(chan struct{})
