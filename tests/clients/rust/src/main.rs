@@ -71,7 +71,8 @@ async fn check_all() {
     check_election(client, &killer).await;
     let watchers = endpoints.len() + 1;
     println!(
-        "keys, {changes} changes seen by {watchers} watchers, leases, a lock held {turns} times, an election: passed"
+        "keys, {changes} changes seen by {watchers} watchers, leases, a lock held {turns} times, \
+         an election: passed"
     );
 }
 
@@ -140,9 +141,8 @@ async fn check_keys(mut client: Client) {
         .or_else([TxnOp::get("keys/a", None)]);
     let response = client.txn(txn).await.unwrap();
     assert!(response.succeeded());
-    assert!(
-        matches!(&response.op_responses()[1], TxnOpResponse::Get(found) if found.kvs()[0].value() == b"3")
-    );
+    let get = &response.op_responses()[1];
+    assert!(matches!(get, TxnOpResponse::Get(found) if found.kvs()[0].value() == b"3"));
 
     let all = client.get("keys/", Some(GetOptions::new().with_prefix())).await.unwrap();
     assert_eq!(all.kvs().iter().map(|each| each.value()).collect::<Vec<_>>(), [b"2", b"3"]);
@@ -310,7 +310,7 @@ fn keep_alive(mut client: Client, lease: i64) -> JoinHandle<()> {
                 }
             }
             .await;
-            pause_after(renewed.expect_err("it renews for ever")).await;
+            pause_after(renewed.expect_err("only an error ends the renewals")).await;
         }
     })
 }
