@@ -1,19 +1,19 @@
-// The fragment of the address holds everything: scene or seed, settings, interventions, the moment,
-// and the step of a tour. So a link restores what one sees.
+// Reads and writes the URL fragment, which holds the page's state: the scene or seed, the settings,
+// the interventions, the simulated time and the step of a tour. A link therefore restores the view.
 
 /**
- * @typedef {object} Place
+ * @typedef {object} Place The state that the URL fragment holds.
  * @property {string} [scene]
  * @property {string} [seed]
- * @property {string} set Settings that differ: `members:5,spread:0`.
- * @property {string[]} steps Added interventions: `400 crash n1`.
- * @property {number | null} at The moment in milliseconds.
- * @property {boolean} [two] Whether the run before the last intervention is shown, too.
- * @property {string} [tour] The name of a tour.
- * @property {number} [step] Its step, counted from 1.
+ * @property {string} set The settings that differ from the scene's: `members:5,spread:0`.
+ * @property {string[]} steps The interventions that the user has added: `400 crash n1`.
+ * @property {number | null} at The simulated time to show, in milliseconds.
+ * @property {boolean} [two] Whether the run without the last intervention is shown too.
+ * @property {string} [tour] The name of the active tour.
+ * @property {number} [step] The step of the tour, counted from 1.
  */
 
-/** @returns {Place} */
+/** Parses the current URL fragment. @returns {Place} */
 export function place() {
   const fields = new URLSearchParams(location.hash.slice(1));
   const at = Number.parseFloat(fields.get('at') ?? '');
@@ -29,7 +29,10 @@ export function place() {
   };
 }
 
-/** What determines the run, for the server and for links. @param {Place} place */
+/**
+ * Returns the URL parameters that determine a run, for use in requests and in links.
+ * @param {Place} place
+ */
 export function query({ scene, seed, set, steps }) {
   const text = (/** @type {string} */ value) => encodeURIComponent(value).replaceAll('%20', '+').replaceAll('%2C', ',').replaceAll('%3A', ':');
   const fields = [scene !== undefined ? `scene=${text(scene)}` : `seed=${text(seed ?? '')}`];
@@ -38,15 +41,19 @@ export function query({ scene, seed, set, steps }) {
   return fields.join('&');
 }
 
-/** The address of a moment. @param {Place} place @param {number} t */
+/** Returns the URL fragment that shows a run at time `t`. @param {Place} place @param {number} t */
 export function link(place, t) {
   const tour = place.tour ? `&tour=${encodeURIComponent(place.tour)}&step=${place.step}` : '';
   return `#${query(place)}&at=${Math.round(t * 1000) / 1000}${place.two ? '&two=1' : ''}${tour}`;
 }
 
-/** Puts the moment into the address, without a new entry in the history. @param {Place} run @param {number} t */
+/**
+ * Stores the time `t` in the URL, without adding an entry to the browser's history.
+ * @param {Place} run
+ * @param {number} t
+ */
 export function remember(run, t) {
-  // The tour may have gone on since this run began.
+  // The tour and the comparison may have changed since this run was opened, so read them again.
   const { two, tour, step } = place();
   history.replaceState(null, '', link({ ...run, two, tour, step }, Math.round(t * 10) / 10));
 }

@@ -1,4 +1,5 @@
-// What the reader has changed: interventions, settings, and how to begin.
+// The box in which the user changes a run. It lists the added interventions, or a hint if there are
+// none, and contains the etcdctl prompt and the settings.
 
 import { html, set } from './dom.js';
 import { Prompt } from './prompt.js';
@@ -7,17 +8,18 @@ import { settings } from './settings.js';
 /**
  * @typedef {import('./player.js').Player} Player
  * @typedef {{intervene: (...steps: string[]) => Promise<unknown>, undo: () => void, compare: () => void, set: (set: string) => void}} Hands
+ *   The callbacks that change the run and play it again.
  */
 
 export class Changes {
-  /** @param {Player} player @param {Hands | null} hands None for a recorded page. */
+  /** @param {Player} player @param {Hands | null} hands Null if the page has only recordings. */
   constructor(player, hands) {
     this.player = player;
     const { added, script } = player.run;
     const list = (/** @type {import('./recording.js').Step[]} */ all, name = '') => html('ol', { class: `steps ${name}` }, ...all.map(({ t, text }) =>
       html('li', {}, html('button', { onclick: () => player.rest(t) }, html('time', {}, t.toFixed(0)), ` ${text}`))));
     this.heal = html('button', { onclick: () => hands?.intervene('heal') }, 'Heal all links');
-    /** Only Raft's members know what etcdctl wants. */
+    /** The etcdctl prompt. Only scenes of Raft support etcdctl's commands. */
     this.prompt = hands && player.run.unknown.length === 0 ? new Prompt(player, hands.intervene) : null;
     const hint = hands ? 'Choose a member or a link, and decide what happens to it now. The past stays as it is; the future is played again.'
       : 'Choose a member or a message to see more. To intervene, run “tenure lab”.';
@@ -38,7 +40,10 @@ export class Changes {
     this.prompt?.draw();
   }
 
-  /** What the reader's last change has led to. @returns {import('./dom.js').Child[]} */
+  /**
+   * Returns a sentence that describes the first effect of the user's last change.
+   * @returns {import('./dom.js').Child[]}
+   */
   difference() {
     const { player } = this;
     if (!player.parting) return ['Your last change has changed nothing.'];

@@ -1,11 +1,13 @@
-// Calls to the cluster: members' JSON gateway and metrics, through the console's server, which adds
-// the user.
+// Requests to the members' JSON gateway and metrics. The console's server proxies them, and adds
+// the user's credentials.
 //
-// The server wants a secret with each call. It is in the address that `tenure console` prints, and
-// goes from there to this tab's memory, so that it is not in addresses that are copied or in
-// pictures of the screen.
+// The server requires a secret with each request. The secret is part of the URL that
+// `tenure console` prints. This module moves it from the URL to the tab's session storage, so that
+// it does not appear in copied links or in screenshots.
 
-/** @typedef {{value: any, ms: number}} Answer What a member said, and how long it took. */
+/**
+ * @typedef {{value: any, ms: number}} Answer A member's response, and its latency in milliseconds.
+ */
 
 const fields = new URLSearchParams(location.hash.slice(1));
 const given = fields.get('key');
@@ -15,22 +17,22 @@ if (given) {
   history.replaceState(null, '', `${location.pathname}#${fields}`);
 }
 
-/** Whether the page was opened with the secret. */
+/** Returns whether this tab has the server's secret. */
 export const hasKey = () => sessionStorage.getItem('key') !== null;
 
-/** How the console's server says that it could not reach a member. */
+/** The HTTP status with which the console's server reports that it could not reach a member. */
 const SILENCE = 502;
 
-/** A member's refusal, or why there is no response. */
+/** A failed request: the member returned an error, or did not respond. */
 export class Refusal extends Error {
   /** @param {number} status @param {string} message */
   constructor(status, message) {
-    // Go's names for the parts of its server help nobody here.
+    // etcd prefixes its error messages with a Go package name, which means nothing to the user.
     super(message.replace(/^(etcdserver|auth): /, ''));
     this.status = status;
   }
 
-  /** Whether the user lacks the permissions. */
+  /** Whether the request was rejected because the user is not authenticated or lacks permission. */
   get isDenied() {
     return this.status === 403 || this.status === 401 || /user name is empty/.test(this.message);
   }
@@ -40,16 +42,22 @@ export class Refusal extends Error {
     return this.status === SILENCE;
   }
 
-  /** Whether the call may have been executed all the same. */
+  /** Whether the outcome is unknown: the request may have been executed despite the error. */
   get isOpen() {
     return this.status >= 500;
   }
 }
 
-/** The console's own server does not answer, or does not know the secret. */
+/** The error thrown when the console's own server is unreachable, or rejects the secret. */
 export class Gone extends Error {}
 
-/** @param {string} path @param {string} body @param {AbortSignal} [signal] @param {Record<string, string>} [headers] */
+/**
+ * Sends a POST request with the secret to the console's server.
+ * @param {string} path
+ * @param {string} body
+ * @param {AbortSignal} [signal]
+ * @param {Record<string, string>} [headers]
+ */
 async function post(path, body, signal, headers = {}) {
   const authorization = `Bearer ${sessionStorage.getItem('key')}`;
   /** @type {Response} */
@@ -65,14 +73,21 @@ async function post(path, body, signal, headers = {}) {
   return response;
 }
 
-/** Where to begin, and in whose name. @returns {Promise<{endpoints: string[], user: string | null}>} */
+/**
+ * Fetches the endpoints and the user name that the console was started with.
+ * @returns {Promise<{endpoints: string[], user: string | null}>}
+ */
 export const session = async () => (await post('/session', '')).json();
 
-/** A znode, or why it cannot be read. @param {string} path @returns {Promise<any>} */
+/**
+ * Fetches a znode. If it cannot be read, the result has an `error` field.
+ * @param {string} path
+ * @returns {Promise<any>}
+ */
 export const znode = async (path) => (await post('/znode', path)).json();
 
 /**
- * Makes a call at one endpoint.
+ * Sends a request to the endpoint `at`, and returns the body of the response.
  * @param {string} at
  * @param {string} path
  * @param {object} [body]
@@ -83,7 +98,14 @@ export async function call(at, path, body = {}, headers = {}) {
   return (await timed(at, path, body, headers)).value;
 }
 
-/** The same, with the time. @param {string} at @param {string} path @param {object} [body] @param {Record<string, string>} [headers] @returns {Promise<Answer>} */
+/**
+ * Like `call`, but also returns the member's latency, as measured by the console's server.
+ * @param {string} at
+ * @param {string} path
+ * @param {object} [body]
+ * @param {Record<string, string>} [headers]
+ * @returns {Promise<Answer>}
+ */
 export async function timed(at, path, body = {}, headers = {}) {
   const response = await post(address(at, path), JSON.stringify(body), undefined, headers);
   const text = await response.text().catch(() => {
@@ -91,13 +113,13 @@ export async function timed(at, path, body = {}, headers = {}) {
   });
   const ms = Number(response.headers.get('server-timing')?.match(/dur=([\d.]+)/)?.[1] ?? 0);
   const value = text.startsWith('{') ? JSON.parse(text) : text;
-  // A probe that says no has answered.
+  // A failed health check has an error status, but is a valid response.
   if (!response.ok && !(typeof value === 'object' && 'health' in value)) throw new Refusal(response.status, value.message ?? text.trim());
   return { value, ms };
 }
 
 /**
- * The messages of a watch on some ranges, until it ends.
+ * Opens a watch stream with one watch per request, and yields its responses until the stream ends.
  * @param {string} at
  * @param {object[]} requests
  * @param {AbortSignal} signal
@@ -117,5 +139,9 @@ export async function* watch(at, requests, signal) {
   }
 }
 
-/** @param {string} at @param {string} path */
+/**
+ * Returns the URL at which the console's server proxies `path` to the endpoint `at`.
+ * @param {string} at
+ * @param {string} path
+ */
 const address = (at, path) => `/cluster${path}?at=${encodeURIComponent(at)}`;

@@ -1,5 +1,5 @@
-// Changes of members and of the leader, each with what it will do. Members refuse what would be
-// unsafe; here it is only explained.
+// Dialogs for membership changes and leadership transfers. Each explains the effect of its change.
+// The page does not check whether a change is safe: the members reject unsafe ones.
 
 import { html } from '../dom.js';
 import { call } from './api.js';
@@ -11,7 +11,10 @@ import { ask } from './dialog.js';
  * @typedef {import('./cluster.js').Member} Member
  */
 
-/** What a cluster of so many voters can bear. @param {number} voters */
+/**
+ * Returns a phrase that says how many failures a cluster with this number of voters tolerates.
+ * @param {number} voters
+ */
 function bears(voters) {
   const spare = Math.ceil(voters / 2) - 1;
   return `${of(voters, 'voter')}, and goes on while ${spare === 0 ? (voters === 1 ? 'it runs' : 'all of them run') : `no more than ${spare} ${spare === 1 ? 'is' : 'are'} down`}`;
@@ -20,7 +23,12 @@ function bears(voters) {
 /** @param {string} text */
 const p = (text) => html('p', {}, text);
 
-/** What can be done to a member now. @param {Cluster} cluster @param {Member} member @returns {[string, () => void][]} */
+/**
+ * Returns the label and the handler of each action that is currently available for a member.
+ * @param {Cluster} cluster
+ * @param {Member} member
+ * @returns {[string, () => void][]}
+ */
 export function choicesFor(cluster, member) {
   const { leader } = cluster;
   if (!leader) return [];
@@ -33,7 +41,12 @@ export function choicesFor(cluster, member) {
   return choices;
 }
 
-/** @param {Cluster} cluster @param {Member} leader @param {Member} member */
+/**
+ * Opens the dialog that transfers leadership to `member`.
+ * @param {Cluster} cluster
+ * @param {Member} leader
+ * @param {Member} member
+ */
 function lead(cluster, leader, member) {
   ask({
     title: `Make ${member.name} the leader?`,
@@ -46,7 +59,7 @@ function lead(cluster, leader, member) {
   });
 }
 
-/** @param {Cluster} cluster @param {Member} member */
+/** Opens the dialog that promotes a learner. @param {Cluster} cluster @param {Member} member */
 function promote(cluster, member) {
   ask({
     title: `Promote ${member.name}?`,
@@ -60,7 +73,7 @@ function promote(cluster, member) {
   });
 }
 
-/** @param {Cluster} cluster @param {Member} member */
+/** Opens the dialog that removes a member. @param {Cluster} cluster @param {Member} member */
 function remove(cluster, member) {
   const voters = cluster.voters.length - (member.isLearner ? 0 : 1);
   ask({
@@ -79,7 +92,12 @@ function remove(cluster, member) {
   });
 }
 
-/** @param {Cluster} cluster @param {Member} old */
+/**
+ * Opens the dialog that replaces `old` with a running learner. If there is none, the dialog offers
+ * to add one.
+ * @param {Cluster} cluster
+ * @param {Member} old
+ */
 function replace(cluster, old) {
   const learners = cluster.members.filter((member) => member.isLearner && member.isUp);
   if (!learners.length) {
@@ -111,7 +129,7 @@ function replace(cluster, old) {
   });
 }
 
-/** @param {Cluster} cluster @param {boolean} [isLearner] */
+/** Opens the dialog that adds a member. @param {Cluster} cluster @param {boolean} [isLearner] */
 export function askToAdd(cluster, isLearner = false) {
   ask({
     title: 'Add a member?',
@@ -132,7 +150,12 @@ export function askToAdd(cluster, isLearner = false) {
   });
 }
 
-/** How the new member has to be started. @param {string} name @param {string} url @param {any[]} members */
+/**
+ * Returns instructions for starting a newly added member, with its environment variables.
+ * @param {string} name
+ * @param {string} url
+ * @param {any[]} members
+ */
 function settings(name, url, members) {
   const all = members.flatMap((member) => member.peerURLs.map((/** @type {string} */ its) => `${member.name || name}=${its}`));
   const lines = [`ETCD_NAME="${name}"`, `ETCD_INITIAL_CLUSTER="${all.join(',')}"`, `ETCD_INITIAL_ADVERTISE_PEER_URLS="${url}"`, 'ETCD_INITIAL_CLUSTER_STATE="existing"'];

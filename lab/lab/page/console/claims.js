@@ -1,8 +1,8 @@
-// Leases, and the locks and elections that are built on them.
+// The view of leases, and of the locks and elections that are built on them.
 //
-// Clients of etcd and Tenure claim a name with a key below it that is called after their lease:
-// `NAME/LEASE`. The oldest of these keys holds the lock, or leads the election, and its value says
-// who that is, if the client has written it.
+// A client of etcd or Tenure claims a name by creating the key `NAME/LEASE`, where `LEASE` is its
+// lease id. The oldest key under a name holds the lock, or leads the election. The key's value
+// identifies the holder, if the client has set one.
 
 import { html, set } from '../dom.js';
 import { Refusal, call } from './api.js';
@@ -14,20 +14,26 @@ import { Rows } from './rows.js';
  * @typedef {import('./cluster.js').Cluster} Cluster
  *
  * @typedef {object} Lease
- * @property {string} id In decimal.
- * @property {number} granted How many seconds it lasts without a renewal.
- * @property {number} ends When it ends, if it is not renewed.
- * @property {string[] | null} keys Null if the user may not see them.
+ * @property {string} id The lease id, in decimal.
+ * @property {number} granted The granted TTL, in seconds.
+ * @property {number} ends The expiry time unless the lease is renewed, as `Date.now()` counts it.
+ * @property {string[] | null} keys The attached keys, or null if the user may not read them.
  *
  * @typedef {{name: string, holder: string, lease: string, revision: number, waiting: number}} Claim
+ *   The current holder of a lock or leader of an election, and the number of waiting clients.
  */
 
 const ASK_MS = 2000;
-/** More leases are only counted. */
+/** The maximum number of leases whose details are fetched. Further leases are only counted. */
 const LEASES = 60;
 const KEYS = 5;
 
-/** @param {Cluster} cluster @param {string} id @returns {Promise<Lease | null>} */
+/**
+ * Fetches a lease's TTL and keys. Returns null if the lease has expired.
+ * @param {Cluster} cluster
+ * @param {string} id
+ * @returns {Promise<Lease | null>}
+ */
 async function leaseOf(cluster, id) {
   const ask = (/** @type {boolean} */ keys) => call(cluster.at, '/v3/lease/timetolive', { ID: id, keys });
   const answer = await ask(true).catch((error) => {
@@ -38,7 +44,13 @@ async function leaseOf(cluster, id) {
   return { id, granted: Number(answer.grantedTTL ?? 0), ends: Date.now() + Number(answer.TTL ?? 0) * 1000, keys: answer.isDenied ? null : (answer.keys ?? []).map(fromBase64) };
 }
 
-/** Who holds a name, and how many wait for it. @param {Cluster} cluster @param {string} name @returns {Promise<Claim | null>} */
+/**
+ * Fetches the holder of a lock or election, and the number of waiting clients. Returns null if
+ * there is no holder.
+ * @param {Cluster} cluster
+ * @param {string} name
+ * @returns {Promise<Claim | null>}
+ */
 async function claimOf(cluster, name) {
   const range = { key: toBase64(`${name}/`), range_end: toBase64(endOf(`${name}/`) ?? '\0') };
   const { kvs = [], count = 0 } = await call(cluster.at, '/v3/kv/range', { ...range, sort_order: 'ASCEND', sort_target: 'CREATE', limit: 1 });
@@ -99,7 +111,7 @@ export class Claims {
     return this.cluster.leader !== null && (this.cluster.rights?.write.length ?? 0) > 0;
   }
 
-  /** @param {Claim} first */
+  /** Creates the list row of a lock or election. @param {Claim} first */
   lock({ name }) {
     const [holder, about] = [html('b', {}), html('span', { class: 'quiet' })];
     const button = html('button', { onclick: () => this.askToRelease(name) }, 'Release…');
@@ -112,7 +124,7 @@ export class Claims {
     return { element, draw };
   }
 
-  /** @param {Lease} first */
+  /** Creates the list row of a lease. @param {Lease} first */
   lease({ id }) {
     const [time, keys] = [html('span', {}), html('span', { class: 'quiet key' })];
     const left = html('progress', { max: 1, 'aria-label': 'Time left' });
@@ -128,7 +140,7 @@ export class Claims {
     return { element, draw };
   }
 
-  /** @param {string} name */
+  /** Opens the dialog that releases a lock by revoking its holder's lease. @param {string} name */
   askToRelease(name) {
     const claim = this.claims.find((other) => other.name === name);
     const lease = this.leases.find(({ id }) => id === claim?.lease);
@@ -146,7 +158,13 @@ export class Claims {
     if (lease) this.revoke(`Revoke the lease ${hex(id)}?`, 'Revoke it', lease, ['It ends now, as if its client had stopped to renew it.']);
   }
 
-  /** @param {string} title @param {string} action @param {Lease} lease @param {string[]} about */
+  /**
+   * Opens a dialog that revokes `lease`, and that lists the keys which would be deleted.
+   * @param {string} title
+   * @param {string} action
+   * @param {Lease} lease
+   * @param {string[]} about
+   */
   revoke(title, action, lease, about) {
     const keys = lease.keys?.length ? `These keys are deleted: ${lease.keys.map(shown).join(', ')}.` : 'No keys are attached to it.';
     ask({
@@ -161,7 +179,11 @@ export class Claims {
   }
 }
 
-/** What a lease keeps: of a claim, the name. @param {Lease} lease */
+/**
+ * Formats the first few keys of a lease for display. The key of a lock or election is shown without
+ * its lease id.
+ * @param {Lease} lease
+ */
 function namesOf({ id, keys }) {
   if (!keys?.length) return 'no keys';
   const names = keys.slice(0, KEYS).map((key) => shown(key.endsWith(`/${hex(id)}`) ? key.slice(0, key.lastIndexOf('/')) : key));

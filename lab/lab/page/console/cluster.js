@@ -1,5 +1,5 @@
-// What is known of the members. Each is asked by itself, every second, so one that does not answer
-// delays no other.
+// The page's model of the cluster. Each member's status is polled every second, independently of
+// the others, so an unresponsive member delays no other.
 
 import { Gone, Refusal, call, session, timed } from './api.js';
 import { hex } from './bytes.js';
@@ -10,44 +10,47 @@ import { rightsOf } from './rights.js';
  * @typedef {import('./metrics.js').Load} Load
  * @typedef {import('./rights.js').Rights} Rights
  *
- * @typedef {object} Member
- * @property {string} id In decimal; empty for an endpoint of which nothing is known.
+ * @typedef {object} Member The last known state of a member.
+ * @property {string} id The member id in decimal; empty for an endpoint that is not identified yet.
  * @property {string} name
  * @property {string[]} peerURLs
- * @property {string[]} places Where it may be asked; the first that answers is kept.
+ * @property {string[]} places The member's client endpoints. Requests use the first one, and a
+ *   failed status request moves it to the end.
  * @property {boolean} isLearner
- * @property {boolean | null} isUp Null until it was asked.
- * @property {string} why Why it does not answer.
+ * @property {boolean | null} isUp Whether the member is reachable; null before the first poll.
+ * @property {string} why The error message of the last status request; empty if it succeeded.
  * @property {number} term
- * @property {string} leader The id of the leader that it knows; '0' without one.
+ * @property {string} leader The id of the leader as this member knows it; '0' if there is none.
  * @property {number} commit
  * @property {number} applied
- * @property {number} bytes How large its state is.
+ * @property {number} bytes The size of the member's state, in bytes.
  * @property {number} quota
  * @property {string[]} errors
- * @property {number | null} readMs How long a confirmed read took.
+ * @property {number | null} readMs The latency of the last linearizable read; null if it failed.
  * @property {Load | null} load
  *
- * @typedef {{at: Date, text: string, kind: 'leader' | 'change' | 'fault' | 'healed'}} Moment
- * @typedef {{at: number, revision: number}} Point
+ * @typedef {{at: Date, text: string, kind: 'leader' | 'change' | 'fault' | 'healed'}} Moment An
+ *   event in the list of recent events.
+ * @typedef {{at: number, revision: number}} Point A sample of the cluster's revision.
  */
 
 const STATUS_MS = 1000;
-/** While there is no leader, the next one is looked for more often. */
+/** The polling interval while there is no leader. It is short, so that a new leader shows soon. */
 const ELECTION_MS = 250;
-/** How often is tried whether the console's server has come back. */
+/** The retry interval while the console's server is unavailable. */
 const GONE_MS = 3000;
 const LIST_MS = 5000;
 const METRICS_MS = 3000;
 const RIGHTS_MS = 30_000;
-/** How many seconds the curve shows, and how many moments are kept. */
+/** The number of revision samples kept for the write rate chart, at about one per second. */
 const POINTS = 120;
+/** The number of recent events that are kept. */
 const MOMENTS = 30;
 
 /** @type {Omit<Member, 'id' | 'name' | 'peerURLs' | 'places' | 'isLearner'>} */
 const UNKNOWN = { isUp: null, why: '', term: 0, leader: '0', commit: 0, applied: 0, bytes: 0, quota: 0, errors: [], readMs: null, load: null };
 
-/** An address without its scheme. @param {string} url */
+/** Returns a URL without its scheme and trailing slash. @param {string} url */
 const bare = (url) => url.replace(/^\w+:\/\//, '').replace(/\/$/, '');
 
 export class Cluster {
@@ -60,9 +63,9 @@ export class Cluster {
     this.members = [];
     /** @type {Rights | null} */
     this.rights = null;
-    /** Why nothing at all can be shown. */
+    /** The error message while the console's server is unavailable; otherwise empty. */
     this.problem = '';
-    /** Tenure's version, if it is no etcd. */
+    /** The server's product name and version, for display: `Tenure …` or `etcd …`. */
     this.version = '';
     this.isTenure = false;
     /** @type {Moment[]} */
@@ -70,11 +73,11 @@ export class Cluster {
     /** @type {Point[]} */
     this.points = [];
     this.revision = 0;
-    /** Which leader, in which term, was told last. */
+    /** The id and term of the last leader that was added to the list of events. */
     this.told = '';
     /** @type {Map<string, import('./metrics.js').Sample>} */
     this.samples = new Map();
-    /** What is being asked. */
+    /** The polls in flight, each identified by its kind and its member. */
     this.asking = new Set();
   }
 
@@ -92,7 +95,11 @@ export class Cluster {
     });
   }
 
-  /** Does something now, and again and again, but not behind other tabs. @param {number | (() => number)} ms @param {() => any} act */
+  /**
+   * Runs `act` now, and again after each pause of `ms`. Skips it while the tab is hidden.
+   * @param {number | (() => number)} ms
+   * @param {() => any} act
+   */
   async repeat(ms, act) {
     for (;;) {
       if (!document.hidden) {
@@ -106,7 +113,11 @@ export class Cluster {
     }
   }
 
-  /** Asks every member that has answered the last question of this kind. @param {string} what @param {(member: Member) => Promise<void>} ask */
+  /**
+   * Calls `ask` for every member that has no poll of the kind `what` in flight.
+   * @param {string} what
+   * @param {(member: Member) => Promise<void>} ask
+   */
   each(what, ask) {
     for (const member of this.members) {
       const key = `${what} ${member.id} ${member.places[0]}`;
@@ -116,14 +127,21 @@ export class Cluster {
     }
   }
 
-  /** @param {any} error */
+  /**
+   * Handles the error of a request: records an unavailable console server, ignores a member's
+   * error, and rethrows any other.
+   * @param {any} error
+   */
   fail(error) {
     if (error instanceof Gone) this.problem = error.message;
     else if (!(error instanceof Refusal)) throw error;
     this.onchange();
   }
 
-  /** The leader of the highest term, if it answers. An old one may not know yet that it leads no more. */
+  /**
+   * The reachable leader of the highest term, or null. Lower terms are ignored, because a deposed
+   * leader may still report itself as leader.
+   */
   get leader() {
     const term = Math.max(0, ...this.members.filter((member) => member.isUp).map((member) => member.term));
     return this.members.find((member) => member.isUp && member.term === term && member.leader === member.id) ?? null;
@@ -133,12 +151,12 @@ export class Cluster {
     return this.members.filter((member) => !member.isLearner);
   }
 
-  /** A member that can answer for all: the leader, or else one that is up. */
+  /** The endpoint for cluster-wide requests: the leader's, or else that of a reachable member. */
   get at() {
     return (this.leader ?? this.members.find((member) => member.isUp))?.places[0] ?? this.endpoints[0];
   }
 
-  /** Writes a second, over the last seconds. */
+  /** The write rate in revisions per second, averaged over about five seconds. */
   get rate() {
     const [first, last] = [this.points.at(-6) ?? this.points[0], this.points.at(-1)];
     return first && last && last.at > first.at ? (last.revision - first.revision) / ((last.at - first.at) / 1000) : 0;
@@ -157,7 +175,10 @@ export class Cluster {
     }
   }
 
-  /** Takes over the list of members, and keeps what is known of each. @param {any[]} listed */
+  /**
+   * Replaces the member list with `listed`, and keeps the known state of each member.
+   * @param {any[]} listed
+   */
   meet(listed) {
     const before = this.members.filter((member) => member.id);
     this.members = listed.map(({ ID: id, name = '', peerURLs = [], clientURLs = [], isLearner = false }) => {
@@ -165,7 +186,7 @@ export class Cluster {
       const others = clientURLs.filter((/** @type {string} */ url) => !given.some((endpoint) => bare(endpoint) === bare(url)));
       const places = [...given, ...others];
       const known = this.members.find((member) => member.id === id) ?? this.members.find((member) => !member.id && places.includes(member.places[0]));
-      // The place that has answered last comes first.
+      // If the endpoints are unchanged, keep their order, so that the working one stays first.
       const isKept = known && known.places.length === places.length && places.every((place) => known.places.includes(place));
       const isUp = places.length ? (known?.isUp ?? null) : false;
       return { ...UNKNOWN, ...known, id, isUp, name: name || bare(peerURLs[0] ?? '?'), peerURLs, isLearner, places: isKept ? known.places : places };
@@ -177,7 +198,7 @@ export class Cluster {
     this.onchange();
   }
 
-  /** @param {Member} member */
+  /** Polls the status of a member. @param {Member} member */
   async look(member) {
     const before = member.isUp;
     try {
@@ -192,19 +213,23 @@ export class Cluster {
       if (before === false) this.tell('healed', `${member.name} answers again`);
     } catch (error) {
       if (!(error instanceof Refusal)) throw error;
-      // One that does not know the user is not down.
+      // A member that returns an error, for example because it rejects the user, is still up.
       Object.assign(this.now(member), { isUp: !error.isSilence, why: error.message, places: [...member.places.slice(1), member.places[0]] });
       if (before && error.isSilence) this.tell('fault', `${member.name} does not answer`);
     }
     this.follow();
   }
 
-  /** The member as it is in the list now, which may have been fetched since. @param {Member} member */
+  /**
+   * Returns the current object for `member`. The member list may have been replaced while a request
+   * was in flight.
+   * @param {Member} member
+   */
   now(member) {
     return this.members.find((other) => other === member || (member.id && other.id === member.id)) ?? member;
   }
 
-  /** Tells of a new leader, and notes how far the cluster is. */
+  /** Records an event if the leader has changed, and samples the revision for the write rate. */
   follow() {
     const { leader } = this;
     const key = leader ? `${leader.id} ${leader.term}` : '';
@@ -219,7 +244,10 @@ export class Cluster {
     this.onchange();
   }
 
-  /** A read that a majority confirms. @param {Member} member */
+  /**
+   * Measures the latency of a linearizable read at a member, with a request to `/health`.
+   * @param {Member} member
+   */
   async read(member) {
     try {
       const { value, ms } = await timed(member.places[0], '/health');
@@ -230,13 +258,13 @@ export class Cluster {
     }
   }
 
-  /** @param {Member} member */
+  /** Polls the metrics of a member, and updates its load. @param {Member} member */
   async measure(member) {
     const { value } = await timed(member.places[0], '/metrics');
     const sample = parse(String(value), Date.now());
     const now = this.now(member);
     const seen = load(this.samples.get(member.places[0]) ?? null, sample);
-    // Without writes, the last ones tell how the disk is.
+    // If there was no fsync since the last sample, keep showing the previous latency.
     now.load = { ...seen, fsyncMs: seen.fsyncMs ?? now.load?.fsyncMs ?? null };
     this.samples.set(member.places[0], sample);
     this.onchange();
@@ -251,11 +279,19 @@ export class Cluster {
     this.onchange();
   }
 
-  /** @param {Moment['kind']} kind @param {string} text */
+  /**
+   * Adds an event to the list of recent events.
+   * @param {Moment['kind']} kind
+   * @param {string} text
+   */
   tell(kind, text) {
     this.moments = [{ at: new Date(), kind, text }, ...this.moments].slice(0, MOMENTS);
   }
 }
 
-/** How a member is called in words. @param {Cluster} cluster @param {string} id */
+/**
+ * Returns the name of the member with this id, or the id in hexadecimal if it is unknown.
+ * @param {Cluster} cluster
+ * @param {string} id
+ */
 export const nameOf = (cluster, id) => cluster.members.find((member) => member.id === id)?.name ?? hex(id);

@@ -1,32 +1,35 @@
-// Nothing is changed before a dialog has said what will happen, and a button in it was pressed.
+// Confirmation dialogs and status messages. The page changes nothing in the cluster until a dialog
+// has explained the effect and the user has confirmed it.
 
 import { html } from '../dom.js';
 import { Refusal } from './api.js';
 
 /**
- * @typedef {object} Question
+ * @typedef {object} Question The content and the action of a confirmation dialog.
  * @property {string} title
- * @property {import('../dom.js').Child[]} about What will happen.
- * @property {string} action What the button says.
- * @property {boolean} [isGrave] It cannot be undone.
- * @property {(form: FormData) => Promise<string | Node>} act Does it, and returns what to tell.
+ * @property {import('../dom.js').Child[]} about The explanation of the change, and any input
+ *   fields.
+ * @property {string} action The label of the confirmation button.
+ * @property {boolean} [isGrave] Whether the change cannot be undone.
+ * @property {(form: FormData) => Promise<string | Node>} act Performs the change. Returns a status
+ *   message, or content to show in the dialog.
  */
 
 const told = html('p', { class: 'told', role: 'status' });
 /** @type {number | undefined} */
 let fading;
 
-/** Where the page tells how things went. */
+/** Returns the element that shows status messages. */
 export const teller = () => told;
 
-/** @param {string} text */
+/** Shows a status message for six seconds. @param {string} text */
 export function tell(text) {
   clearTimeout(fading);
   told.textContent = text;
   fading = setTimeout(() => (told.textContent = ''), 6000);
 }
 
-/** @param {Question} question */
+/** Opens a modal confirmation dialog. @param {Question} question */
 export function ask({ title, about, action, isGrave = false, act }) {
   const cause = html('p', { class: 'cause', role: 'alert', hidden: true });
   const cancel = html('button', { type: 'button', class: 'cancel', onclick: () => dialog.close() }, 'Cancel');
@@ -42,7 +45,7 @@ export function ask({ title, about, action, isGrave = false, act }) {
         dialog.close();
         tell(done);
       } else {
-        // There is something to read, and perhaps to copy.
+        // Keep the dialog open, so that the user can read and copy the result.
         form.replaceChildren(done, html('div', { class: 'answers' }, html('button', { type: 'button', class: 'go', autofocus: true, onclick: () => dialog.close() }, 'Done')));
         form.querySelector('button')?.focus();
       }
@@ -61,7 +64,7 @@ export function ask({ title, about, action, isGrave = false, act }) {
   });
   document.body.append(dialog);
   dialog.showModal();
-  // What cannot be undone takes more than Enter.
+  // Focus Cancel for an irreversible change, so that Enter alone does not confirm it.
   const first = form.querySelector('input, textarea, select') ?? (isGrave ? cancel : go);
   first.focus();
 }

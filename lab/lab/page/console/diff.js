@@ -1,11 +1,19 @@
-// What differs between two texts: by lines, or by words where there is only one line.
+// Computes the difference between two texts: by lines, or by words if neither has a line break.
 
 /** @typedef {{kind: 'same' | 'old' | 'new', text: string}} Part */
 
-/** The table of a comparison has at most so many cells. */
+/**
+ * The maximum size of the longest common subsequence table. Above it, the differing section is
+ * shown as replaced entirely.
+ */
 const CELLS = 4_000_000;
 
-/** @param {string} old @param {string} now @returns {Part[]} */
+/**
+ * Returns the unchanged, removed and added parts that turn `old` into `now`.
+ * @param {string} old
+ * @param {string} now
+ * @returns {Part[]}
+ */
 export function diff(old, now) {
   const pieces = /\n/.test(old + now) ? /(?<=\n)/ : /(?<=[^\p{L}\p{N}])|(?=[^\p{L}\p{N}])/u;
   const [a, b] = [old.split(pieces), now.split(pieces)];
@@ -19,11 +27,16 @@ export function diff(old, now) {
 /** @param {string} text @returns {Part} */
 const same = (text) => ({ kind: 'same', text });
 
-/** By the longest common subsequence. @param {string[]} a @param {string[]} b @returns {Part[]} */
+/**
+ * Compares two lists of lines or words by their longest common subsequence.
+ * @param {string[]} a
+ * @param {string[]} b
+ * @returns {Part[]}
+ */
 function between(a, b) {
   if (a.length * b.length > CELLS) return [{ kind: 'old', text: a.join('') }, { kind: 'new', text: b.join('') }];
   const width = b.length + 1;
-  // How much the rests from here on have in common.
+  // Cell (i, j) is the length of the longest common subsequence of `a.slice(i)` and `b.slice(j)`.
   const common = new Uint32Array((a.length + 1) * width);
   for (let i = a.length - 1; i >= 0; i--) {
     for (let j = b.length - 1; j >= 0; j--) {
@@ -43,7 +56,7 @@ function between(a, b) {
   return parts;
 }
 
-/** Neighbours of one kind are one part. @param {Part[]} parts */
+/** Merges adjacent parts of the same kind, and drops empty parts. @param {Part[]} parts */
 function joined(parts) {
   /** @type {Part[]} */
   const all = [];

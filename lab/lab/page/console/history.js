@@ -1,5 +1,5 @@
-// The revisions of one key, from the newest on back to its creation, or to where the history was
-// compacted.
+// The history of one key, fetched backwards from its newest revision to its creation or to the
+// compaction point.
 
 import { Refusal, call } from './api.js';
 import { fromBase64, textOf, toBase64 } from './bytes.js';
@@ -7,18 +7,19 @@ import { fromBase64, textOf, toBase64 } from './bytes.js';
 /**
  * @typedef {import('./cluster.js').Cluster} Cluster
  *
- * @typedef {object} Version
+ * @typedef {object} Version The state of a key at one revision.
  * @property {number} revision
- * @property {number} created The revision of its creation.
- * @property {number} number How often the key was put since its creation. 0 for a deletion.
+ * @property {number} created The revision at which the key was created.
+ * @property {number} number The key's version: the number of puts since its creation; 0 for a
+ *   deletion.
  * @property {string} value
- * @property {string | null} text The value as a text, if it is one.
- * @property {string} lease In decimal; '0' without one.
+ * @property {string | null} text The value as text, or null if it is binary.
+ * @property {string} lease The id of the attached lease, in decimal; '0' if there is none.
  */
 
-/** How many revisions are fetched at a time. */
+/** The number of older revisions that are fetched at a time. */
 const STEP = 8;
-/** How many are kept of a key that changes all the time. */
+/** The maximum number of revisions kept as new ones arrive, which limits memory for a busy key. */
 const MOST = 200;
 
 /** @param {any} kv @returns {Version} */
@@ -32,20 +33,25 @@ export class History {
   constructor(cluster, key) {
     this.cluster = cluster;
     this.key = key;
-    /** The newest one first. @type {Version[]} */
+    /** The revisions fetched so far, newest first. @type {Version[]} */
     this.versions = [];
-    /** How it begins, once that is known. */
+    /**
+     * The reason why no older revision exists: 'created' or 'compacted'. Empty until it is known.
+     */
     this.beginning = '';
     this.isLoaded = false;
   }
 
-  /** The version that holds now; none if the key does not exist. */
+  /** The current version, or null if the key does not exist. */
   get now() {
     const [newest] = this.versions;
     return newest?.number ? newest : null;
   }
 
-  /** Fetches what holds now. @param {number} [deletion] The revision at which it was deleted, if that was heard. */
+  /**
+   * Fetches the key's current value, and updates the history.
+   * @param {number} [deletion] The revision of the key's deletion, if the watch has reported one.
+   */
   async refresh(deletion = 0) {
     const kv = await this.at(0);
     const [newest] = this.versions;
@@ -59,19 +65,19 @@ export class History {
     const isNext = newest && version.number === newest.number + 1 && (newest.number === 0 || version.created === newest.created);
     if (isNext) this.versions = [version, ...this.versions].slice(0, MOST);
     else {
-      // Others were missed.
+      // This is the first fetch, or revisions were missed: rebuild the history from this version.
       this.versions = [version];
       this.beginning = '';
       await this.older();
     }
   }
 
-  /** Fetches some more of the past. */
+  /** Fetches up to `STEP` older revisions. */
   async older() {
     for (let step = 0; step < STEP && !this.beginning && this.versions.length; step++) await this.back();
   }
 
-  /** One revision further back. */
+  /** Fetches the revision before the oldest known one, or records that there is none. */
   async back() {
     const oldest = this.versions[this.versions.length - 1];
     if (oldest.number <= 1) {
@@ -88,7 +94,11 @@ export class History {
     }
   }
 
-  /** The key at a revision; 0 for now. @param {number} revision */
+  /**
+   * Fetches the key at `revision`, where 0 is the latest. Returns null if the key does not exist at
+   * that revision.
+   * @param {number} revision
+   */
   async at(revision) {
     const { kvs = [] } = await call(this.cluster.at, '/v3/kv/range', { key: toBase64(this.key), revision });
     return kvs[0] ?? null;

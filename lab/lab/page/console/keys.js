@@ -1,5 +1,5 @@
-// The tree of keys: what is open, what is chosen, and what has just changed. All of it can be
-// reached with the arrow keys.
+// The tree view of the keys, with a search field. It highlights keys as they change, and can be
+// navigated with the arrow keys.
 
 import { html, set } from '../dom.js';
 import { bytesOf, count, of, shown } from './bytes.js';
@@ -10,10 +10,14 @@ import { SHOWN, list, search } from './tree.js';
  * @typedef {import('./cluster.js').Cluster} Cluster
  * @typedef {import('./tree.js').Listing} Listing
  * @typedef {{path: string, name: string, level: number, kind: 'folder' | 'key' | 'more', keys: string}} Line
+ *   A visible row of the tree: a directory, a key, or the link that loads more entries.
  */
 
 const TYPING_MS = 200;
-/** Changes are gathered for this long, and for longer where listing takes its time. */
+/**
+ * The minimum time for which changes are batched before the tree is refreshed. The time is longer
+ * if listing the keys is slow.
+ */
 const GATHER_MS = 250;
 
 export class Keys {
@@ -23,13 +27,13 @@ export class Keys {
     this.choose = choose;
     /** @type {string | null} */
     this.chosen = null;
-    /** Listings of the open folders. @type {Map<string, Listing>} */
+    /** The listings of the expanded directories, by path. @type {Map<string, Listing>} */
     this.open = new Map([['', { entries: [], next: null }]]);
-    /** What a search has found. @type {string[] | null} */
+    /** The search results, or null if there is no search. @type {string[] | null} */
     this.found = null;
     /** @type {Line[]} */
     this.lines = [];
-    /** The line that Tab leads to. */
+    /** The id of the row that receives the focus when the user tabs into the tree. */
     this.current = '';
     /** @type {number | undefined} */
     this.waiting = undefined;
@@ -41,7 +45,7 @@ export class Keys {
     this.element = html('section', { class: 'box key-tree', 'aria-labelledby': 'keys' }, html('header', {}, html('h2', { id: 'keys' }, 'Keys'), this.input, this.create), this.tree, this.note);
   }
 
-  /** @param {Line} line */
+  /** Creates the element of a row, and the function that updates it. @param {Line} line */
   row({ path, kind }) {
     const [name, keys] = [html('span', { class: 'key name' }), html('span', { class: 'quiet' })];
     const element = html('div', { role: 'treeitem', onclick: () => this.act(path, kind) }, name, keys);
@@ -56,7 +60,11 @@ export class Keys {
     return { element, draw };
   }
 
-  /** Opens or closes a folder, chooses a key, or shows more. @param {string} path @param {Line['kind']} kind */
+  /**
+   * Activates a row: expands or collapses a directory, selects a key, or loads more entries.
+   * @param {string} path
+   * @param {Line['kind']} kind
+   */
   async act(path, kind) {
     this.current = idOf({ path, kind });
     if (kind === 'key') this.choose(path);
@@ -65,7 +73,11 @@ export class Keys {
     this.draw();
   }
 
-  /** @param {string} folder @param {number} wanted */
+  /**
+   * Fetches up to `wanted` entries of a directory, and marks it as expanded.
+   * @param {string} folder
+   * @param {number} wanted
+   */
   async fetch(folder, wanted) {
     try {
       this.open.set(folder, await list(this.cluster, folder, wanted));
@@ -74,7 +86,7 @@ export class Keys {
     }
   }
 
-  /** Looks again at all that is open. */
+  /** Fetches all expanded directories again. */
   async refresh() {
     const began = performance.now();
     await Promise.all([...this.open].map(([folder, { entries }]) => this.fetch(folder, Math.max(SHOWN, entries.length))));
@@ -82,7 +94,11 @@ export class Keys {
     this.pause = Math.max(GATHER_MS, 5 * (performance.now() - began));
   }
 
-  /** @param {import('./live.js').Change[] | null} changes */
+  /**
+   * Handles watch events: highlights the changed rows, and schedules a refresh if keys may have
+   * been created or deleted.
+   * @param {import('./live.js').Change[] | null} changes
+   */
   hear(changes) {
     const isOther = !changes || changes.some((change) => change.isNew || change.isDeletion);
     if (isOther && this.waiting === undefined) {
@@ -96,7 +112,11 @@ export class Keys {
     for (const id of changed) this.rows.known.get(id)?.element.animate([{ backgroundColor: 'color-mix(in srgb, var(--t1) 22%, transparent)' }, {}], 900);
   }
 
-  /** The line that shows a key, or else the closed folder that it is in. @param {string} key */
+  /**
+   * Returns the id of the row that shows `key`, or else of the innermost visible directory that
+   * contains it.
+   * @param {string} key
+   */
   lineOf(key) {
     const lines = this.lines.filter(({ path, kind }) => (kind === 'key' ? path === key : kind === 'folder' && key.startsWith(path)));
     return lines.length ? idOf(lines[lines.length - 1]) : '';
@@ -107,7 +127,7 @@ export class Keys {
     this.typing = setTimeout(() => this.seek(this.input.value), TYPING_MS);
   }
 
-  /** @param {string} text */
+  /** Searches for keys that contain `text`. An empty text ends the search. @param {string} text */
   async seek(text) {
     const isWanted = () => text === this.input.value;
     if (text) {
@@ -123,7 +143,12 @@ export class Keys {
     this.draw();
   }
 
-  /** @param {string} folder @param {number} level @returns {Line[]} */
+  /**
+   * Returns the rows of a directory, including those of its expanded subdirectories.
+   * @param {string} folder
+   * @param {number} level
+   * @returns {Line[]}
+   */
   linesIn(folder, level) {
     const { entries, next } = this.open.get(folder) ?? { entries: [], next: null };
     const lines = entries.flatMap(({ path, name, isFolder, keys, isWhole }) => {
@@ -145,7 +170,11 @@ export class Keys {
     set(this.note, { text: [found ?? none, rights?.why].filter(Boolean).join(' ') });
   }
 
-  /** @param {KeyboardEvent} event */
+  /**
+   * Handles a key press in the search field: Down and Enter focus the tree, and Escape clears the
+   * search.
+   * @param {KeyboardEvent} event
+   */
   leaveInput(event) {
     if (event.key === 'ArrowDown' || event.key === 'Enter') this.focus(this.lines[0]);
     else if (event.key === 'Escape') {
@@ -163,7 +192,10 @@ export class Keys {
     this.rows.known.get(this.current)?.element.focus();
   }
 
-  /** The keys of a tree, as everywhere. @param {KeyboardEvent} event */
+  /**
+   * Handles a key press in the tree, with the usual key bindings of a tree view.
+   * @param {KeyboardEvent} event
+   */
   press(event) {
     const at = this.lines.findIndex((line) => idOf(line) === this.current);
     const line = this.lines[at];

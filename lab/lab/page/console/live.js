@@ -1,4 +1,4 @@
-// One watch on all that the user may see. It tells which keys have changed, as they do.
+// A single watch stream on all keys that the user may read. It reports changes to the views.
 
 import { Gone, watch } from './api.js';
 import { fromBase64 } from './bytes.js';
@@ -10,9 +10,12 @@ import { asked } from './rights.js';
  */
 
 const PAUSE_MS = 500;
-/** How soon it is looked again whether there is a leader to ask. */
+/** The interval between checks whether a watch can start, which needs a leader and permissions. */
 const SOON_MS = 50;
-/** With more changes a second than these the page would be busy with reading them: it looks at the keys now and then instead. */
+/**
+ * The maximum number of changes per second that the page processes. Above it, the watch pauses for
+ * `BUSY_MS`, and the keys are read again when it restarts.
+ */
 const BUSY = 2000;
 const BUSY_MS = 10_000;
 
@@ -22,9 +25,10 @@ function changeOf({ type, kv }) {
 }
 
 /**
- * Follows the keys for as long as the page is open.
+ * Watches the keys for as long as the page is open, and restarts the watch whenever it ends.
  * @param {Cluster} cluster
- * @param {(changes: Change[] | null) => void} onchange Null when anything may have changed.
+ * @param {(changes: Change[] | null) => void} onchange Receives the changes, or null if any key may
+ *   have changed.
  */
 export async function follow(cluster, onchange) {
   for (;;) {
@@ -35,14 +39,19 @@ export async function follow(cluster, onchange) {
   }
 }
 
-/** Returns how long to wait before the next watch. @param {Cluster} cluster @param {import('./rights.js').Span[]} spans @param {(changes: Change[] | null) => void} onchange */
+/**
+ * Runs one watch stream until it ends. Returns the delay before the next one, in milliseconds.
+ * @param {Cluster} cluster
+ * @param {import('./rights.js').Span[]} spans
+ * @param {(changes: Change[] | null) => void} onchange
+ */
 async function listen(cluster, spans, onchange) {
   const ending = new AbortController();
   let [second, seen] = [0, 0];
   try {
     for await (const { result } of watch(cluster.at, spans.map((span) => asked(span)), ending.signal)) {
       if (!result || result.canceled) break;
-      // What has changed before it began was not heard.
+      // The watch does not report changes from before its creation, so the views must reload.
       if (result.created) onchange(null);
       const changes = (result.events ?? []).map(changeOf);
       if (changes.length) onchange(changes);
@@ -53,7 +62,7 @@ async function listen(cluster, spans, onchange) {
     }
   } catch (error) {
     if (error instanceof Gone) cluster.fail(error);
-    // Otherwise the member has gone, and another one is asked.
+    // Any other error ends only this watch. The next one may use another member.
   } finally {
     ending.abort();
   }

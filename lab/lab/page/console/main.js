@@ -1,4 +1,5 @@
-// The console's page: a living cluster, its keys, and who holds what.
+// The entry point of the console's page, which shows a live cluster: its members, keys, leases,
+// locks and znodes.
 
 import { html } from '../dom.js';
 import { Gone, hasKey } from './api.js';
@@ -17,7 +18,7 @@ const main = /** @type {HTMLElement} */ (document.querySelector('main'));
 const problem = /** @type {HTMLElement} */ (document.querySelector('.problem'));
 const user = /** @type {HTMLElement} */ (document.querySelector('.user'));
 
-/** However much changes at once, it is drawn once. */
+/** Whether a redraw is scheduled. All changes before the next frame share one redraw. */
 let isDue = false;
 function draw() {
   if (isDue) return;
@@ -48,7 +49,7 @@ const chooseKey = (key) => {
 };
 const overview = new Overview(cluster, (id) => chooseMember(overview.chosen === id ? null : id));
 const members = new Members(cluster, chooseMember);
-/** A new key begins like the chosen one. */
+/** Returns the directory of the selected key, which is the suggested prefix of a new key. */
 const folder = () => textOf((keys.chosen ?? '').replace(/[^/]*$/, '')) ?? '';
 const keys = new Keys(cluster, chooseKey, () => askToCreate(cluster, folder(), chooseKey));
 const value = new Value(cluster);

@@ -1,4 +1,4 @@
-// Each member in numbers, and what can be done to it.
+// The table of members with their statistics, and the panel of actions for the selected member.
 
 import { html, set } from '../dom.js';
 import { termClass } from '../theme.js';
@@ -12,16 +12,26 @@ import { Rows } from './rows.js';
  * @typedef {import('./cluster.js').Member} Member
  */
 
-/** Members are not asked at the same moment, so under load some entries between them mean nothing. */
+/**
+ * The tolerance for replication lag, in seconds of writes. Members are polled at slightly different
+ * times, so under load a small difference between their indexes is not lag.
+ */
 const MOMENT_S = 0.3;
 
-/** How far a member is behind, in words. @param {Cluster} cluster @param {Member} member */
+/**
+ * Formats the number of entries by which a member lags, or returns `no` within the tolerance.
+ * @param {Cluster} cluster
+ * @param {Member} member
+ */
 function lagOf(cluster, member) {
   const behind = Math.max(0, ...cluster.members.map((other) => other.commit)) - member.applied;
   return behind <= 2 + cluster.rate * MOMENT_S ? 'no' : of(behind, 'entry', 'entries');
 }
 
-/** What the table shows: a heading, what it means, and the value. @type {[string, string, (cluster: Cluster, member: Member) => string][]} */
+/**
+ * The table's statistics columns: the heading, the tooltip, and a function that formats a cell.
+ * @type {[string, string, (cluster: Cluster, member: Member) => string][]}
+ */
 const COLUMNS = [
   ['Commit', 'The last entry that a majority has', (_, member) => count(member.commit)],
   ['Behind', 'Entries that others have and this member has not applied', lagOf],
@@ -37,7 +47,7 @@ export class Members {
     this.cluster = cluster;
     /** @type {string | null} */
     this.chosen = null;
-    /** What the panel shows: its buttons are only made again when that changes. */
+    /** A fingerprint of the panel's content. The panel is rebuilt only when it changes. */
     this.key = '';
     const body = html('tbody');
     this.rows = new Rows(body, (/** @type {Member} */ { id }) => this.row(id, choose));
@@ -51,7 +61,11 @@ export class Members {
       this.panel, this.note);
   }
 
-  /** @param {string} id @param {(id: string | null) => void} choose */
+  /**
+   * Creates the table row of a member, and the function that updates it.
+   * @param {string} id
+   * @param {(id: string | null) => void} choose
+   */
   row(id, choose) {
     const button = html('button', { class: 'name', onclick: () => choose(this.chosen === id ? null : id) });
     const role = html('td', { 'data-name': 'Role' });
@@ -76,7 +90,7 @@ export class Members {
     this.drawPanel(mayChange);
   }
 
-  /** @param {boolean} mayChange */
+  /** Draws the details and the actions of the selected member. @param {boolean} mayChange */
   drawPanel(mayChange) {
     const member = this.cluster.members.find(({ id }) => id && id === this.chosen);
     this.panel.hidden = !member;

@@ -1,27 +1,37 @@
-// What a member's /metrics say beyond its status. Tenure and etcd have the same names for these.
+// Parses the metrics that the console shows from a member's `/metrics`. Those without the prefix
+// `tenure_` have the same names in Tenure and etcd.
 
 /**
- * @typedef {object} Sample
- * @property {number} at When it was taken, in milliseconds.
- * @property {Map<number, number>} fsyncs How many writes of the log took at most so long, in seconds.
+ * @typedef {object} Sample The metrics of a member at one time.
+ * @property {number} at The time of the sample, in milliseconds.
+ * @property {Map<number, number>} fsyncs The cumulative histogram of WAL fsync latency: the count
+ *   for each upper bound in seconds.
  * @property {number} watches
- * @property {number} processor Seconds.
- * @property {number} memory Bytes.
- * @property {number | null} backupAge Of the newest moment that the continuous backup can restore, in seconds. None without one.
- * @property {number | null} uploadAge The age of the newest moment that was uploaded, in seconds.
- * @property {string[]} backupProblems The kinds of problem that the member has with the backup.
- * @property {Record<string, number>} tree The gauges of the znodes, without their prefix.
+ * @property {number} processor The total CPU time of the process, in seconds.
+ * @property {number} memory The resident memory, in bytes.
+ * @property {number | null} backupAge The age in seconds of the newest point that the continuous
+ *   backup can restore; null without a backup.
+ * @property {number | null} uploadAge The age in seconds of the newest point that was uploaded.
+ * @property {string[]} backupProblems The kinds of backup problem that the member reports.
+ * @property {Record<string, number>} tree The `tenure_zookeeper_*` gauges, by name without that
+ *   prefix.
  *
- * @typedef {object} Load What was seen between two samples.
- * @property {number | null} fsyncMs 99 of 100 writes of the log were not slower. None without writes.
+ * @typedef {object} Load A member's load between two samples.
+ * @property {number | null} fsyncMs The 99th percentile of WAL fsync latency, as the upper bound of
+ *   its histogram bucket; null if there was no fsync.
  * @property {number} watches
- * @property {number} processor Its share of one processor.
+ * @property {number} processor The CPU usage, where 1 is one full core.
  * @property {number} memory
  */
 
 const LINE = /^(etcd_disk_wal_fsync_duration_seconds_bucket|grpc_server_started_total|grpc_server_handled_total|etcd_debugging_mvcc_watcher_total|process_cpu_seconds_total|process_resident_memory_bytes|tenure_backup_(?:age_seconds|uploaded_age_seconds|problem))(?:\{(.*)\})? (\S+)$/;
 
-/** @param {string} text @param {number} at @returns {Sample} */
+/**
+ * Parses a sample from the Prometheus text format.
+ * @param {string} text
+ * @param {number} at
+ * @returns {Sample}
+ */
 export function parse(text, at) {
   /** @type {Sample} */
   const sample = { at, fsyncs: new Map(), watches: 0, processor: 0, memory: 0, backupAge: null, uploadAge: null, backupProblems: [], tree: {} };
@@ -41,16 +51,21 @@ export function parse(text, at) {
     else if (name === 'tenure_backup_problem') sample.backupProblems.push(...(value ? [labels.split('"')[1]] : []));
     else if (name === 'etcd_debugging_mvcc_watcher_total') watchers = value;
     else if (name.startsWith('etcd_disk')) sample.fsyncs.set(Number(/le="([^"]+)"/.exec(labels)?.[1].replace('+Inf', 'Infinity')), value);
-    // Streams that have begun and not ended.
+    // The fallback if there is no watcher gauge: open Watch streams, as started minus handled.
     else if (labels.includes('grpc_method="Watch"') && labels.includes('etcdserverpb')) sample.watches += name.includes('started') ? value : -value;
   }
   if (watchers !== null) sample.watches = watchers;
   return sample;
 }
 
-/** @param {Sample | null} before @param {Sample} now @returns {Load} */
+/**
+ * Computes a member's load from two consecutive samples.
+ * @param {Sample | null} before
+ * @param {Sample} now
+ * @returns {Load}
+ */
 export function load(before, now) {
-  // A member that was started again counts from 0.
+  // A restart resets the counters, which makes the earlier sample useless.
   const since = before && before.processor <= now.processor ? before : null;
   const written = [...now.fsyncs].map(([bound, value]) => /** @type {[number, number]} */ ([bound, value - (since?.fsyncs.get(bound) ?? 0)]));
   const all = Math.max(0, ...written.map(([, value]) => value));

@@ -1,5 +1,5 @@
-// How the cluster is, at one look: a sentence, the members on the laboratory's ring, how much is
-// written, and what has happened.
+// The overview of the cluster: a status headline, warnings, the members on the laboratory's ring,
+// the write rate, and recent events.
 
 import { canvas, html, set } from '../dom.js';
 import { Ring } from '../ring.js';
@@ -12,12 +12,15 @@ import { Rows } from './rows.js';
  * @typedef {import('./cluster.js').Member} Member
  */
 
-/** Longer names do not fit into a circle. */
+/** The maximum length of a name in a member's circle. A longer name is cut at the front. */
 const LETTERS = 7;
-/** How many of the last moments are shown. */
+/** The number of recent events that are shown. */
 const SHOWN = 4;
 
-/** The members as a run of the laboratory that has only one moment. */
+/**
+ * An adapter that presents the live cluster to the laboratory's `Ring`, as a player whose run has a
+ * single moment.
+ */
 class Living {
   /** @param {Cluster} cluster @param {(id: string) => void} choose */
   constructor(cluster, choose) {
@@ -39,7 +42,11 @@ class Living {
   }
 }
 
-/** What a member does, in a word. @param {Cluster} cluster @param {Member} member */
+/**
+ * Returns a short label for a member's role or reachability.
+ * @param {Cluster} cluster
+ * @param {Member} member
+ */
 export function roleOf(cluster, member) {
   if (member.isUp === null) return '…';
   if (!member.isUp) return member.places.length ? 'unreachable' : 'not started';
@@ -49,7 +56,11 @@ export function roleOf(cluster, member) {
   return member.leader === '0' ? 'no leader' : 'follower';
 }
 
-/** @param {Cluster} cluster @param {Member} member */
+/**
+ * Converts a member to the state that `Ring` draws.
+ * @param {Cluster} cluster
+ * @param {Member} member
+ */
 function stateOf(cluster, member) {
   const does = roleOf(cluster, member);
   const name = member.name.length > LETTERS ? `…${member.name.slice(1 - LETTERS)}` : member.name;
@@ -59,20 +70,26 @@ function stateOf(cluster, member) {
 /** @param {number} up @param {number} all */
 const answering = (up, all) => `${up} of ${of(all, 'member')} ${up === 1 ? 'answers' : 'answer'}`;
 
-/** The cluster in a sentence. @param {Cluster} cluster */
+/**
+ * Returns the headline: the name of the leader, or the reason why there is none.
+ * @param {Cluster} cluster
+ */
 export function sentence(cluster) {
   const { leader, members, voters } = cluster;
   if (leader) return `${leader.name} leads term ${leader.term}`;
   if (!members.length || members.some((member) => member.isUp === null)) return 'Looking at the members…';
   const up = voters.filter((member) => member.isUp).length;
   if (!up) return 'No member answers';
-  // Members tell unknown peers nothing else.
+  // A reachable member has no term if it rejects the status request, as it does for an
+  // unauthenticated client.
   if (members.every((member) => !member.term)) return 'The members answer, but not to you';
   const majority = Math.floor(voters.length / 2) + 1;
   return up < majority ? `No leader: ${answering(up, voters.length)}, and it takes ${majority}` : 'No leader yet: the members elect one';
 }
 
-/** An idle cluster uploads once a minute. */
+/**
+ * The backup age above which a warning is shown. By default, an idle cluster uploads once a minute.
+ */
 const STALE_BACKUP_SECONDS = 300;
 
 /** The warning for each kind of `tenure_backup_problem`. @type {Record<string, string>} */
@@ -83,7 +100,12 @@ const BACKUP_PROBLEMS = {
   replay: 'reports that the last “tenure backup verify” has failed.',
 };
 
-/** An age of the continuous backup in seconds; none without one. @param {Cluster} cluster @param {'backupAge' | 'uploadAge'} kind */
+/**
+ * Returns the lowest backup age of this kind that a reachable member reports, in seconds, or null
+ * if no member reports one.
+ * @param {Cluster} cluster
+ * @param {'backupAge' | 'uploadAge'} kind
+ */
 function backupAge(cluster, kind = 'backupAge') {
   const ages = cluster.members.flatMap((member) => (member.isUp ? (cluster.samples.get(member.places[0])?.[kind] ?? []) : []));
   return ages.length ? Math.min(...ages) : null;
@@ -92,7 +114,10 @@ function backupAge(cluster, kind = 'backupAge') {
 /** @param {number} seconds */
 const ago = (seconds) => (seconds < 120 ? `${seconds} s ago` : `${count(Math.round(seconds / 60))} min ago`);
 
-/** What should be known, if anything. @param {Cluster} cluster */
+/**
+ * Returns the warnings to show: the members' alarms and errors, and backup problems.
+ * @param {Cluster} cluster
+ */
 function warnings(cluster) {
   const errors = new Set(cluster.members.filter((member) => member.isUp).flatMap((member) => member.errors).filter((error) => !/no leader/.test(error)));
   const age = backupAge(cluster) ?? 0;
@@ -155,7 +180,7 @@ export class Overview {
     if (this.ring?.player.run.machines !== cluster.members.length) {
       const living = new Living(cluster, this.choose);
       this.ring = new Ring(/** @type {any} */ (living));
-      // Links are only drawn: nobody here knows how they are.
+      // The console does not know the state of the links, so they are only decoration.
       this.ring.element.querySelector('.links')?.setAttribute('aria-hidden', 'true');
       for (const { element } of this.ring.links) element.removeAttribute('tabindex');
       this.place.replaceChildren(this.ring.element);
@@ -165,7 +190,12 @@ export class Overview {
     this.ring.draw();
   }
 
-  /** @param {CanvasRenderingContext2D} context @param {number} width @param {number} height */
+  /**
+   * Draws the chart of the write rate.
+   * @param {CanvasRenderingContext2D} context
+   * @param {number} width
+   * @param {number} height
+   */
   plot(context, width, height) {
     const { points, leader } = this.cluster;
     const rates = points.slice(1).map(({ at, revision }, index) => ({ at, rate: ((revision - points[index].revision) * 1000) / (at - points[index].at) }));

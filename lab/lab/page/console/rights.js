@@ -1,29 +1,35 @@
-// What the user may see and change. Members decide that; the page only leaves out what would be
-// refused.
+// The user's permissions. The members enforce them; the page uses them only to hide data and
+// actions for which a request would be rejected.
 
 import { Refusal, call } from './api.js';
 import { fromBase64 } from './bytes.js';
 
 /**
- * @typedef {object} Span A range of keys: from a key on, and before another one, if there is an end.
- * @property {string} from
- * @property {string | null} to
+ * @typedef {object} Span A half-open range of keys.
+ * @property {string} from The first key of the range.
+ * @property {string | null} to The exclusive end, or null if the range is unbounded.
  *
  * @typedef {object} Rights
  * @property {string | null} user
- * @property {boolean} isRoot Whether members, leaders and everything else may be changed.
+ * @property {boolean} isRoot Whether the user may change everything, including the membership and
+ *   the leader.
  * @property {Span[]} read
  * @property {Span[]} write
- * @property {string} why What to tell about it.
+ * @property {string} why A message that explains the restrictions; empty if there are none.
  */
 
 /** @type {Span} */
 const ALL = { from: '\0', to: null };
 
-/** @param {Span[]} spans @param {string} key */
+/** Returns whether one of the ranges contains `key`. @param {Span[]} spans @param {string} key */
 export const has = (spans, key) => spans.some(({ from, to }) => from <= key && (to === null || key < to));
 
-/** The parts of some ranges that are in another one. @param {Span[]} spans @param {Span} other @returns {Span[]} */
+/**
+ * Returns the non-empty intersections of `spans` with the range `other`.
+ * @param {Span[]} spans
+ * @param {Span} other
+ * @returns {Span[]}
+ */
 export function within(spans, other) {
   const cut = spans.map(({ from, to }) => ({
     from: from > other.from ? from : other.from,
@@ -32,13 +38,18 @@ export function within(spans, other) {
   return cut.filter(({ from, to }) => to === null || from < to);
 }
 
-/** As a request has it. @param {Span} span */
+/** Converts a range to the fields `key` and `range_end` of a request. @param {Span} span */
 export function asked({ from, to }) {
   if (to === `${from}\0`) return { key: btoa(from) };
   return { key: btoa(from || '\0'), range_end: btoa(to ?? '\0') };
 }
 
-/** @param {string} at @param {string | null} user @returns {Promise<Rights>} */
+/**
+ * Fetches the permissions of `user` from the endpoint `at`.
+ * @param {string} at
+ * @param {string | null} user
+ * @returns {Promise<Rights>}
+ */
 export async function rightsOf(at, user) {
   const all = { user, isRoot: true, read: [ALL], write: [ALL], why: '' };
   const none = { user, isRoot: false, read: [], write: [] };
@@ -58,13 +69,17 @@ export async function rightsOf(at, user) {
   }
 }
 
-/** @param {{key?: string, range_end?: string}} grant @returns {Span} */
+/**
+ * Converts the `key` and `range_end` of a permission to a range.
+ * @param {{key?: string, range_end?: string}} grant
+ * @returns {Span}
+ */
 function spanOf(grant) {
   const [from, end] = [fromBase64(grant.key), fromBase64(grant.range_end)];
   return { from, to: end === '' ? `${from}\0` : end === '\0' ? null : end };
 }
 
-/** The same keys, in ranges that do not overlap. @param {Span[]} spans */
+/** Sorts ranges, and merges those that overlap or touch. @param {Span[]} spans */
 function joined(spans) {
   /** @type {Span[]} */
   const all = [];

@@ -1,5 +1,5 @@
-// Lists whose elements stay while their contents change, so that the focus and the pointer stay
-// where they are.
+// Keyed lists that update their elements in place, so that a redraw does not disturb the keyboard
+// focus or the element under the pointer.
 
 /**
  * @template T
@@ -16,7 +16,10 @@ export class Rows {
     this.known = new Map();
   }
 
-  /** @param {[string, T][]} items Each with the key by which it is known again. */
+  /**
+   * Updates the list to show `items`, in this order.
+   * @param {[string, T][]} items Each item with a key that identifies it across redraws.
+   */
   draw(items) {
     const before = this.known;
     this.known = new Map(items.map(([key, item]) => [key, before.get(key) ?? this.make(item)]));

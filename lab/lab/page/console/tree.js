@@ -1,6 +1,6 @@
-// Keys as directories. Of a directory with a million keys only its beginning is fetched: each
-// response either lists a whole directory below, or is followed by a question that begins behind
-// it.
+// Lists and searches keys as a tree of directories. A listing does not fetch all keys of a large
+// subdirectory: if a page of results ends inside one, the next request starts after that
+// subdirectory.
 
 import { call } from './api.js';
 import { endOf, fromBase64 } from './bytes.js';
@@ -9,39 +9,50 @@ import { asked, within } from './rights.js';
 /**
  * @typedef {import('./cluster.js').Cluster} Cluster
  *
- * @typedef {object} Entry
- * @property {string} path The key, or how all keys in the folder begin.
- * @property {string} name The path without that of the folder above.
+ * @typedef {object} Entry A key or a subdirectory in a listing.
+ * @property {string} path The key, or the common prefix of the subdirectory's keys.
+ * @property {string} name The path relative to the parent directory.
  * @property {boolean} isFolder
- * @property {number} keys How many keys of the folder were seen.
- * @property {boolean} isWhole Whether these are all.
+ * @property {number} keys The number of keys in the subdirectory that were fetched.
+ * @property {boolean} isWhole Whether `keys` counts all keys in the subdirectory.
  *
- * @typedef {{entries: Entry[], next: string | null}} Listing `next` is where the rest begins, if there is more.
+ * @typedef {{entries: Entry[], next: string | null}} Listing The entries of a directory. `next` is
+ *   the key at which the listing continues, or null if it is complete.
  */
 
 const PAGE = 1000;
-/** How many entries are shown at a time. */
+/** The number of entries by which a listing is loaded and extended. */
 export const SHOWN = 200;
-/** How many keys a search looks at. */
+/** The number of scanned keys after which a search stops. */
 const SEARCHED = 20_000;
 const FOUND = 100;
 
-/** @param {Cluster} cluster @param {import('./rights.js').Span} span @param {number} limit */
+/**
+ * Fetches up to `limit` keys of a range, without their values.
+ * @param {Cluster} cluster
+ * @param {import('./rights.js').Span} span
+ * @param {number} limit
+ */
 async function keysIn(cluster, span, limit) {
   const { kvs = [], more = false } = await call(cluster.at, '/v3/kv/range', { ...asked(span), limit, keys_only: true });
   return { keys: /** @type {string[]} */ (kvs.map((/** @type {any} */ kv) => fromBase64(kv.key))), more };
 }
 
-/** The entry below a folder that a key belongs to. @param {string} folder @param {string} key @returns {Entry} */
+/**
+ * Returns the entry of a directory that is `key`, or that contains it.
+ * @param {string} folder
+ * @param {string} key
+ * @returns {Entry}
+ */
 function entryOf(folder, key) {
-  // A slash at the beginning is part of the first name.
+  // A leading slash is part of the name, so that no directory has an empty name.
   const slash = key.indexOf('/', folder.length + 1);
   const path = slash < 0 ? key : key.slice(0, slash + 1);
   return { path, name: path.slice(folder.length), isFolder: slash >= 0, keys: 1, isWhole: true };
 }
 
 /**
- * What is directly in a folder, and may be seen.
+ * Lists up to `wanted` direct children of a directory, among the keys that the user may read.
  * @param {Cluster} cluster
  * @param {string} folder
  * @param {number} wanted
@@ -72,10 +83,10 @@ export async function list(cluster, folder, wanted = SHOWN) {
 }
 
 /**
- * Keys that contain a text: first those that begin with it.
+ * Searches for keys that contain `text`. Keys that begin with it come first.
  * @param {Cluster} cluster
  * @param {string} text
- * @param {() => boolean} isWanted Whether somebody still waits for the answer.
+ * @param {() => boolean} isWanted Returns whether the result is still needed.
  * @returns {Promise<{keys: string[], isWhole: boolean}>}
  */
 export async function search(cluster, text, isWanted) {

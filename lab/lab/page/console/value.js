@@ -1,4 +1,5 @@
-// The chosen key: its value, what it was before, and what has changed.
+// The view of the selected key: its value, its history, and the differences between revisions. Also
+// the dialogs that create, edit and delete a key.
 
 import { html, set } from '../dom.js';
 import { call } from './api.js';
@@ -13,9 +14,12 @@ import { has } from './rights.js';
  * @typedef {import('./history.js').Version} Version
  */
 
-/** How a revision is shown: by itself, against the one before it, or against what holds now. */
+/**
+ * The labels of the views of a revision: its value, its difference from the previous revision, and
+ * its difference from the current value.
+ */
 const VIEWS = /** @type {const} */ ({ value: 'Value', before: 'What it changed', now: 'Changes since' });
-/** Longer values are cut. */
+/** The maximum number of characters of a value that are shown. */
 const LETTERS = 200_000;
 
 /** @param {string} text */
@@ -27,11 +31,11 @@ export class Value {
     this.cluster = cluster;
     /** @type {History | null} */
     this.history = null;
-    /** The chosen revision; the newest one if null. @type {number | null} */
+    /** The selected revision, or null for the newest. @type {number | null} */
     this.revision = null;
     /** @type {keyof typeof VIEWS} */
     this.view = 'value';
-    /** What is shown: it is only made again when that changes. */
+    /** Fingerprints of the displayed value and revision list. Each is rebuilt only on a change. */
     this.drawn = { content: '', list: '' };
     this.title = html('h3', { class: 'key' });
     this.edit = html('button', { onclick: () => this.askToPut() }, 'Edit…');
@@ -45,14 +49,17 @@ export class Value {
     this.element = html('section', { class: 'box value-box', 'aria-label': 'The chosen key' }, this.hint, this.body);
   }
 
-  /** @param {string} key */
+  /** Selects `key`, and loads its history. @param {string} key */
   async show(key) {
     this.history = new History(this.cluster, key);
     [this.revision, this.view] = [null, 'value'];
     await this.load((history) => history.refresh());
   }
 
-  /** Fetches, and draws if the key is still the chosen one. @param {(history: History) => Promise<void>} fetch */
+  /**
+   * Runs `fetch` on the current history, and redraws if the same key is still selected.
+   * @param {(history: History) => Promise<void>} fetch
+   */
   async load(fetch) {
     const { history } = this;
     if (!history) return;
@@ -64,11 +71,14 @@ export class Value {
     if (history === this.history) this.draw();
   }
 
-  /** @param {import('./live.js').Change[] | null} changes */
+  /**
+   * Handles watch events: reloads the selected key if it may have changed.
+   * @param {import('./live.js').Change[] | null} changes
+   */
   hear(changes) {
     const change = changes?.findLast(({ key }) => key === this.history?.key);
     if (changes && !change) return;
-    // A key that changes all the time is fetched one time after the other.
+    // Keep one fetch in flight. Changes that arrive meanwhile cause only one more fetch.
     this.isStale = true;
     if (this.isLoading) return;
     this.isLoading = true;
@@ -81,7 +91,7 @@ export class Value {
     this.load(again).finally(() => (this.isLoading = false));
   }
 
-  /** @param {keyof typeof VIEWS} view */
+  /** Switches to another view of the selected revision. @param {keyof typeof VIEWS} view */
   look(view) {
     this.view = view;
     this.draw();
@@ -103,14 +113,21 @@ export class Value {
     this.drawList(versions, at);
   }
 
-  /** @param {Version} version */
+  /**
+   * Formats the metadata of a version: its revision, number of puts, size and lease.
+   * @param {Version} version
+   */
   describe({ revision, number, value, lease, created }) {
     if (!number) return revision ? `Deleted at revision ${revision}` : 'Deleted';
     const put = number === 1 ? 'created' : `put for the ${ordinal(number)} time since revision ${created}`;
     return [`Revision ${revision}`, put, size(value.length), lease !== '0' && `ends with the lease ${hex(lease)}`].filter(Boolean).join(' · ');
   }
 
-  /** @param {Version[]} versions @param {number} at */
+  /**
+   * Draws the value or the difference for `versions[at]`, depending on the view.
+   * @param {Version[]} versions
+   * @param {number} at
+   */
   drawContent(versions, at) {
     const version = versions[at];
     const others = { value: undefined, before: versions[at + 1], now: at > 0 ? versions[0] : undefined };
@@ -129,7 +146,11 @@ export class Value {
     this.content.replaceChildren(...parts.map(({ kind, text: part }) => html(tags[/** @type {keyof typeof tags} */ (kind)], {}, part)));
   }
 
-  /** @param {Version[]} versions @param {number} at */
+  /**
+   * Draws the list of revisions, in which `versions[at]` is selected.
+   * @param {Version[]} versions
+   * @param {number} at
+   */
   drawList(versions, at) {
     const key = `${versions.map(({ revision }) => revision)} ${at} ${this.history?.beginning}`;
     if (key === this.drawn.list) return;
@@ -180,7 +201,12 @@ export class Value {
   }
 }
 
-/** @param {Cluster} cluster @param {string} begin How the name begins. @param {(key: string) => void} show */
+/**
+ * Opens the dialog that creates a key.
+ * @param {Cluster} cluster
+ * @param {string} begin The initial text of the key field.
+ * @param {(key: string) => void} show
+ */
 export function askToCreate(cluster, begin, show) {
   ask({
     title: 'Put a new key?',
@@ -199,16 +225,36 @@ export function askToCreate(cluster, begin, show) {
   });
 }
 
-/** What was typed. Forms end their lines with two letters; values keep the ends that they had. @param {FormData} form @param {string} before */
+/**
+ * Returns the form's value as a byte string. CRLF line endings are converted to LF, unless the
+ * previous value `before` contained CRLF.
+ * @param {FormData} form
+ * @param {string} before
+ */
 function typed(form, before) {
   const text = String(form.get('value'));
   return bytesOf(before.includes('\r\n') ? text : text.replaceAll('\r\n', '\n'));
 }
 
-/** @param {Cluster} cluster @param {string} key @param {number} revision @param {string} value @param {boolean} keepsLease */
+/**
+ * Puts a key if its modification revision is still `revision`; 0 requires that the key does not
+ * exist.
+ * @param {Cluster} cluster
+ * @param {string} key
+ * @param {number} revision
+ * @param {string} value
+ * @param {boolean} keepsLease
+ */
 const put = (cluster, key, revision, value, keepsLease) => change(cluster, toBase64(key), revision, { request_put: { key: toBase64(key), value: toBase64(value), ignore_lease: keepsLease } });
 
-/** Does something to a key if it is as it was seen. Returns the revision. @param {Cluster} cluster @param {string} key @param {number} revision @param {object} request */
+/**
+ * Executes `request` in a transaction if the key's modification revision is still `revision`.
+ * Returns the new revision, and throws if the comparison fails.
+ * @param {Cluster} cluster
+ * @param {string} key
+ * @param {number} revision
+ * @param {object} request
+ */
 async function change(cluster, key, revision, request) {
   const { succeeded, header } = await call(cluster.at, '/v3/kv/txn', { compare: [{ key, target: 'MOD', result: 'EQUAL', mod_revision: revision }], success: [request] });
   if (!succeeded) throw new Error(revision ? 'somebody else has changed the key. Look at it again.' : 'there is such a key already.');

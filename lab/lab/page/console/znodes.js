@@ -1,5 +1,5 @@
-// The znodes of ZooKeeper's clients: one at a time, with its data, its Stat and its children. Only
-// for reading.
+// A read-only browser for ZooKeeper znodes. It shows one znode at a time, with its data, its Stat
+// and its children.
 
 import { html, set } from '../dom.js';
 import { znode } from './api.js';
@@ -25,14 +25,18 @@ export class Znodes {
     if (!this.path) this.content.replaceChildren(this.link((this.path = '/'), 'Browse'));
   }
 
-  /** @param {string} path @param {string} name */
+  /**
+   * Creates a button that navigates to the znode at `path`.
+   * @param {string} path
+   * @param {string} name
+   */
   link(path, name) {
     const button = html('button', { type: 'button' }, name);
     button.addEventListener('click', () => this.show(path).catch((error) => this.content.replaceChildren(html('p', { role: 'alert' }, error.message), this.link('/', '/'))));
     return button;
   }
 
-  /** @param {string} path */
+  /** Fetches and displays the znode at `path`. @param {string} path */
   async show(path) {
     this.path = path;
     const found = await znode(path);
