@@ -1,4 +1,4 @@
-// What the tests of both pages need: the binary, a browser, and how to wait for either.
+// Helpers for the tests of both pages: they start the binary and a browser, and wait for them.
 
 import assert from 'node:assert/strict';
 import { execFileSync, spawn } from 'node:child_process';
@@ -11,7 +11,10 @@ const FLAGS = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-b
 
 export const launch = () => chromium.launch({ executablePath: CHROMIUM, args: FLAGS });
 
-/** Starts a command of the binary, and waits until it has printed something. Returns the process and all it has printed by then. */
+/**
+ * Starts the binary with `args`, and waits until its output matches `expected`. Returns the process
+ * and its output so far.
+ */
 export async function start(args, expected, binary = BINARY, variables = {}) {
   const server = spawn(binary, args, { env: { ...process.env, ...variables }, stdio: ['ignore', 'pipe', 'inherit'] });
   const printed = await new Promise((found, failed) => {
@@ -26,30 +29,31 @@ export async function start(args, expected, binary = BINARY, variables = {}) {
   return { server, printed };
 }
 
-/** Opens a page, and fails the test if the page has an error. */
+/** Opens a page, and fails the test `t` at its end if the page has thrown or logged an error. */
 export async function open(browser, t, url, options = {}) {
   const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, reducedMotion: 'reduce', ...options });
   const errors = [];
   page.on('pageerror', (error) => errors.push(error.stack));
-  // The console can only find out by asking whether its user may list leases, or see their keys.
+  // These 403 responses are expected: the console can learn only by trying whether its user may
+  // list leases or read their keys.
   const isExpected = (message) => /\/lease\/(leases|timetolive)/.test(message.location().url) && message.text().includes('403');
   page.on('console', (message) => message.type() === 'error' && !isExpected(message) && errors.push(message.text()));
   t.after(async () => {
     await page.close();
-    // The browser also notes each response that says no, or ends too early, as those of a dead
-    // member do.
+    // The browser also logs each 502, 503 or 504 response and each truncated one. These are
+    // expected when a member is down.
     assert.deepEqual(errors.filter((error) => !/^Failed to load resource: .*(\b50[234]\b|INCOMPLETE)/.test(error)), []);
   });
   await page.goto(url);
   return page;
 }
 
-/** Waits until the page has drawn what was done to it. */
+/** Waits two animation frames, so that the page has drawn any pending change. */
 export async function drawn(page) {
   await page.evaluate(() => new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done))));
 }
 
-/** Presses a key, and waits until the page has drawn what it did. */
+/** Presses a key, and waits until the page has drawn the result. */
 export async function press(page, key) {
   await page.keyboard.press(key);
   await drawn(page);

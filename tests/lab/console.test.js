@@ -1,5 +1,5 @@
-// The page of `tenure console` in Chromium, with the cluster of `tenure dev`: what it shows, and
-// what it changes.
+// Tests the page of `tenure console` in Chromium, against a cluster of `tenure dev`: what the page
+// displays, and the changes that it makes.
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
@@ -17,7 +17,10 @@ const CONSOLE = /http:\S+#key=\S+/;
 let cluster, browser, address;
 const scratch = mkdtempSync(join(tmpdir(), 'tenure-console-'));
 const open = (t, url = address, options = {}) => openIn(browser, t, url, options);
-/** Runs a client command, as others do while the page is open. A password takes its time on a machine with much to do. */
+/**
+ * Runs a client command against the cluster, and returns its output. The timeout is long because
+ * password hashing is slow on a busy machine.
+ */
 const tenure = (...args) => execFileSync(BINARY, [...args, '--endpoints', ENDPOINTS.join(), '--command-timeout', '1m'], { encoding: 'utf8' }).trim();
 
 before(async () => {
@@ -36,7 +39,7 @@ after(async () => {
   rmSync(scratch, { recursive: true });
 });
 
-/** The JSON gateway, as any client has it. */
+/** Sends a request directly to the JSON gateway, bypassing the console. */
 async function call(path, body) {
   const answer = await fetch(`http://${ENDPOINTS[0]}/v3/${path}`, { method: 'POST', body: JSON.stringify(body) });
   return answer.json();
@@ -45,13 +48,13 @@ async function call(path, body) {
 const key = (page, name) => page.getByRole('treeitem', { name });
 const button = (page, name) => page.getByRole('button', { name, exact: true });
 
-/** Waits for the sentence at the top, and returns the name in it. */
+/** Waits until the headline names a leader different from `other`, and returns its name. */
 async function leader(page, other = '') {
   const title = page.getByRole('heading', { level: 1 }).filter({ hasText: /^n\d leads term \d+$/, hasNotText: other || 'nobody' });
   return (await title.textContent()).split(' ')[0];
 }
 
-/** Goes on with Tab until something has the focus. */
+/** Presses Tab until `element` has the focus. */
 async function reach(page, element) {
   for (let presses = 0; !(await element.evaluate((it) => it === document.activeElement)); presses++) {
     assert.ok(presses < 80, 'it can be reached');
@@ -196,7 +199,7 @@ test('a user sees what the user may see', async (t) => {
   tenure('auth', 'enable');
   const consoles = [];
   t.after(async () => {
-    // The pages first: they would miss their consoles.
+    // Close the pages first, or they would log errors when their servers stop.
     await Promise.all(browser.contexts().map((context) => context.close()));
     consoles.forEach(({ server }) => server.kill());
     tenure('auth', 'disable', '--user', 'root:pass');
@@ -212,7 +215,7 @@ test('a user sees what the user may see', async (t) => {
   await key(hers, 'colour').click();
   await hers.locator('.value').filter({ hasText: 'blue' }).waitFor();
   await hers.getByText('You see only what the role reader may read').waitFor();
-  // Nor does she see it among the keys of its lease.
+  // The secret key must not leak through the list of its lease's keys either.
   await hers.getByText('You lack the permission to list leases.').first().waitFor();
   assert.equal(await hers.getByText('secret/').count(), 0);
   for (const name of ['Edit…', 'Delete…', 'New key…', 'Add a member…']) assert.equal(await button(hers, name).isVisible(), false, name);

@@ -1,5 +1,5 @@
-// The page of `tenure lab` in Chromium: scenes play, interventions change the future only, links
-// restore a run.
+// Tests the page of `tenure lab` in Chromium: scenes play, interventions change only the future,
+// and links restore a run.
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
@@ -28,7 +28,7 @@ after(async () => {
   rmSync(scratch, { recursive: true });
 });
 
-/** The address of each scene and its title. */
+/** Returns the link and the title of each scene on the start page. */
 async function scenesOf(page) {
   await page.locator('.cards a').first().waitFor();
   const scenes = await page.locator('.cards a').evaluateAll((links) => links.map((link) => [link.getAttribute('href'), link.querySelector('h3').textContent]));
@@ -55,7 +55,7 @@ test('every scene opens, plays and shows what it claims', async (t) => {
     await page.waitForFunction((began) => Number.parseFloat(document.querySelector('.time').textContent) > began + 1, began);
     await press(page, 'End');
     assert.equal(await page.locator('.facts .fails').count(), 0, scene);
-    // Other protocols than Raft have mistakes, which a scene may make.
+    // A scene of a protocol other than Raft may enable a mistake, and then violates a rule.
     if (!(await page.locator('.mistakes input:checked').count())) assert.equal(await page.locator('.verdict').count(), 0, scene);
   }
 });
@@ -205,7 +205,7 @@ test('the prompt takes commands of etcdctl, and answers when the client knows', 
   assert.match(await answers.nth(given - 1).textContent(), /^NAME +STATUS\nn1 +\w+\nn2 +\w+\nn3 +\w+$/);
   await type('dance');
   assert.match(await answers.nth(given - 1).textContent(), /unknown command/);
-  // The lock took three requests, and one undo takes all of them back.
+  // The `lock` command added three interventions, and one undo removes all of them.
   const done = await page.locator('.added li').count();
   await page.getByRole('button', { name: 'Undo the last' }).click();
   await page.locator('.answers kbd').nth(given - 1).waitFor({ state: 'detached' });
@@ -227,7 +227,7 @@ test('two futures stand side by side, and a link restores them', async (t) => {
 });
 
 test('a curve shows which moment decided a failure', async (t) => {
-  // Whether the decision gets lost on its way to n4 is chance, until it is lost.
+  // In this run, the random loss of the coordinator's decision to n4 causes the failure.
   const page = await open(t, `${address}#scene=two-phase&set=impatient:1,loss:10,seed:3&at=100`);
   await page.getByRole('button', { name: 'Which moment decided it?' }).click();
   const found = page.getByRole('button', { name: /^Between \d+ and \d+ ms$/ });
@@ -283,7 +283,7 @@ test('the engine plays all scenes and 200 seeds as the binary does', { skip: NO_
     const native = await (await fetch(`${address}data/run?${field.join('=')}`)).text();
     const question = JSON.stringify(['run', [field]]);
     buffer(question.length).write(question);
-    // The whole recording, with the hash of its trace.
+    // Compare the whole recording, which includes the trace hash.
     assert.ok(buffer(tenure_ask()).toString() === `{"Ok":${native}}`, field.join(' '));
   }
 });

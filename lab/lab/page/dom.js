@@ -1,13 +1,15 @@
-// Elements in one expression, and text that is only touched when it changes.
+// DOM helpers that create an element in one expression, and update it only when a value changes.
 
 const SVG = 'http://www.w3.org/2000/svg';
 
 /**
  * @typedef {Node | string | null | false} Child
- * @typedef {Record<string, any>} Attributes Those that begin with `on` are listeners; others with `false` or `null` are left out.
+ * @typedef {Record<string, any>} Attributes The attributes of an element. A name that begins with
+ *   `on` adds an event listener. Other attributes are omitted if they are `false` or `null`.
  */
 
 /**
+ * Adds attributes, event listeners and children to an element, and returns it.
  * @param {Element} element
  * @param {Attributes} attributes
  * @param {Child[]} children
@@ -23,7 +25,7 @@ function fill(element, attributes, children) {
 }
 
 /**
- * An HTML element.
+ * Creates an HTML element.
  * @param {string} tag
  * @param {Attributes} [attributes]
  * @param {...Child} children
@@ -34,7 +36,7 @@ export function html(tag, attributes = {}, ...children) {
 }
 
 /**
- * An SVG element.
+ * Creates an SVG element.
  * @param {string} tag
  * @param {Attributes} [attributes]
  * @param {...Child} children
@@ -45,7 +47,8 @@ export function svg(tag, attributes = {}, ...children) {
 }
 
 /**
- * Sets attributes that have changed. Attributes of elements that are drawn sixty times a second rarely have.
+ * Sets the attributes whose values differ from the last call. The name `text` sets the text
+ * content. Views call this on every frame, and most values do not change.
  * @param {any} element
  * @param {Record<string, string | number>} attributes
  */
@@ -61,7 +64,8 @@ export function set(element, attributes) {
 }
 
 /**
- * A canvas that fills its box, sharp on every screen. `draw` gets the context and the size in CSS pixels.
+ * Creates a canvas that follows the size of its box and the screen's pixel ratio. `draw` receives
+ * the context, and the size in CSS pixels.
  * @param {string} label
  * @param {(context: CanvasRenderingContext2D, width: number, height: number) => void} draw
  */

@@ -1,17 +1,18 @@
-// The engine in the browser itself, for a directory without a server: `lab/lab/wasm`, on a thread
-// of its own.
+// Runs the laboratory's engine (`lab/lab/wasm`) in a web worker, for an exported site that has no
+// server.
 
-/** What the worker runs. It is passed as text, so it uses nothing else of this file. */
+/** The worker's code. It is passed as source text, so it cannot use anything else in this file. */
 function work() {
   /** @type {Promise<WebAssembly.Module>} */
   let compiled;
   onmessage = async ({ data, ports: [reply] }) => {
     if (!reply) return void (compiled = WebAssembly.compile(Uint8Array.from(atob(data), (letter) => letter.charCodeAt(0))));
     try {
-      // An instance for each question: it never gives memory back, and cannot go on after a panic.
+      // Use a new instance for each query: an instance never releases memory, and is unusable after
+      // a panic.
       const { memory, tenure_buffer, tenure_ask } = /** @type {any} */ ((await WebAssembly.instantiate(await compiled)).exports);
       const buffer = (/** @type {number} */ length) => {
-        // First of all, since the memory may grow.
+        // Resize before reading `memory.buffer`, which is replaced when the memory grows.
         const at = tenure_buffer(length) >>> 0;
         return new Uint8Array(memory.buffer, at, length);
       };
@@ -25,14 +26,18 @@ function work() {
 }
 
 export class Engine {
-  /** @param {string} code The module, in base64. */
+  /** @param {string} code The WebAssembly module, in base64. */
   constructor(code) {
-    // A page that was opened from a disk may start no worker from a file.
+    // A page that was opened from disk cannot start a worker from a file, so use a blob URL.
     this.worker = new Worker(URL.createObjectURL(new Blob([`(${work})()`], { type: 'text/javascript' })));
     this.worker.postMessage(code);
   }
 
-  /** Answers as the server of `tenure lab` does. @param {string} question @param {string} query */
+  /**
+   * Executes a query in the worker, and returns the same response as the server of `tenure lab`.
+   * @param {string} question
+   * @param {string} query
+   */
   async ask(question, query) {
     const { port1, port2 } = new MessageChannel();
     this.worker.postMessage(JSON.stringify([question, [...new URLSearchParams(query)]]), [port2]);

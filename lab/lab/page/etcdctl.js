@@ -1,35 +1,40 @@
-// The commands of etcdctl, for the simulated cluster: each becomes interventions in the notation of
-// links, or a table of what the members know.
+// Interprets etcdctl commands for the simulated cluster. A command becomes either interventions, in
+// the notation that URLs use, or immediate output from the members' states.
 
 import { roleOf } from './ring.js';
 
 /**
  * @typedef {import('./recording.js').Recording} Recording
  *
- * @typedef {object} Meaning
- * @property {string[]} [steps] What is done to the cluster; those after `+60` as many milliseconds later.
- * @property {string} [heard] The words that tell that it was done, if no client is answered.
- * @property {string} [output] What is answered at once.
+ * @typedef {object} Meaning The interpretation of a command.
+ * @property {string[]} [steps] The interventions to add. A prefix such as `+60` delays a step by
+ *   that many milliseconds.
+ * @property {string} [heard] Text in the event that marks completion, for a command that has no
+ *   client response.
+ * @property {string} [output] The output of a command that completes immediately.
  *
- * @typedef {object} Context
+ * @typedef {object} Context The run, the time and the member at which a command is entered.
  * @property {Recording} run
  * @property {number} t
- * @property {number} machine The member that is asked.
+ * @property {number} machine The member that receives the command, counted from 0.
  */
 
-/** What can be typed, with an example. */
+/** Examples of the supported commands, which `help` lists. */
 export const COMMANDS = [
   'put a red', 'get a', 'get a --consistency=s', 'del a', 'compaction 2', 'txn ver("a") = "0" put a red', 'lock jobs', 'lease grant 2', 'lease keep-alive 7', 'lease revoke 7',
   'member list', 'member add n4', 'member add n4 --learner', 'member promote n4', 'member remove n2', 'move-leader n2', 'endpoint status', 'endpoint health',
 ];
 const KEY = /^[a-h]$/;
-/** A response takes about so long, so that the next question of the same client can follow. */
+/**
+ * The delay between consecutive requests of a command, in milliseconds. It allows time for the
+ * previous response to arrive.
+ */
 const SOON = 80;
-/** A lock ends so many seconds after its client was last heard. */
+/** The TTL of a lock's lease, in seconds. */
 const LOCK_S = 5;
 
 /**
- * What a command means at a moment. Throws what is wrong with it.
+ * Interprets a command. Throws an error with a message for the user if the command is invalid.
  * @param {string} command
  * @param {Context} context
  * @returns {Meaning}
@@ -46,23 +51,33 @@ export function meaningOf(command, context) {
   return make(rest, { ...context, machine }, flags, command);
 }
 
-/** @param {string | undefined} name @param {Recording} run */
+/**
+ * Parses a member name such as `n2` into its machine index. Throws if there is no such member.
+ * @param {string | undefined} name
+ * @param {Recording} run
+ */
 function memberOf(name, run) {
   const machine = Number(/^n([1-9])$/.exec(name ?? '')?.[1]) - 1;
   if (!(machine < run.machines)) throw new Error(`members are n1 to n${run.machines}`);
   return machine;
 }
 
-/** @param {string | undefined} key */
+/**
+ * Returns `key` if it is one of the simulated keys, and throws otherwise.
+ * @param {string | undefined} key
+ */
 function keyOf(key) {
   if (!KEY.test(key ?? '')) throw new Error('the keys of this cluster are a to h');
   return key;
 }
 
-/** A client needs a number that no other one has. @param {Recording} run */
+/** Returns an unused client number for a new lease. @param {Recording} run */
 const newClient = (run) => 101 + run.added.filter(({ text }) => text.startsWith('lease ')).length;
 
-/** @type {Record<string, (words: string[], context: Context, flags: string[], command: string) => Meaning>} */
+/**
+ * The interpreter of each command, by the command's name.
+ * @type {Record<string, (words: string[], context: Context, flags: string[], command: string) => Meaning>}
+ */
 const MEANINGS = {
   put([key, value], { machine }) {
     if (value === undefined) throw new Error('put needs a key and a value');
@@ -118,7 +133,10 @@ const MEANINGS = {
   },
 };
 
-/** What the asked member knows. @param {Context} context */
+/**
+ * Returns the output of `member list`, from the configuration of the member that receives it.
+ * @param {Context} context
+ */
 function members({ run, t, machine }) {
   const { members, health } = run.stateAt(machine, t);
   if (health !== 'up') throw new Error(`n${machine + 1} does not answer`);
@@ -126,7 +144,7 @@ function members({ run, t, machine }) {
   return table([['NAME', 'STATUS'], ...names.map((name) => [name, roleOf(run.stateAt(Number(name[1]) - 1, t))])]);
 }
 
-/** @param {string[][]} rows */
+/** Formats rows as text with aligned columns. @param {string[][]} rows */
 function table(rows) {
   const widths = rows[0].map((_, at) => Math.max(...rows.map((row) => (row[at] ?? '').length)));
   return rows.map((row) => row.map((cell, at) => cell.padEnd(widths[at])).join('  ').trimEnd()).join('\n');

@@ -1,15 +1,17 @@
-// Two futures of one past: where they part, and what comes of it.
+// Compares two runs with a common past, to find the point at which they diverge.
 
 /**
  * @typedef {import('./recording.js').Recording} Recording
- * @typedef {{t: number, here: string, there: string}} Parting What the one has next that is worth telling, and the other.
+ * @typedef {{t: number, here: string, there: string}} Parting The time at which two runs diverge,
+ *   and a description of the first differing event in the displayed run (`here`) and in the other
+ *   run (`there`).
  */
 
-/** Something that happens only so many milliseconds earlier or later is no news. */
+/** The time in milliseconds within which events with the same text count as the same event. */
 const SOON = 20;
 
 /**
- * The first message that is not the same in both, and the first events in words; null if there is no difference.
+ * Finds the first message or event that differs between two runs. Returns null if there is none.
  * @param {Recording} run
  * @param {Recording} other
  * @returns {Parting | null}
@@ -24,12 +26,16 @@ export function parting(run, other) {
   return t === Infinity ? null : { t, here: inWords(here) || 'nothing that is worth telling', there: inWords(there) };
 }
 
-/** What the one tells first that the other does not tell at about the same time. @param {Recording} run @param {Recording} other */
+/**
+ * Returns the first event of `run` that does not occur in `other` at about the same time.
+ * @param {Recording} run
+ * @param {Recording} other
+ */
 function firstNews(run, other) {
   /** @type {Map<string, number[]>} */
   const told = new Map();
   for (const { t, text } of other.moments) told.set(text, [...(told.get(text) ?? []), t]);
-  // What was done is no consequence of it.
+  // Skip events at the time of an intervention: they are the change itself, not its consequence.
   const done = new Set([...run.added, ...other.added].map(({ t }) => t));
   return run.moments.find(({ t, text }) => !done.has(t) && !told.get(text)?.some((time) => Math.abs(time - t) < SOON));
 }

@@ -1,9 +1,9 @@
-// How each kind of message looks on the ring. Entries are squares, as in the logs; votes and
-// questions are round; answers are hollow, with a tick or a cross.
+// The symbol for each kind of message on the ring. Entries are squares, as in the logs, and vote
+// requests are circles. Responses are hollow, and most have a tick or a cross.
 
 import { svg } from './dom.js';
 
-/** @type {Record<string, () => SVGElement[]>} */
+/** The shapes of each kind of request. @type {Record<string, () => SVGElement[]>} */
 const QUESTIONS = {
   AppendEntries: () => [svg('rect', { x: -7, y: -7, width: 14, height: 14, rx: 3, class: 'full' })],
   Heartbeat: () => [svg('circle', { r: 3.2, class: 'full' })],
@@ -20,10 +20,13 @@ const QUESTIONS = {
 /** @param {string} text @param {string} [more] */
 const letter = (text, more = '') => svg('text', { y: 4, class: `sign ${more}` }, text);
 
-/** Those of other protocols than Raft have their first letter. @param {string} kind */
+/**
+ * Returns the shapes for a message of a protocol other than Raft: a circle with its initial.
+ * @param {string} kind
+ */
 const named = (kind) => [svg('circle', { r: 9, class: 'full' }), letter(kind[0], 'on')];
 
-/** The drawing of a kind of message, around the origin. @param {string} kind */
+/** Returns the symbol for a kind of message, centred on the origin. @param {string} kind */
 export function glyph(kind) {
   const [question, answer] = kind.split(' ');
   const about = (QUESTIONS[question] ?? (() => named(question)))();

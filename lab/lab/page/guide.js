@@ -1,5 +1,5 @@
-// A tour, step by step, in place of the scene's own words. It says when a task is done, and can do
-// it for the reader.
+// The box that shows a tour step by step, in place of the scene's captions. It detects when a
+// step's task is done, and can perform the task for the user.
 
 import { link, place } from './address.js';
 import { html, set } from './dom.js';
@@ -8,17 +8,23 @@ import { TOURS } from './tours.js';
 
 /**
  * @typedef {import('./player.js').Player} Player
- * @typedef {(steps: string[], set?: string) => Promise<Player | null>} Change Plays again with more interventions or other settings.
+ * @typedef {(steps: string[], set?: string) => Promise<Player | null>} Change Plays the run again
+ *   with more interventions or other settings.
  */
 
-/** The step that opened what a step is about. @param {import('./tours.js').Tour} tour @param {number} number */
+/**
+ * Returns the number of the last step, up to and including `number`, that opens a new run.
+ * @param {import('./tours.js').Tour} tour
+ * @param {number} number
+ */
 const opening = (tour, number) => tour.steps.slice(0, number).findLastIndex(({ open }) => open) + 1;
 
 /**
- * Where a step of a tour begins: in the run that the steps before it have left, or in a new one.
+ * Returns the link to a step of a tour. The link keeps the current run if the step continues it,
+ * and otherwise opens the step's own run.
  * @param {import('./tours.js').Tour} tour
  * @param {number} number
- * @param {number} [from] The step until now.
+ * @param {number} [from] The number of the current step.
  * @param {number} [t]
  */
 function linkTo(tour, number, from = 0, t = 0) {
@@ -26,10 +32,14 @@ function linkTo(tour, number, from = 0, t = 0) {
   return first === number || first !== opening(tour, from) ? `#${tour.steps[first - 1].open}&tour=${tour.name}&step=${number}` : link({ ...place(), tour: tour.name, step: number }, t);
 }
 
-/** Where a tour begins. @param {import('./tours.js').Tour} tour */
+/** Returns the link to the first step of a tour. @param {import('./tours.js').Tour} tour */
 export const beginning = (tour) => linkTo(tour, 1);
 
-/** Both, the later one if they name the same. @param {string} one @param {string} other Settings, as in links. */
+/**
+ * Merges two lists of settings. If both contain a setting, the value in `other` wins.
+ * @param {string} one
+ * @param {string} other Settings in URL notation, such as `members:5,spread:0`.
+ */
 function merged(one, other) {
   const pairs = [one, other].flatMap((text) => text.split(',')).filter(Boolean).map((word) => /** @type {[string, string]} */ (word.split(':')));
   return [...new Map(pairs)].map((pair) => pair.join(':')).join(',');
@@ -41,19 +51,19 @@ export class Guide {
     this.player = player;
     this.change = change;
     this.element = html('section', { class: 'box words guide', 'aria-label': 'Tour' });
-    /** The tour and the step that are shown. */
+    /** The name of the displayed tour and the number of its step. */
     this.key = '';
     this.isDone = false;
     this.number = 1;
     this.follow();
   }
 
-  /** The title of the tour that the address names, if it names one. */
+  /** The title of the tour in the URL, or undefined if there is none. */
   static get title() {
     return TOURS.find(({ name }) => name === place().tour)?.title;
   }
 
-  /** Shows the step that the address names. */
+  /** Shows the step that the URL specifies. */
   follow() {
     const { tour: name, step = 1 } = place();
     const tour = TOURS.find((tour) => tour.name === name);
@@ -66,7 +76,11 @@ export class Guide {
     this.draw();
   }
 
-  /** @param {import('./tours.js').Tour} tour @param {import('./tours.js').Step} step */
+  /**
+   * Builds the content of the box for a step.
+   * @param {import('./tours.js').Tour} tour
+   * @param {import('./tours.js').Step} step
+   */
   fill(tour, { text, task }) {
     const { steps } = tour;
     const isLast = this.number === steps.length;
@@ -86,7 +100,7 @@ export class Guide {
   draw() {
     const step = this.tour?.steps[this.number - 1];
     if (!step?.done) return;
-    // What was done once stays done: time may go back.
+    // A completed task stays completed, even if the user rewinds.
     this.isDone ||= step.done(new Now(this.player.run, this.player.t));
     set(this.mark, { text: this.isDone ? '✓' : '○', 'aria-label': this.isDone ? 'done:' : 'to do:' });
     set(this.task, { class: this.isDone ? 'task done' : 'task' });
@@ -94,14 +108,14 @@ export class Guide {
     set(this.show, { class: this.isDone ? 'useless' : '' });
   }
 
-  /** To another step. @param {number} way */
+  /** Moves by `way` steps, backwards if it is negative. @param {number} way */
   go(way) {
     const { tour, number } = this;
     if (!tour?.steps[number - 1 + way]) return;
     location.hash = linkTo(tour, number + way, number, this.player.t);
   }
 
-  /** Does the task. */
+  /** Performs the step's task if necessary, and jumps to the time at which it is done. */
   async help() {
     const step = this.tour?.steps[this.number - 1];
     if (!step?.done) return;
@@ -114,7 +128,8 @@ export class Guide {
       player = changed;
       at = firstTime(player.run, player.t, done);
     }
-    // It was done before this moment, or the reader has made it impossible.
+    // If `at` is null, the task was done only at an earlier time, or the user has made it
+    // impossible.
     player.rest(at ?? firstTime(player.run, 0, done) ?? player.t);
   }
 

@@ -1,5 +1,5 @@
-// The space-time diagram: a lane for each member, time from left to right, messages as lines
-// between the lanes. What has not happened yet is faint.
+// The space-time diagram. Each member has a lane, time runs from left to right, and messages are
+// lines between the lanes. The future is drawn faintly.
 
 import { canvas, html } from './dom.js';
 import { Strip } from './strip.js';
@@ -11,30 +11,30 @@ import { colour } from './theme.js';
  */
 
 const NAMES = 34;
-/** Where the present stands, once enough has happened. */
+/** The position of the current time as a fraction of the width, while the diagram scrolls. */
 const PRESENT = 0.62;
-/** How much of its colour has what has not happened yet. */
+/** The opacity of the future. */
 const FAINT = 0.28;
-/** How much time fits, in milliseconds. */
+/** The visible time span at each zoom level, in milliseconds. */
 const SPANS = [60, 120, 240, 500, 1000, 2500, 10_000, 60_000];
 
 export class Lanes {
   /**
    * @param {Player} player
    * @param {string} [title]
-   * @param {number} [parting] When this run and another one begin to differ.
-   * @param {Lanes | null} [first] The diagram above this one, which shows the same time.
+   * @param {number} [parting] The time at which this run diverges from the compared run.
+   * @param {Lanes | null} [first] The diagram above this one, whose time range this one follows.
    */
   constructor(player, title = 'Messages over time', parting = undefined, first = null) {
     this.player = player;
     this.parting = parting;
     this.first = first;
     this.strip = new Strip(player.run);
-    /** The width of the diagram. */
+    /** The width of the diagram without the members' names, in CSS pixels. */
     this.width = 1;
-    /** The height of a lane. */
+    /** The height of a lane, in CSS pixels. */
     this.lane = 1;
-    /** Which of them is shown. */
+    /** The zoom level, as an index into `SPANS`. */
     this.zoom = SPANS.findIndex((span) => span >= Math.min(240, player.run.length));
     const zoom = (/** @type {number} */ way) => () => {
       this.zoom = Math.max(0, Math.min(this.zoom + way, SPANS.length - 1));
@@ -53,7 +53,7 @@ export class Lanes {
     this.canvas.redraw();
   }
 
-  /** Dragging moves time, a click chooses a message. */
+  /** Installs the pointer handlers: dragging moves through time, and a click selects a message. */
   drags() {
     const { element } = this.canvas;
     /** @type {{x: number, t: number, moved: boolean} | null} */
@@ -74,7 +74,11 @@ export class Lanes {
     element.addEventListener('pointercancel', () => (held = null));
   }
 
-  /** @param {number} x @param {number} y */
+  /**
+   * Selects the message nearest to a point, or clears the selection if no message is near.
+   * @param {number} x
+   * @param {number} y
+   */
   pick(x, y) {
     const NEAR = 9;
     let [best, distance] = [/** @type {Flight | null} */ (null), NEAR];
@@ -91,22 +95,22 @@ export class Lanes {
     return this.player.run.flightsBetween(this.from, this.from + this.span);
   }
 
-  /** @param {number} t */
+  /** Returns the x coordinate of a time. @param {number} t */
   x(t) {
     return NAMES + ((t - this.from) / this.span) * this.width;
   }
 
-  /** @param {number} machine */
+  /** Returns the y coordinate of a member's lane. @param {number} machine */
   y(machine) {
     return 20 + this.lane * (machine + 0.5);
   }
 
-  /** How much time is shown. @type {number} */
+  /** The visible time span, in milliseconds. @type {number} */
   get span() {
     return this.first?.span ?? SPANS[this.zoom];
   }
 
-  /** @type {number} */
+  /** The time at the left edge of the diagram, in milliseconds. @type {number} */
   get from() {
     if (this.first) return this.first.from;
     const { t, run } = this.player;
@@ -135,7 +139,12 @@ export class Lanes {
     for (let machine = 0; machine < run.machines; machine++) context.fillText(`n${machine + 1}`, 2, this.y(machine));
   }
 
-  /** @param {CanvasRenderingContext2D} context @param {number} t @param {number} height */
+  /**
+   * Draws the dashed line at the time at which the compared runs diverge.
+   * @param {CanvasRenderingContext2D} context
+   * @param {number} t
+   * @param {number} height
+   */
   paintParting(context, t, height) {
     context.strokeStyle = context.fillStyle = colour('fault');
     context.lineWidth = 1.5;
@@ -150,7 +159,11 @@ export class Lanes {
     context.fillText('here they part', this.x(t) + 5, height - 1);
   }
 
-  /** @param {CanvasRenderingContext2D} context @param {number} height */
+  /**
+   * Draws the grid lines and the labels of the time axis.
+   * @param {CanvasRenderingContext2D} context
+   * @param {number} height
+   */
   paintScale(context, height) {
     const { span } = this;
     const every = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000].find((step) => (step / span) * this.width > 64) ?? 10_000;

@@ -1,4 +1,5 @@
-// The first screen: every scene by chapter, with a thumbnail of its leaders over time.
+// The start page, which lists the tours, and the scenes by chapter. Each scene has a thumbnail of
+// its leaders over time.
 
 import { html, svg } from './dom.js';
 import { beginning } from './guide.js';
@@ -7,19 +8,23 @@ import { termClass } from './theme.js';
 import { TOURS } from './tours.js';
 
 /**
- * @typedef {object} Listed
+ * @typedef {object} Listed A scene's entry in the catalogue.
  * @property {string} name
- * @property {[string, string]} chapter Its title, and what it is about.
+ * @property {[string, string]} chapter The title and the subtitle of the scene's chapter.
  * @property {string} title
  * @property {string} claim
  * @property {string} source
  * @property {string[]} numbers
- * @property {[number, number, number, number][]} reigns Machine, term, from, to.
+ * @property {[number, number, number, number][]} reigns The periods of leadership: machine, term,
+ *   and start and end time in microseconds.
  * @property {number} machines
  * @property {number} length_us
  */
 
-/** @param {Listed} scene */
+/**
+ * Returns the thumbnail of a scene: a lane for each member, with a bar while it is the leader.
+ * @param {Listed} scene
+ */
 function picture({ reigns, machines, length_us: length }) {
   const [WIDTH, LANE] = [300, 13];
   const lanes = Array.from({ length: machines }, (_, machine) => svg('line', { x1: 0, x2: WIDTH, y1: LANE * (machine + 0.5), y2: LANE * (machine + 0.5) }));
@@ -29,10 +34,14 @@ function picture({ reigns, machines, length_us: length }) {
   return svg('svg', { viewBox: `0 0 ${WIDTH} ${LANE * machines}`, preserveAspectRatio: 'none', class: 'picture', 'aria-hidden': 'true', height: LANE * machines }, ...lanes, ...bars);
 }
 
-/** Without case, spaces and punctuation, so that “pre-vote” finds “PreVote”. @param {string} text */
+/**
+ * Normalizes text for searching. Ignores case, spaces and punctuation, so that “pre-vote” finds
+ * “PreVote”.
+ * @param {string} text
+ */
 const searchable = (text) => text.toLowerCase().replace(/[^a-z0-9]/g, '');
 
-/** @param {Listed[]} scenes */
+/** Builds the start page. @param {Listed[]} scenes */
 export function list(scenes) {
   const cards = scenes.map((scene) => ({
     scene,

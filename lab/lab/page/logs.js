@@ -1,4 +1,5 @@
-// Each member's log as a row of entries, coloured by term. All rows show the same indexes.
+// The view of the logs: a row of entries for each member, coloured by term. All rows show the same
+// range of indexes.
 
 import { html, set } from './dom.js';
 import { termAt } from './recording.js';
@@ -6,7 +7,7 @@ import { termClass } from './theme.js';
 
 /** @typedef {import('./player.js').Player} Player */
 
-/** An entry with its content needs so much space, and one with its term alone. */
+/** The width of a cell in CSS pixels: with the entry's content, and with only its term. */
 const [CELL, TIGHT_CELL] = [46, 27];
 const NAMES = 34;
 const MANY_TERMS = 4;
@@ -18,7 +19,7 @@ export class Logs {
     this.grid = html('div', { class: 'logs', role: 'img' });
     this.element = html('section', { class: 'box logs-box' }, html('h2', {}, 'Logs'), this.grid, html('p', { class: 'legend' },
       html('span', { class: 'cell t1 committed' }), 'committed ', html('span', { class: 'cell t1' }), 'on its disk ', html('span', { class: 'cell t1 volatile' }), 'in memory only'));
-    // Some protocols only elect.
+    // Hide the box if no member ever has an entry, as in protocols that only elect a leader.
     this.element.hidden = player.run.tracks.every((track) => track.every(({ state }) => !state.last));
     this.columns = 0;
     /** @type {any[][]} */
@@ -28,7 +29,7 @@ export class Logs {
       const ends = player.run.tracks.map((track) => track.at(-1)?.state);
       const longest = Math.max(...ends.map((state) => state?.last ?? 0));
       const wide = Math.floor(room / CELL);
-      // After many terms the terms say more than the contents.
+      // In a run with many terms, showing more entries matters more than showing their content.
       const isTight = wide < longest && ends.some((state) => (state?.term ?? 0) > MANY_TERMS);
       const columns = Math.max(4, isTight ? Math.min(longest, Math.floor(room / TIGHT_CELL)) : Math.min(wide, 24));
       this.grid.classList.toggle('tight', isTight);
@@ -36,7 +37,7 @@ export class Logs {
     }).observe(this.grid);
   }
 
-  /** @param {number} columns */
+  /** Rebuilds the grid with this number of entries per row. @param {number} columns */
   build(columns) {
     this.columns = columns;
     this.grid.style.gridTemplateColumns = `${NAMES}px repeat(${columns}, minmax(0, 1fr))`;
@@ -67,7 +68,7 @@ export class Logs {
   }
 }
 
-/** @param {string} text */
+/** Returns the first word of an entry's label, shortened to fit a cell. @param {string} text */
 function short(text) {
   const word = text.split(' ')[0];
   return word.length > 7 ? `${word.slice(0, 6)}…` : word;

@@ -1,4 +1,5 @@
-// The laboratory's page: the list of scenes, or one run. Which, the address says.
+// The entry point of the laboratory's page. It shows either the list of scenes or one run,
+// depending on the URL.
 
 import { link, place, query, remember } from './address.js';
 import { Changes } from './changes.js';
@@ -24,16 +25,16 @@ const KEY = 'Choose a member or a link. A grey arc is a timer running down, a do
 let player = null;
 /** @type {Guide | null} */
 let guide = null;
-/** What is played: when the address changes otherwise, this page did it. */
+/** The query of the displayed run, or 'list'. A URL with the same query needs no new run. */
 let shown = '';
 
-/** @param {string} text */
+/** Shows an error message, or hides it if `text` is empty. @param {string} text */
 function say(text) {
   problem.textContent = text;
   problem.hidden = !text;
 }
 
-/** Shows what the address says. */
+/** Updates the page to match the URL. */
 async function follow() {
   const { hash } = location;
   const wanted = place();
@@ -41,7 +42,7 @@ async function follow() {
   const key = isList ? 'list' : query(wanted);
   if (key === shown) {
     if (!player) return;
-    // Without a tour the scene has its own words again.
+    // If a tour has begun or ended, rebuild the view to swap the guide and the scene's captions.
     if (guide === null ? Guide.title : !Guide.title) return open(player.run, wanted);
     guide?.follow();
     if (wanted.at !== null && Math.abs(player.t - wanted.at) > 0.06) player.rest(wanted.at);
@@ -49,7 +50,7 @@ async function follow() {
   }
   try {
     const [data, other] = await Promise.all([isList ? source.scenes() : source.run(wanted), wanted.two && wanted.steps.length ? without(wanted) : null]);
-    // The reader may have gone on meanwhile.
+    // The user may have navigated elsewhere during the fetch.
     if (location.hash !== hash) return;
     shown = key;
     say('');
@@ -67,14 +68,14 @@ async function follow() {
 }
 
 /**
- * Plays again with other interventions or settings, and goes on from the same moment.
+ * Plays the run again with other interventions or settings, and continues at time `t`.
  * @param {string[]} steps
  * @param {number} t
  * @param {string} [set]
- * @returns {Promise<Player | null>} The new player; null if that cannot be played.
+ * @returns {Promise<Player | null>} The new player, or null if the run cannot be played.
  */
 async function again(steps, t, set = place().set) {
-  // The reader has gone on already, and the next run is on its way.
+  // The user has already navigated to another run, which is still loading.
   if (query(place()) !== shown) return null;
   const wanted = { ...place(), steps, set };
   const before = player;
@@ -93,12 +94,15 @@ async function again(steps, t, set = place().set) {
   }
 }
 
-/** The same run without the last intervention. @param {import('./address.js').Place} wanted */
+/**
+ * Fetches the run `wanted` without its last intervention.
+ * @param {import('./address.js').Place} wanted
+ */
 async function without(wanted) {
   return new Recording(await source.run({ ...wanted, steps: wanted.steps.slice(0, -1) }));
 }
 
-/** Shows the run before the last change beside this one, or no longer. */
+/** Toggles the side-by-side comparison with the run before the last change. */
 async function compare() {
   if (!player) return;
   const wanted = { ...place(), two: !player.isCompared };
@@ -108,17 +112,22 @@ async function compare() {
   open(run, { ...wanted, at: t }, player, other);
 }
 
-/** An intervention, written as in links: `crash n1` happens now, and `+20 crash n1` in 20 ms. @param {number} t @param {string} step */
+/**
+ * Prefixes an intervention with its absolute time: `crash n1` happens at `t`, and `+20 crash n1` 20
+ * ms later.
+ * @param {number} t
+ * @param {string} step
+ */
 function timed(t, step) {
   const [, later = '0', what] = /** @type {RegExpMatchArray} */ (step.match(/^(?:\+(\d+) )?(.*)$/));
   return `${Math.round((t + Number(later)) * 1000) / 1000} ${what}`;
 }
 
 /**
- * Shows a run.
+ * Builds the views of a run, and shows them.
  * @param {Recording} run
  * @param {import('./address.js').Place} wanted
- * @param {Player | null} [before] The player until now, if the reader has changed something.
+ * @param {Player | null} [before] The previous player, if the user has changed the run.
  * @param {Recording | null} [other] The same run before the last change.
  */
 function open(run, wanted, before = null, other = before?.run ?? null) {
@@ -157,7 +166,8 @@ function open(run, wanted, before = null, other = before?.run ?? null) {
 }
 
 /**
- * What stands beside the run: its other future, or a scene with the same faults.
+ * Returns the run for the second ring: the run without the last change, or else another scene with
+ * the same faults. Returns null if there is neither.
  * @param {Player} its
  * @param {import('./address.js').Place} wanted
  * @returns {import('./twin.js').Other | null}
@@ -170,7 +180,7 @@ function beside({ run, other, isCompared }, wanted) {
   return { title: ['At the same moment: ', html('a', { href: `#scene=${scene[0]}` }, scene[1])], run: data.then((data) => new Recording(data)) };
 }
 
-/** Copies the address, which holds everything. */
+/** Creates the button that copies the URL, which restores the current view. */
 function copier() {
   const button = html('button', { class: 'copy', onclick: async () => {
     player?.rest();
@@ -181,7 +191,10 @@ function copier() {
   return button;
 }
 
-/** @type {Record<string, (player: Player) => void>} */
+/**
+ * The keyboard shortcuts, by `KeyboardEvent.key`.
+ * @type {Record<string, (player: Player) => void>}
+ */
 const KEYS = {
   ' ': (it) => it.toggle(), ArrowLeft: (it) => it.step(-1), ArrowRight: (it) => it.step(1), Home: (it) => it.rest(0), End: (it) => it.rest(it.run.length),
   n: () => guide?.go(1), b: () => guide?.go(-1), s: () => guide?.help(),

@@ -1,5 +1,5 @@
-// A moment of a run, as the tasks of tours ask about it. Members are named here, as people name
-// them.
+// Queries on a run at one time, from which tours build the conditions of their tasks. Members are
+// identified by name, such as `n1`.
 
 import { lastUntil } from './recording.js';
 
@@ -14,7 +14,7 @@ export class Now {
     this.t = t;
   }
 
-  /** Who leads the latest term; nothing if nobody does. */
+  /** The name of the running leader with the highest term; empty if there is no leader. */
   get leader() {
     const { run, t } = this;
     const leaders = run.tracks.map((_, machine) => ({ machine, state: run.stateAt(machine, t) })).filter(({ state }) => state.role === 'leader' && state.health === 'up');
@@ -22,13 +22,13 @@ export class Now {
     return latest ? `n${latest.machine + 1}` : '';
   }
 
-  /** The members that the leader counts; nothing if nobody leads. */
+  /** The leader's configuration, such as `n1 n2 n3`; empty if there is no leader. */
   get members() {
     const { leader } = this;
     return leader && this.run.stateAt(machineOf(leader), this.t).members;
   }
 
-  /** Whether a rule was broken. */
+  /** Whether a checker has found a rule violation by this time. */
   get hasVerdict() {
     return this.run.verdict !== null && this.run.verdict.t <= this.t;
   }
@@ -38,40 +38,58 @@ export class Now {
     return this.run.stateAt(machineOf(name), this.t).health === 'down';
   }
 
-  /** Whether messages from one to the other get lost. @param {string} from @param {string} to */
+  /**
+   * Returns whether the link is cut in the direction from `from` to `to`.
+   * @param {string} from
+   * @param {string} to
+   */
   isCut(from, to) {
     return this.run.cutsAt(this.t).has(`${machineOf(from)}>${machineOf(to)}`);
   }
 
-  /** Whether something with these words was told. @param {string} words */
+  /**
+   * Returns whether an event whose text contains `words` has occurred by this time.
+   * @param {string} words
+   */
   told(words) {
     const { moments } = this.run;
     return moments.slice(0, lastUntil(moments, this.t) + 1).some(({ text }) => text.includes(words));
   }
 
-  /** Whether the reader has done that. @param {string} verb */
+  /**
+   * Returns whether the user has added an intervention with this verb, at or before this time.
+   * @param {string} verb
+   */
   did(verb) {
     return this.run.added.some(({ t, text }) => t <= this.t && text.split(' ')[0] === verb);
   }
 
-  /** Whether a member was asked for that. @param {string} name @param {string} what */
+  /**
+   * Returns whether a client has sent the member `name` a request that begins with `what`.
+   * @param {string} name
+   * @param {string} what
+   */
   asked(name, what) {
     return this.run.requests.some(({ asked, machine, text }) => asked <= this.t && machine === machineOf(name) && text.startsWith(what));
   }
 
-  /** Whether a client who asked for that has this answer. @param {string} what @param {string} answer */
+  /**
+   * Returns whether a request that begins with `what` has received the response `answer`.
+   * @param {string} what
+   * @param {string} answer
+   */
   answered(what, answer) {
     return this.run.requests.some((request) => request.known <= this.t && request.text.startsWith(what) && request.response === answer);
   }
 
-  /** @param {string} name */
+  /** Returns the value of a setting in this run. @param {string} name */
   setting(name) {
     return this.run.settings.find((setting) => setting.name === name)?.value;
   }
 }
 
 /**
- * The first moment from `t` on at which something is so; null if it never is.
+ * Returns the first time at or after `t` at which `isSo` holds, or null if there is none.
  * @param {Recording} run
  * @param {number} t
  * @param {(now: Now) => boolean} isSo

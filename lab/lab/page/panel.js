@@ -1,7 +1,7 @@
-// What is chosen, and what can be done to it. To intervene is to add a step at this moment and to
-// play the run again.
+// The panel that describes the selected member, link or message, and offers interventions on it. An
+// intervention adds a step at the current time, and plays the run again.
 //
-// It floats above the controls of time: choosing something moves nothing else.
+// The panel floats above the playback controls, so that opening it does not shift the layout.
 
 import { html } from './dom.js';
 import { termOf } from './recording.js';
@@ -16,13 +16,13 @@ import { roleOf } from './ring.js';
 export class Panel {
   /**
    * @param {Player} player
-   * @param {{intervene: Intervene} | null} hands None for a recorded page.
+   * @param {{intervene: Intervene} | null} hands Null if the page has only recordings.
    */
   constructor(player, hands) {
     this.player = player;
     this.hands = hands;
     this.content = html('div', { class: 'content' });
-    /** What is shown: buttons are only made again when it changes. */
+    /** A fingerprint of the panel's content, used to skip needless rebuilds. */
     this.key = '';
     this.element = html('section', { class: 'dock', 'aria-label': 'What is chosen', hidden: true }, this.content,
       html('button', { class: 'close', 'aria-label': 'Close', onclick: () => player.select(null) }, '×'));
@@ -37,13 +37,18 @@ export class Panel {
       : this.flight(selection.flight);
     if (key === this.key) return;
     this.key = key;
-    // The button that was pressed keeps the focus.
+    // Rebuilding replaces the buttons, so restore the focus to the one with the same label.
     const focus = document.activeElement instanceof HTMLElement && this.content.contains(document.activeElement) ? document.activeElement.textContent : null;
     this.content.replaceChildren(...make());
     if (focus) [...this.content.querySelectorAll('button')].find((button) => button.textContent === focus)?.focus();
   }
 
-  /** @param {State} state @param {number} machine @returns {[string, () => Node[]]} */
+  /**
+   * Returns the fingerprint of a member's panel, and a function that builds its content.
+   * @param {State} state
+   * @param {number} machine
+   * @returns {[string, () => Node[]]}
+   */
   member(state, machine) {
     const name = `n${machine + 1}`;
     const { machines } = this.player.run;
@@ -69,7 +74,12 @@ export class Panel {
     return [`${name} ${facts} ${isCut} ${choices.length}`, () => [html('h2', {}, name), html('p', {}, facts.join(' · ')), this.buttons([...choices, ...rare])]];
   }
 
-  /** Any running member can be asked for a change. @param {string} name @returns {[string, string][]} */
+  /**
+   * Returns the label and the intervention of each membership change for the member `name`. The
+   * change is sent to the first running member, since any member accepts one.
+   * @param {string} name
+   * @returns {[string, string][]}
+   */
   membership(name) {
     const { run, t } = this.player;
     const states = run.tracks.map((_, machine) => run.stateAt(machine, t));
@@ -84,7 +94,12 @@ export class Panel {
     return [['Remove it', `remove n${asked.id} ${name}`], ...votes];
   }
 
-  /** @param {number} a @param {number} b @returns {[string, () => Node[]]} */
+  /**
+   * Returns the fingerprint of a link's panel, and a function that builds its content.
+   * @param {number} a
+   * @param {number} b
+   * @returns {[string, () => Node[]]}
+   */
   link(a, b) {
     const cuts = this.player.run.cutsAt(this.player.t);
     const [one, other] = [`n${a + 1}`, `n${b + 1}`];
@@ -100,7 +115,11 @@ export class Panel {
     return [`${one} ${other} ${how}`, () => [html('h2', {}, `${one} – ${other}`), html('p', {}, how), this.buttons(choices)]];
   }
 
-  /** @param {import('./recording.js').Flight} flight @returns {[string, () => Node[]]} */
+  /**
+   * Returns the fingerprint of a message's panel, and a function that builds its content.
+   * @param {import('./recording.js').Flight} flight
+   * @returns {[string, () => Node[]]}
+   */
   flight(flight) {
     const { from, to, left, end, isLost, kind, term, text } = flight;
     const [name, answer] = kind.split(' ');
@@ -111,7 +130,10 @@ export class Panel {
     ]];
   }
 
-  /** @param {[string, string][]} choices */
+  /**
+   * Creates a button for each of the interventions that this scene supports.
+   * @param {[string, string][]} choices
+   */
   buttons(choices) {
     const { hands } = this;
     const known = choices.filter(([, step]) => !this.player.run.unknown.includes(step.split(' ')[0]));

@@ -1,13 +1,13 @@
-// Time: the moment that is shown, and how it moves. The views are told whenever there is something
-// to draw.
+// The playback state of a run: the current time, the speed and the selection. The player calls the
+// views whenever they must be redrawn.
 
 import { parting } from './futures.js';
 import { lastUntil } from './recording.js';
 
-/** Simulated milliseconds in a second of ours. */
+/** The playback speeds, in simulated milliseconds per real second. */
 export const SPEEDS = [5, 10, 20, 40, 100, 250, 1000];
 const USUAL_SPEED = 2;
-/** While nothing but heartbeats happens, time runs so much faster. */
+/** The factor by which playback speeds up while only heartbeats are exchanged. */
 const IDLE_PACE = 5;
 
 /**
@@ -19,16 +19,19 @@ const IDLE_PACE = 5;
 export class Player {
   /**
    * @param {Recording} run
-   * @param {Recording | null} [other] The same run before the last change of the reader, to compare.
+   * @param {Recording | null} [other] The same run before the user's last change, for comparison.
    */
   constructor(run, other = null) {
     this.run = run;
     this.other = other;
-    /** Where the two part. @type {import('./futures.js').Parting | null} */
+    /**
+     * The point at which `run` and `other` diverge.
+     * @type {import('./futures.js').Parting | null}
+     */
     this.parting = other && parting(run, other);
-    /** How many interventions the last change has added: a command may be several. */
+    /** The number of interventions that the last change added. One command may add several. */
     this.changed = Math.max(1, other ? run.added.length - other.added.length : 1);
-    /** Whether the two are shown side by side. */
+    /** Whether `run` and `other` are shown side by side. */
     this.isCompared = false;
     this.t = 0;
     this.isPlaying = false;
@@ -37,16 +40,22 @@ export class Player {
     this.selection = null;
     /** @type {((player: Player) => void)[]} */
     this.views = [];
-    /** Told when the moment was chosen, not merely reached. @type {() => void} */
+    /**
+     * A callback for when playback stops or jumps. It is not called on every frame.
+     * @type {() => void}
+     */
     this.onrest = () => {};
-    /** The share of other futures that fail, by the moment at which they branch off. @type {import('./verdict.js').Point[]} */
+    /**
+     * The fraction of alternative futures that fail, by the time at which they branch off.
+     * @type {import('./verdict.js').Point[]}
+     */
     this.curve = [];
     this.isAsked = false;
     this.last = 0;
     this.pace = 1;
   }
 
-  /** Draws with the next frame. */
+  /** Schedules a redraw of all views for the next frame, and further frames during playback. */
   draw() {
     if (this.isAsked) return;
     this.isAsked = true;
@@ -59,7 +68,10 @@ export class Player {
     });
   }
 
-  /** @param {number} elapsed In our milliseconds. */
+  /**
+   * Advances the simulated time by one frame.
+   * @param {number} elapsed The real time since the last frame, in milliseconds.
+   */
   advance(elapsed) {
     const goal = this.run.isLively(this.t) ? 1 : IDLE_PACE;
     this.pace += (goal - this.pace) * Math.min(1, elapsed / 150);
@@ -67,14 +79,14 @@ export class Player {
     if (this.t >= this.run.length) this.rest(this.run.length);
   }
 
-  /** Stops without a word: another player takes over. */
+  /** Stops playback and detaches the views and `onrest`, because this player is being replaced. */
   retire() {
     this.isPlaying = false;
     this.onrest = () => {};
     this.views = [];
   }
 
-  /** Stops at a moment. @param {number} [t] */
+  /** Pauses playback at time `t`. @param {number} [t] */
   rest(t = this.t) {
     this.isPlaying = false;
     this.t = Math.max(0, Math.min(t, this.run.length));
@@ -82,7 +94,7 @@ export class Player {
     this.draw();
   }
 
-  /** Goes to a moment, and goes on playing if it did. @param {number} t */
+  /** Jumps to time `t` without starting or pausing playback. @param {number} t */
   seek(t) {
     this.t = Math.max(0, Math.min(t, this.run.length));
     this.onrest();
@@ -97,7 +109,7 @@ export class Player {
     this.draw();
   }
 
-  /** To the next moment that is worth telling, or the one before. @param {1 | -1} way */
+  /** Pauses at the next event, or at the previous one if `way` is -1. @param {1 | -1} way */
   step(way) {
     const { moments } = this.run;
     const EPSILON = 1e-6;
@@ -105,7 +117,7 @@ export class Player {
     this.rest(moments[at]?.t ?? (way > 0 ? this.run.length : 0));
   }
 
-  /** @param {1 | -1} way */
+  /** Raises or lowers the playback speed by one level. @param {1 | -1} way */
   change(way) {
     this.speed = Math.max(0, Math.min(this.speed + way, SPEEDS.length - 1));
     this.draw();

@@ -1,5 +1,5 @@
-// A line for etcdctl's commands. Each is an intervention at the shown moment, and its response
-// appears when the client has it.
+// The command line for etcdctl commands. A command becomes interventions at the current time, and
+// its response appears once playback reaches the time at which the client receives it.
 
 import { html, set } from './dom.js';
 import { COMMANDS, meaningOf } from './etcdctl.js';
@@ -7,20 +7,23 @@ import { COMMANDS, meaningOf } from './etcdctl.js';
 /**
  * @typedef {import('./player.js').Player} Player
  *
- * @typedef {object} Line
+ * @typedef {object} Line A command that the user has entered.
  * @property {string} command
- * @property {number} t When it was given.
- * @property {string} [output] What was answered at once.
- * @property {string} [last] The last of its interventions, whose answer counts.
- * @property {number} [at] When that is.
- * @property {string} [heard] The words that tell that it was done.
+ * @property {number} t The simulated time at which the command was entered.
+ * @property {string} [output] The output of a command that completed immediately.
+ * @property {string} [last] The command's last intervention, whose response is displayed.
+ * @property {number} [at] The simulated time of `last`.
+ * @property {string} [heard] Text in the event that marks the command's completion.
  */
 
-/** What was typed. The run is played again with every command, and all of them stay. @type {Line[]} */
+/**
+ * The command history. It is kept outside `Prompt`, because each new run creates a new prompt.
+ * @type {Line[]}
+ */
 let lines = [];
-/** The scene that it was typed to. */
+/** The title of the scene to which `lines` belongs. */
 let scene = '';
-/** Whether the reader is typing, and wants to go on when the run is played again. */
+/** Whether the next redraw focuses the input, so that the user can keep typing after a command. */
 let isTyping = false;
 const MOST_LINES = 50;
 
@@ -30,7 +33,7 @@ export class Prompt {
     this.player = player;
     this.intervene = intervene;
     const { run } = player;
-    // What was undone was never asked.
+    // Drop the commands whose interventions were undone, and all commands if the scene has changed.
     lines = scene === run.title ? lines.filter(({ at, last }) => !last || run.added.some(({ t, text }) => text === last && t === at)) : [];
     scene = run.title;
     this.past = lines.length;
@@ -58,7 +61,10 @@ export class Prompt {
     this.output.scrollTop = this.output.scrollHeight;
   }
 
-  /** What the client of a command knows by now. @param {Line} line */
+  /**
+   * Returns the output of a command at the current time, or undefined if it is still pending.
+   * @param {Line} line
+   */
   answer({ output, last, at, heard }) {
     if (output !== undefined) return output;
     const { run, t } = this.player;
@@ -68,7 +74,7 @@ export class Prompt {
     return request && request.known <= t ? request.response : undefined;
   }
 
-  /** @param {Event} event */
+  /** Executes the command in the input field. @param {Event} event */
   async obey(event) {
     event.preventDefault();
     const command = this.input.value.trim();
@@ -94,7 +100,7 @@ export class Prompt {
     lines = [...lines, line].slice(-MOST_LINES);
     isTyping = true;
     if (steps) {
-      // Either there is a new prompt for the new run, or the page says why it cannot be played.
+      // On success, the new run has its own prompt. On failure, the page shows the error.
       if (await this.intervene(...steps)) return;
       lines.pop();
     } else this.input.value = '';
@@ -102,7 +108,10 @@ export class Prompt {
     this.fill();
   }
 
-  /** The arrows bring back what was typed. @param {KeyboardEvent} event */
+  /**
+   * Handles a key press in the input field: the up and down arrows recall earlier commands.
+   * @param {KeyboardEvent} event
+   */
   recall(event) {
     const way = { ArrowUp: -1, ArrowDown: 1 }[event.key];
     if (event.key === 'Escape') this.input.blur();

@@ -1,28 +1,31 @@
-// A recording, unrolled so that every moment is there at once. Times are in milliseconds here.
+// A recorded run, indexed so that the state at any time can be looked up without a replay. Times
+// are in simulated milliseconds.
 
 /**
- * @typedef {object} State What can be seen of a member. Numbers are 0 where there is none.
+ * @typedef {object} State The displayed state of a member. In numeric fields, 0 stands for none.
  * @property {number} id
- * @property {string} [name] What it is called, if not after its id.
+ * @property {string} [name] The display name, if it is not derived from the id.
  * @property {'down' | 'up' | 'paused'} health
  * @property {'follower' | 'precandidate' | 'candidate' | 'leader'} role
- * @property {string} does The role in the words of another protocol than Raft.
+ * @property {string} does The role's name in a protocol other than Raft; empty for Raft.
  * @property {number} term
  * @property {number} vote
  * @property {number} leader
- * @property {[number, number]} timer When the election timer was set, and when it runs out.
- * @property {number} start The entry before the log.
- * @property {[number, number][]} terms Where each term begins in the log.
- * @property {number} last
- * @property {number} durable
+ * @property {[number, number]} timer The start and the deadline of the election timer.
+ * @property {number} start The index of the last compacted entry, after which the log starts.
+ * @property {[number, number][]} terms The first index and the term of each span of log entries
+ *   with the same term.
+ * @property {number} last The index of the last log entry.
+ * @property {number} durable The index of the last log entry that is on disk.
  * @property {number} commit
  * @property {number} applied
- * @property {string} members
- * @property {string[]} texts What its entries contain, if that is not the same for all members.
+ * @property {string} members The member's configuration, as text such as `n1 n2 n3`.
+ * @property {string[]} texts The labels of the member's log entries, in protocols where these may
+ *   differ between members.
  *
- * @typedef {object} Flight A message. `end` is its arrival, or when it vanishes.
- * @property {number} left
- * @property {number} end
+ * @typedef {object} Flight A message between two members.
+ * @property {number} left The time at which the message was sent.
+ * @property {number} end The time at which the message arrives, or disappears if it is lost.
  * @property {boolean} isLost
  * @property {number} from
  * @property {number} to
@@ -30,18 +33,20 @@
  * @property {number} term
  * @property {string} text
  *
- * @typedef {object} Request A client's request. Times are Infinity for what did not happen.
+ * @typedef {object} Request A client request. The time of a stage that it never reached is
+ *   Infinity.
  * @property {number} id
  * @property {string} text
  * @property {number} machine
- * @property {number} asked
- * @property {number} received
- * @property {number} answered
- * @property {number} known
+ * @property {number} asked The time at which the client sent the request.
+ * @property {number} received The time at which the member received the request.
+ * @property {number} answered The time at which the member sent the response.
+ * @property {number} known The time at which the client received the response, or timed out.
  * @property {string} response
  *
- * @typedef {{t: number, m: number | null, kind: string, text: string}} Moment
- * @typedef {{t: number, text: string}} Step
+ * @typedef {{t: number, m: number | null, kind: string, text: string}} Moment A notable event of
+ *   the run, described in words. `m` is the machine that it concerns.
+ * @typedef {{t: number, text: string}} Step An intervention and its time.
  * @typedef {{name: string, about: string, least: number, most: number, usual: number, value: number}} Setting
  */
 
@@ -50,15 +55,15 @@ const NOTHING = {
   id: 0, health: 'down', role: 'follower', does: '', term: 0, vote: 0, leader: 0, timer: [0, 0],
   start: 0, terms: [], last: 0, durable: 0, commit: 0, applied: 0, members: '', texts: [],
 };
-/** Flights are found by slices of time. */
+/** The number of time slices by which messages are indexed. */
 const SLICES = 4096;
-/** More messages cannot be told apart in a picture. */
+/** The maximum number of messages that `flightsBetween` returns. More would be illegible. */
 const MANY = 2500;
-/** What happens all the time. */
+/** Returns whether a message is a heartbeat, or the response to one. */
 const isRoutine = (/** @type {Flight} */ flight) => flight.kind.startsWith('Heartbeat');
 
 /**
- * The position of the last element that is not after `t`; -1 if there is none.
+ * Returns the index of the last element whose time is at most `t`, or -1 if there is none.
  * @param {{t: number}[]} sorted
  * @param {number} t
  */
@@ -73,7 +78,7 @@ export function lastUntil(sorted, t) {
 }
 
 export class Recording {
-  /** @param {any} shown What the server sends: see docs/internals/laboratory.md. */
+  /** @param {any} shown The server's JSON for a run: see docs/internals/laboratory.md. */
   constructor(shown) {
     const { run } = shown;
     const ms = (/** @type {number} */ us) => us / 1000;
@@ -83,11 +88,11 @@ export class Recording {
     this.source = /** @type {string} */ (shown.source);
     this.numbers = /** @type {string[]} */ (shown.numbers);
     this.captions = shown.captions.map((/** @type {[number, string]} */ [t, text]) => ({ t, text }));
-    /** What stands before the number of a term, as in “term 3”. */
+    /** The prefix of a term number, as in “term 3”. */
     this.termName = /** @type {string} */ (shown.term_name);
-    /** Interventions that this scene does not know. */
+    /** The intervention verbs that this scene does not support. */
     this.unknown = /** @type {string[]} */ (shown.unknown);
-    /** Scenes with the same faults: name and title. */
+    /** The name and title of each other scene with the same faults. */
     this.beside = /** @type {[string, string][]} */ (shown.beside);
     this.settings = /** @type {Setting[]} */ (shown.settings);
     const steps = (/** @type {Step[]} */ list) => list.map((step) => ({ ...step, t: ms(step.t) }));
@@ -114,6 +119,7 @@ export class Recording {
   }
 
   /**
+   * Returns the state of a member at time `t`.
    * @param {number} machine
    * @param {number} t
    * @returns {State}
@@ -124,7 +130,7 @@ export class Recording {
   }
 
   /**
-   * The messages on their way.
+   * Returns the messages that are in flight at time `t`.
    * @param {number} t
    * @returns {Flight[]}
    */
@@ -134,7 +140,8 @@ export class Recording {
   }
 
   /**
-   * The messages that are on their way at any time between these.
+   * Returns the messages that are in flight at any time between `from` and `to`. If there are more
+   * than `MANY`, omits the heartbeats and returns at most the last `MANY` of the rest.
    * @param {number} from
    * @param {number} to
    */
@@ -146,7 +153,7 @@ export class Recording {
   }
 
   /**
-   * The links that are cut, as `from>to`.
+   * Returns the directed links that are cut at time `t`, as strings of the form `from>to`.
    * @param {number} t
    */
   cutsAt(t) {
@@ -159,24 +166,36 @@ export class Recording {
     return cuts;
   }
 
-  /** Whether something happens at `t` besides heartbeats. @param {number} t */
+  /** Returns whether anything other than heartbeats happens around time `t`. @param {number} t */
   isLively(t) {
     const at = lastUntil(this.lively, t);
     return at >= 0 && t < this.lively[at].end;
   }
 
-  /** What an entry contains. @param {number} index @param {number} term */
+  /**
+   * Returns the label of the log entry with this index and term, or an empty string.
+   * @param {number} index
+   * @param {number} term
+   */
   entry(index, term) {
     return this.entries.get(`${index}@${term}`) ?? '';
   }
 }
 
-/** A member's term in words. @param {Recording} run @param {State} state */
+/**
+ * Formats a member's term, such as “term 3”. Returns an empty string if no term applies.
+ * @param {Recording} run
+ * @param {State} state
+ */
 export function termOf(run, { term, does }) {
   return run.termName && (term || !does) ? run.termName + term : '';
 }
 
-/** The term of an entry in a member's log; 0 if it is not there. @param {State} state @param {number} index */
+/**
+ * Returns the term of the entry at `index` in a member's log, or 0 if the log does not have it.
+ * @param {State} state
+ * @param {number} index
+ */
 export function termAt(state, index) {
   if (index <= state.start || index > state.last) return 0;
   let found = 0;
@@ -187,7 +206,12 @@ export function termAt(state, index) {
   return found;
 }
 
-/** Each change says what is different: adds what is not. @param {any[]} changes @param {number} machines */
+/**
+ * Expands the recorded changes, which contain only the changed fields, into a list of complete
+ * states for each machine.
+ * @param {any[]} changes
+ * @param {number} machines
+ */
 function unroll(changes, machines) {
   /** @type {{t: number, state: State}[][]} */
   const tracks = Array.from({ length: machines }, () => []);
@@ -200,7 +224,12 @@ function unroll(changes, machines) {
   return tracks;
 }
 
-/** @param {any[][]} rows @returns {Flight[]} */
+/**
+ * Converts the recorded messages. A lost message has no arrival time, so it ends after the median
+ * delay.
+ * @param {any[][]} rows
+ * @returns {Flight[]}
+ */
 function flightsOf(rows) {
   const delays = rows.filter(([, arrives]) => arrives).map(([left, arrives]) => arrives - left);
   const usual = delays.sort((one, other) => one - other)[delays.length >> 1] ?? 10_000;
@@ -209,7 +238,11 @@ function flightsOf(rows) {
   }));
 }
 
-/** @param {Flight[]} flights @param {number} length */
+/**
+ * Returns, for each time slice, the messages that are in flight during it.
+ * @param {Flight[]} flights
+ * @param {number} length
+ */
 function sliced(flights, length) {
   /** @type {Flight[][]} */
   const slices = [];
@@ -220,7 +253,11 @@ function sliced(flights, length) {
   return slices;
 }
 
-/** When something happens besides heartbeats, with a little time before and after. @param {Recording} run */
+/**
+ * Returns the sorted, disjoint intervals in which anything other than heartbeats happens, with a
+ * small margin on both sides.
+ * @param {Recording} run
+ */
 function livelyTimes(run) {
   const spans = run.flights.filter((flight) => !isRoutine(flight)).map(({ left, end }) => [left, end]);
   for (const { asked, known } of run.requests) spans.push([asked, Math.min(known, asked + 50)]);

@@ -1,4 +1,4 @@
-// The members on a ring, the links between them, and what is on its way.
+// The ring view: the members on a circle, the links between them, and the messages in flight.
 
 import { set, svg } from './dom.js';
 import { glyph } from './glyphs.js';
@@ -14,24 +14,34 @@ import { termClass } from './theme.js';
  */
 
 const [WIDTH, HEIGHT] = [520, 448];
-/** Messages keep to the right, so that those of the two directions do not meet. */
+/** The offset of a message to the right of its link, which separates the two directions. */
 const ASIDE = 7;
-/** How long a response stays beside its member, in simulated milliseconds. */
+/** The time for which a response stays visible beside its member, in simulated milliseconds. */
 const LINGER = 25;
-/** Requests that are shown beside a member at a time. */
+/** The maximum number of client requests that are shown beside one member. */
 const SHOWN_REQUESTS = 2;
 
 /** @type {Record<string, string>} */
 const ROLES = { follower: 'follower', precandidate: 'pre-candidate', candidate: 'candidate', leader: 'leader' };
 
-/** What a member is doing, in a word or two. @param {import('./recording.js').State} state */
+/**
+ * Returns a short label for a member's role, or for its status if it is down or paused.
+ * @param {import('./recording.js').State} state
+ */
 export function roleOf(state) {
   if (state.health !== 'up') return state.health;
   if (state.does) return state.does;
   return ROLES[state.role];
 }
 
-/** @param {Point} from @param {Point} to @param {number} part @param {number} [aside] */
+/**
+ * Returns the point at the fraction `part` of the way from `from` to `to`, shifted to the right by
+ * `aside`.
+ * @param {Point} from
+ * @param {Point} to
+ * @param {number} part
+ * @param {number} [aside]
+ */
 function between(from, to, part, aside = 0) {
   const [dx, dy] = [to.x - from.x, to.y - from.y];
   const long = Math.hypot(dx, dy) || 1;
@@ -56,11 +66,11 @@ export class Ring {
     this.members = this.places.map((place, machine) => this.makeMember(place, machine));
     this.flying = svg('g', { class: 'flying' });
     this.clients = svg('g', { class: 'clients', 'aria-hidden': 'true' });
-    /** What is shown of the clients. */
+    /** A fingerprint of the displayed client requests. They are redrawn only when it changes. */
     this.requestKey = '';
-    /** @type {Map<Flight, SVGElement>} */
+    /** The element of each displayed message. @type {Map<Flight, SVGElement>} */
     this.shown = new Map();
-    /** @type {Map<string, SVGElement[]>} */
+    /** Unused message elements by kind, kept for reuse. @type {Map<string, SVGElement[]>} */
     this.spare = new Map();
     this.element = svg('svg', { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, class: 'ring', role: 'group', 'aria-label': 'The members' },
       svg('g', { class: 'links' }, ...this.links.map((link) => link.element)), this.clients, svg('g', {}, ...this.members.map((member) => member.element)), this.flying);
@@ -73,7 +83,7 @@ export class Ring {
       const part = (this.radius + 13) / Math.hypot(to.x - from.x, to.y - from.y);
       const ends = [between(from, to, part), between(from, to, 1 - part)];
       const line = (/** @type {string} */ name) => svg('line', { x1: ends[0].x, y1: ends[0].y, x2: ends[1].x, y2: ends[1].y, class: name });
-      // A bar at the end that is not reached.
+      // A bar marks the end of a cut link at which messages do not arrive.
       const bar = (/** @type {0 | 1} */ end) => {
         const [one, other] = [between(from, to, end ? 1 - part : part, -9), between(from, to, end ? 1 - part : part, 9)];
         return svg('line', { x1: one.x, y1: one.y, x2: other.x, y2: other.y, class: 'bar' });
@@ -146,7 +156,7 @@ export class Ring {
       const part = (t - flight.left) / (flight.end - flight.left || 1);
       const [from, to] = [this.places[flight.from], this.places[flight.to]];
       const edge = (this.radius + 6) / Math.hypot(to.x - from.x, to.y - from.y);
-      // A lost one gets half way.
+      // A lost message travels only half of the way.
       const { x, y } = between(from, to, edge + (1 - 2 * edge) * (flight.isLost ? part / 2 : part), ASIDE);
       const isChosen = selection !== null && 'flight' in selection && selection.flight === flight;
       set(element, {
@@ -157,7 +167,10 @@ export class Ring {
     }
   }
 
-  /** @param {Flight} flight */
+  /**
+   * Adds the element of a message to the ring, and reuses a spare element if there is one.
+   * @param {Flight} flight
+   */
   launch(flight) {
     const element = this.spare.get(flight.kind)?.pop() ?? glyph(flight.kind);
     if (!element.firstChild?.classList.contains('touch')) element.prepend(svg('circle', { r: 14, class: 'touch' }));
@@ -167,7 +180,7 @@ export class Ring {
     return element;
   }
 
-  /** What clients ask stands outside the ring, beside the member that is asked. */
+  /** Draws the client requests outside the ring, each beside the member to which it was sent. */
   drawRequests() {
     const { run, t } = this.player;
     const open = run.requests.filter((request) => request.asked <= t && t < Math.min(request.known, run.length) + LINGER);
@@ -183,12 +196,17 @@ export class Ring {
     this.clients.replaceChildren(...texts.map(({ text, ...attributes }) => svg('text', attributes, text)));
   }
 
-  /** @param {Request} request @param {number} place */
+  /**
+   * Returns the text and the attributes of a request's label. `place` is its position among the
+   * labels of its member.
+   * @param {Request} request
+   * @param {number} place
+   */
   requestText(request, place) {
     const { t } = this.player;
     const { x, y } = this.places[request.machine];
     const isKnown = request.known <= t;
-    // Above the upper members, and below the others.
+    // Labels are above the members in the upper half of the ring, and below the other members.
     const isUpper = y < HEIGHT / 2;
     const down = isUpper ? y - this.radius - 17 - place * 16 : y + this.radius + 26 + place * 16;
     const mark = isKnown ? ` → ${request.response}` : ' …';
@@ -196,7 +214,10 @@ export class Ring {
   }
 }
 
-/** Enter and space act like a click. @param {() => void} act */
+/**
+ * Returns a key handler that calls `act` for Enter and Space, as a button does.
+ * @param {() => void} act
+ */
 function onEnter(act) {
   return (/** @type {KeyboardEvent} */ event) => {
     if (event.key !== 'Enter' && event.key !== ' ') return;

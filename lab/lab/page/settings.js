@@ -1,16 +1,18 @@
-// The numbers of a scene, to change and play again.
+// The form for a scene's settings. Each change plays the run again.
 
 import { place } from './address.js';
 import { html } from './dom.js';
 
 /** @typedef {import('./recording.js').Setting} Setting */
 
-/** Whether the reader has opened them. The run is played again with every change. */
+/** Whether the user has expanded the settings. Kept here because each change rebuilds the form. */
 let isOpen = false;
 
 /**
+ * Builds the form.
  * @param {Setting[]} settings
- * @param {(set: string) => void} change Receives those that differ from the scene's own, as in links.
+ * @param {(set: string) => void} change Receives the settings that differ from the scene's
+ *   defaults, in URL notation.
  */
 export function settings(settings, change) {
   const inputs = settings.map((setting) => {
@@ -37,5 +39,8 @@ export function settings(settings, change) {
   return form;
 }
 
-/** Mistakes are made or not. @param {Setting} setting */
+/**
+ * Returns whether a setting is a switch, which enables one of a protocol's known mistakes.
+ * @param {Setting} setting
+ */
 const isSwitch = ({ least, most }) => least === 0 && most === 1;

@@ -1,5 +1,5 @@
-// Where runs come from: the server of `tenure lab`, a directory that it has written (`--export`),
-// or this very file (`--record`).
+// The sources of runs: the server of `tenure lab`, an exported directory (`--export`), or a
+// recording that is embedded in the page (`--record`).
 
 import { query } from './address.js';
 import { Engine } from './engine.js';
@@ -8,13 +8,14 @@ import { Engine } from './engine.js';
  * @typedef {import('./address.js').Place} Place
  *
  * @typedef {object} Source
- * @property {boolean} plays Whether it can play runs anew, and so with interventions.
- * @property {() => Promise<any>} scenes
- * @property {(place: Place) => Promise<any>} run
- * @property {(place: Place, round: number) => Promise<any>} branches A round of other futures of a run that fails.
+ * @property {boolean} plays Whether the source can play new runs, as interventions require.
+ * @property {() => Promise<any>} scenes Fetches the catalogue of scenes.
+ * @property {(place: Place) => Promise<any>} run Fetches the recording of a run.
+ * @property {(place: Place, round: number) => Promise<any>} branches Plays one round of alternative
+ *   futures of a run that violates a rule.
  */
 
-/** @param {string} path */
+/** Fetches JSON from the server of `tenure lab`. @param {string} path */
 async function fetched(path) {
   let response;
   try {
@@ -27,6 +28,7 @@ async function fetched(path) {
 }
 
 /**
+ * Creates a source that plays runs by sending queries to `ask`.
  * @param {Source['scenes']} scenes
  * @param {(question: string, query: string) => Promise<any>} ask
  * @returns {Source}
@@ -42,7 +44,11 @@ const served = playing(() => fetched('data/scenes'), (question, fields) => fetch
 
 const isLost = () => Promise.reject(new Error('This copy has recorded scenes only. “tenure lab” plays them again with your changes.'));
 
-/** Files of a folder are scripts: a page that was opened from a disk may load nothing else. @param {string} name */
+/**
+ * Loads a data file of an exported directory. The files are scripts, because a page that was opened
+ * from disk cannot fetch JSON.
+ * @param {string} name
+ */
 function loaded(name) {
   const known = /** @type {any} */ (globalThis).tenureLab?.[name];
   if (known) return Promise.resolve(known);
@@ -70,10 +76,10 @@ const withEngine = playing(exported.scenes, async (question, fields) => {
   return (await engine).ask(question, fields);
 });
 
-/** The one run of this file. */
+/** The JSON of the run that `--record` has embedded in the page, or undefined. */
 export const recorded = document.getElementById('recorded')?.textContent;
 
 const folder = document.querySelector('meta[name=exported]')?.getAttribute('content');
 export const source = folder === 'engine' ? withEngine : folder ? exported : served;
-/** Whether the reader can intervene. */
+/** Whether the user can add interventions. */
 export const plays = source.plays && !recorded;

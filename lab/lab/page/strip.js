@@ -1,5 +1,5 @@
-// What happened, as pictures. A picture of a stretch of time never changes, so each is painted
-// once, and then only moved.
+// Paints the content of the space-time diagram as cached tiles. The tile for an interval of time
+// never changes, so it is painted once and then only copied.
 
 import { lastUntil } from './recording.js';
 import { colour, termColour } from './theme.js';
@@ -10,11 +10,11 @@ import { colour, termColour } from './theme.js';
  * @typedef {{from: number, until: number, x: (t: number) => number}} Stretch
  */
 
-/** The width of a picture, in CSS pixels. */
+/** The width of a tile, in CSS pixels. */
 const WIDE = 256;
-/** What is painted beyond the edges: dots and crosses of neighbours. */
+/** The margin that is painted around a tile, in CSS pixels, for markers that overlap its edge. */
 const BEYOND = 12;
-/** More pictures are not kept. */
+/** The maximum number of cached tiles. */
 const MOST = 40;
 
 export class Strip {
@@ -24,7 +24,7 @@ export class Strip {
     /** @type {Map<number, HTMLCanvasElement>} */
     this.pictures = new Map();
     this.key = '';
-    /** Pixels for a millisecond. */
+    /** The horizontal scale, in CSS pixels per simulated millisecond. */
     this.pace = 1;
     this.height = 1;
     /** @type {(machine: number) => number} */
@@ -33,7 +33,7 @@ export class Strip {
   }
 
   /**
-   * Pictures of another size are painted anew.
+   * Sets the scale and the height, and discards the cached tiles if either has changed.
    * @param {number} pace
    * @param {number} height
    * @param {(machine: number) => number} y
@@ -47,7 +47,7 @@ export class Strip {
   }
 
   /**
-   * Puts the time from `from` to `until` at `left`.
+   * Draws the interval from `from` to `until`, starting at the x coordinate `left`.
    * @param {CanvasRenderingContext2D} context
    * @param {number} from
    * @param {number} until
@@ -66,7 +66,7 @@ export class Strip {
     context.restore();
   }
 
-  /** The so many-th stretch of time. @param {number} at */
+  /** Returns the tile with index `at`, and paints it if it is not cached. @param {number} at */
   picture(at) {
     const known = this.pictures.get(at);
     if (known) return known;
@@ -90,7 +90,13 @@ export class Strip {
     for (const request of run.requests) this.paintRequest(context, stretch, request);
   }
 
-  /** A leader's lane is thick, and where no process runs there is none. @param {CanvasRenderingContext2D} context @param {Stretch} stretch @param {number} machine */
+  /**
+   * Paints a member's lane. The line is thickest while the member is the leader, and absent while
+   * it is down.
+   * @param {CanvasRenderingContext2D} context
+   * @param {Stretch} stretch
+   * @param {number} machine
+   */
   paintLane(context, { from, until, x }, machine) {
     const { run } = this;
     const track = run.tracks[machine];
@@ -111,7 +117,8 @@ export class Strip {
   }
 
   /**
-   * A bar from the question to the answer, above the lane of the member that is asked; open if the client never knew.
+   * Paints a client request as a bar from its start to its response, above the lane of its member.
+   * The bar has no end mark if the request never completed.
    * @param {CanvasRenderingContext2D} context
    * @param {Stretch} stretch
    * @param {import('./recording.js').Request} request
@@ -130,6 +137,7 @@ export class Strip {
   }
 
   /**
+   * Paints a message as a line between two lanes. A lost message ends halfway, in a cross.
    * @param {CanvasRenderingContext2D} context
    * @param {Stretch} stretch
    * @param {Flight} flight

@@ -1,11 +1,13 @@
-// The run in words: what to watch, what happens, and what it shows.
+// The text views of a run: the scene's captions, the list of events, and the facts that it shows.
 
 import { html, set } from './dom.js';
 import { lastUntil } from './recording.js';
 
 /** @typedef {import('./player.js').Player} Player */
 
-/** More moments than these are not listed at once. */
+/**
+ * Half of the maximum number of events in the list, which shows a window around the current one.
+ */
 const AROUND = 60;
 
 export class Captions {
@@ -36,9 +38,9 @@ export class Story {
       html('li', { class: holds ? 'holds' : 'fails' }, html('span', { class: 'sign', 'aria-label': holds ? 'yes:' : 'no:' }, holds ? '✓' : '✗'), text));
     this.element = html('section', { class: 'box story-box' }, html('h2', {}, 'What happens'), this.list,
       facts.length > 0 && html('div', { class: 'proof' }, html('h2', {}, 'What this run shows'), html('ul', { class: 'facts' }, ...proof), html('p', { class: 'source' }, [source, numbers.join(', ')].filter(Boolean).join(' · '))));
-    /** The first moment in the list. */
+    /** The index of the first event in the list. */
     this.from = -1;
-    /** The current one. */
+    /** The index of the current event. */
     this.now = -2;
     /** @type {HTMLElement[]} */
     this.items = [];
@@ -53,11 +55,11 @@ export class Story {
     this.now = now;
     this.items.forEach((item, at) => set(item, { class: `${run.moments[from + at].kind}${from + at === now ? ' now' : from + at > now ? ' later' : ''}` }));
     const item = this.items[Math.max(0, now - from)];
-    // Only the list scrolls, never the page.
+    // Set `scrollTop`, so that only the list scrolls and never the page.
     if (item) this.list.scrollTop = item.offsetTop - this.list.clientHeight / 2;
   }
 
-  /** @param {number} from */
+  /** Rebuilds the list, starting at the event with index `from`. @param {number} from */
   fill(from) {
     this.from = from;
     this.now = -2;

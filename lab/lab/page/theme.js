@@ -1,22 +1,24 @@
-// Colours. Each term has one, and always its number beside it, for those who tell colours apart
-// badly.
+// The colours of terms. Views also show a term's number, for users with colour blindness.
 
-/** How many terms have a colour of their own. */
+/** The number of term colours. Higher terms reuse them. */
 const COLOURS = 6;
 
-/** The class that colours something by its term. @param {number} term */
+/** Returns the CSS class that gives an element the colour of a term. @param {number} term */
 export const termClass = (term) => (term ? `t${((term - 1) % COLOURS) + 1}` : 't0');
 
 /** @type {Map<string, string>} */
 const known = new Map();
 matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => known.clear());
 
-/** A colour of the style sheet, for canvases. @param {string} name */
+/**
+ * Returns the value of the CSS colour variable `--name`, for drawing on a canvas.
+ * @param {string} name
+ */
 export function colour(name) {
   const found = known.get(name) ?? getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
   known.set(name, found);
   return found;
 }
 
-/** The colour of a term, for canvases. @param {number} term */
+/** Returns the colour of a term, for drawing on a canvas. @param {number} term */
 export const termColour = (term) => colour(termClass(term));

@@ -1,4 +1,4 @@
-// The whole run in one line: who leads, and what happens. Below it the controls of time.
+// The timeline of the whole run, which shows its leaders and events, and the playback controls.
 
 import { canvas, html, set } from './dom.js';
 import { SPEEDS } from './player.js';
@@ -6,9 +6,11 @@ import { colour, termColour } from './theme.js';
 
 /** @typedef {import('./player.js').Player} Player */
 
-/** The space left and right of the line. */
+/** The margin to the left and right of the timeline, in CSS pixels. */
 const INSET = 8;
-/** The height of what happened; a curve stands above it. */
+/**
+ * The height of the leader bars and event markers, in CSS pixels. The failure curve is above them.
+ */
 const BARS = 38;
 
 const ICONS = {
@@ -29,11 +31,11 @@ export class Timeline {
     this.player = player;
     const { run } = player;
     this.reigns = reignsOf(run);
-    /** Without the reader's last change. */
+    /** The periods of leadership in the run without the user's last change. */
     this.others = player.other ? reignsOf(player.other) : [];
     this.curve = player.curve;
     this.canvas = canvas('The leaders over the whole run', (context, width, height) => this.paint(context, width, height));
-    /** Only this moves. */
+    /** The marker of the current time. It is a separate element, so playback needs no repaint. */
     this.head = html('span', { class: 'playhead' });
     matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => this.canvas.redraw());
     this.slider = html('input', {
@@ -79,7 +81,7 @@ export class Timeline {
     const middle = height - 15;
     context.fillStyle = colour('line');
     context.fillRect(INSET, middle - 1, width - 2 * INSET, 2);
-    // Two may lead at a time, in different terms: the earlier one in the upper half.
+    // Leaders of different terms may overlap in time. The lowest term then gets the upper half.
     for (const { machine, term, from, to } of this.reigns) {
       const rivals = this.reigns.filter((other) => other.from < to && from < other.to);
       const half = rivals.length > 1;
@@ -114,7 +116,12 @@ export class Timeline {
     if (this.curve.length > 0) this.paintCurve(context, x, height - BARS - 4);
   }
 
-  /** The share of futures that fail. @param {CanvasRenderingContext2D} context @param {(t: number) => number} x @param {number} height */
+  /**
+   * Draws the failure curve: the fraction of alternative futures that fail, by branch time.
+   * @param {CanvasRenderingContext2D} context
+   * @param {(t: number) => number} x
+   * @param {number} height
+   */
   paintCurve(context, x, height) {
     const y = (/** @type {number} */ share) => height - share * (height - 5);
     const end = x(this.player.run.verdict.t);
@@ -136,7 +143,10 @@ export class Timeline {
   }
 }
 
-/** The leaders, from when to when. @param {import('./recording.js').Recording} run */
+/**
+ * Returns the periods of leadership in a run: machine, term, and start and end time.
+ * @param {import('./recording.js').Recording} run
+ */
 function reignsOf(run) {
   return run.tracks.flatMap((track, machine) => {
     /** @type {{machine: number, term: number, from: number, to: number}[]} */

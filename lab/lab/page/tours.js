@@ -1,18 +1,20 @@
-// The tours. Each has an aim, and steps of a few sentences. A step may have a task; the page sees
-// by itself when it is done, and can do it for the reader.
+// The guided tours. Each has a goal, and consists of steps of a few sentences. A step may have a
+// task: the page detects when it is done, and can perform it for the user.
 //
-// To add a tour, add it to this table: docs/internals/laboratory.md says how.
+// To add a tour, add it to this table, as docs/internals/laboratory.md describes.
 
 /**
  * @typedef {import('./now.js').Now} Now
  *
- * @typedef {object} Step
- * @property {string} text What is to be known.
- * @property {string} [open] What is opened first, as in links: scene, settings, moment.
- * @property {string} [task] What is to be done.
- * @property {(now: Now) => boolean} [done] Whether it is done.
- * @property {string[]} [moves] Interventions that do it, at the shown moment. Without any, time alone does it.
- * @property {string} [set] Settings that do it.
+ * @typedef {object} Step One step of a tour.
+ * @property {string} text The explanation that the step shows.
+ * @property {string} [open] The run that the step opens, as URL parameters: scene, settings and
+ *   time.
+ * @property {string} [task] The instruction for the user.
+ * @property {(now: Now) => boolean} [done] Returns whether the task is done.
+ * @property {string[]} [moves] The interventions that perform the task, at the current time. A task
+ *   without `moves` and `set` only needs time to pass.
+ * @property {string} [set] The settings that perform the task.
  *
  * @typedef {{name: string, title: string, steps: Step[]}} Tour
  */

@@ -1,5 +1,5 @@
-// Another run at the same moment, as a second ring: a scene with the same faults, or what would
-// have happened without the last change.
+// A second ring that shows another run at the same time: a scene with the same faults, or the run
+// without the user's last change.
 
 import { html } from './dom.js';
 import { Ring } from './ring.js';
@@ -10,7 +10,11 @@ import { Ring } from './ring.js';
  * @typedef {{title: import('./dom.js').Child[], run: Recording | Promise<Recording>}} Other
  */
 
-/** A player of another run that has no time and no selection of its own. @param {Player} player @param {Recording} run */
+/**
+ * Returns a stand-in player for another run. It follows the time of `player`, and has no selection.
+ * @param {Player} player
+ * @param {Recording} run
+ */
 export function shadow(player, run) {
   const it = { run, selection: null, select: () => {}, rest: (/** @type {number} */ t) => player.rest(t), draw: () => player.draw(), get t() { return Math.min(player.t, run.length); } };
   return /** @type {Player} */ (/** @type {unknown} */ (it));

@@ -1,27 +1,29 @@
-// The rule that was broken, and the moment that decided it: other futures branch off at many
-// moments, and the share of those that fail, too, becomes a curve on the time line.
+// Shows a rule violation, and finds the moment that decided it. Alternative futures branch off the
+// run at many times, and the fraction of them that also fail is drawn as a curve on the timeline.
 
 import { html, set } from './dom.js';
 
 /**
  * @typedef {import('./player.js').Player} Player
  * @typedef {{failed_us: number, branches: [number, boolean][]}} Branches
- * @typedef {{t: number, share: number, count: number}} Point
+ * @typedef {{t: number, share: number, count: number}} Point A point of the curve: of the `count`
+ *   futures that branch off at time `t`, the fraction `share` fails.
  */
 
-/** One branch from each moment a round: after so many the curve is calm. */
+/** The maximum number of rounds. Each round plays one future from each branch point. */
 const ROUNDS = 60;
-/** Longer than this, in our milliseconds, nobody waits for a calmer one… */
+/** The real time in milliseconds after which no new round starts, once `LEAST_ROUNDS` are done. */
 const TIME_LIMIT = 5000;
-/** …if there are so many rounds. */
+/** The minimum number of rounds, regardless of `TIME_LIMIT`. */
 const LEAST_ROUNDS = 10;
-/** A smaller step is chance. */
+/** The smallest rise of the curve that counts as decisive. A smaller rise is treated as noise. */
 const STEP = 0.25;
 
 export class Verdict {
   /**
    * @param {Player} player
-   * @param {((round: number) => Promise<Branches>) | null} branch Plays a round of other futures. None for a recorded page.
+   * @param {((round: number) => Promise<Branches>) | null} branch Plays one round of alternative
+   *   futures. Null if the page has only recordings.
    */
   constructor(player, branch) {
     this.player = player;
@@ -46,7 +48,7 @@ export class Verdict {
     for (let round = 0; round < ROUNDS && (round < LEAST_ROUNDS || performance.now() - began < TIME_LIMIT); round++) {
       set(this.found, { text: `${[...tally.values()].reduce((sum, { count }) => sum + count, 0)} other futures…` });
       const { branches } = await branch(round);
-      // Another run is shown by now.
+      // The player was retired: the page now shows another run.
       if (!player.views.length) return;
       for (const [us, fails] of branches) {
         const all = tally.get(us) ?? { fails: 0, count: 0 };
@@ -58,7 +60,10 @@ export class Verdict {
     this.tell(player.curve);
   }
 
-  /** @param {Point[]} curve */
+  /**
+   * Describes the result: the interval in which the curve rises, or that there is no clear rise.
+   * @param {Point[]} curve
+   */
   tell(curve) {
     const { player } = this;
     const { at, before, after } = steepest(curve);
@@ -78,7 +83,11 @@ export class Verdict {
   }
 }
 
-/** Where a curve is divided best into two that are flat: the means before and after that point. @param {Point[]} curve */
+/**
+ * Finds the index at which a curve is best approximated by an upward step. Returns that index, and
+ * the means before and after it.
+ * @param {Point[]} curve
+ */
 export function steepest(curve) {
   const mean = (/** @type {Point[]} */ points) => points.reduce((sum, { share }) => sum + share, 0) / points.length;
   let best = { at: 1, before: mean(curve), after: mean(curve), weight: -1 };

@@ -47,7 +47,7 @@ export class Members {
     this.cluster = cluster;
     /** @type {string | null} */
     this.chosen = null;
-    /** A fingerprint of the panel's content. The panel is rebuilt only when it changes. */
+    /** A fingerprint of the panel's content, used to skip needless rebuilds. */
     this.key = '';
     const body = html('tbody');
     this.rows = new Rows(body, (/** @type {Member} */ { id }) => this.row(id, choose));

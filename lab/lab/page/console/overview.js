@@ -88,7 +88,7 @@ export function sentence(cluster) {
 }
 
 /**
- * The backup age above which a warning is shown. By default, an idle cluster uploads once a minute.
+ * The backup age above which a warning is shown. An idle cluster uploads at least once a minute.
  */
 const STALE_BACKUP_SECONDS = 300;
 
