@@ -135,7 +135,7 @@ impl<const CRAQ: bool> Server for Link<CRAQ> {
                 self.pass(io);
             }
             Message::Settled(number, length) if number == self.chain.number => {
-                self.settle(length, io)
+                self.settle(length, io);
             }
             Message::Forward(request) => self.on_request(request, io),
             Message::Ask(number, request)

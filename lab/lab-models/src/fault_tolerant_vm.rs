@@ -141,7 +141,7 @@ impl Server for Machine {
                 }
             }
             Role::Disk | Role::Backup | Role::Halted => {
-                io.respond(request, ClientResponse::Refused)
+                io.respond(request, ClientResponse::Refused);
             }
         }
     }

@@ -161,7 +161,7 @@ impl Server for Member {
                 }
             }
             Message::Claimed(ballot, recorded) => {
-                self.on_claimed(from, request, ballot, recorded, io)
+                self.on_claimed(from, request, ballot, recorded, io);
             }
             Message::Recorded(ballot) => self.on_recorded(from, request, ballot, io),
             Message::Vote(_) | Message::Decide(_) => {}

@@ -135,7 +135,7 @@ impl Server for Replica {
             // before its crash.
             (Status::Recovers(_), _) => {}
             (_, Message::Prepare(view, state)) if view >= self.view => {
-                self.follow(from, view, state, io)
+                self.follow(from, view, state, io);
             }
             (Status::Works, Message::PrepareOk(view, length)) if view == self.view => {
                 self.have.insert(from, length);

@@ -122,7 +122,7 @@ impl Recorder {
             }
             Observation::Fault { member, fault } => self.on_fault(at_us, member, fault),
             Observation::LogJobBegun { job: LogJob::Write { entries, .. }, .. } => {
-                self.note_entries(entries)
+                self.note_entries(entries);
             }
             Observation::Raft { member, event } => {
                 if let Some((kind, text)) = story::of_event(member.id(), event)

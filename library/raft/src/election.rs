@@ -197,9 +197,9 @@ impl Node {
         // A lost campaign still waits for a leader or for its deadline, like an undecided one.
         if wins(self.configuration()) && self.former_voters().is_none_or(wins) {
             if let Role::PreCandidate(_) = self.role {
-                self.campaign(false)
+                self.campaign(false);
             } else {
-                self.become_leader()
+                self.become_leader();
             }
         }
     }

@@ -342,7 +342,7 @@ impl Node {
         self.observe(now);
         match &self.role {
             Role::Follower(follower) if follower.leader_id == Some(peer) => {
-                self.on_leader_unreachable()
+                self.on_leader_unreachable();
             }
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {}
             Role::Leader(_) => {
@@ -496,7 +496,7 @@ impl Node {
             }
             Message::HeartbeatReply { round } => self.leading()?.on_heartbeat_reply(from, round),
             Message::CommitNotice { commit_index } => {
-                self.follow(from)?.on_commit_notice(commit_index)
+                self.follow(from)?.on_commit_notice(commit_index);
             }
             Message::InstallSnapshot { snapshot, chunk } => {
                 self.follow(from)?;

@@ -143,7 +143,7 @@ impl<'a> Search<'a> {
             let name = issuers.last().map_or(&leaf.issuer, |it| &it.issuer);
             match self.intermediates.iter().find(|it| it.subject == *name) {
                 Some(issuer) if issuers.iter().all(|it| it.subject != *name) => {
-                    issuers.push(issuer)
+                    issuers.push(issuer);
                 }
                 Some(_) | None => break,
             }

@@ -97,7 +97,7 @@ pub fn read_all(
     for (name, bucket) in buckets {
         take(&name, None);
         file.walk_bucket(&bucket, &mut seen, &mut |_, key, value, _| {
-            take(&name, Some((key, value)))
+            take(&name, Some((key, value)));
         })?;
     }
     Ok(())

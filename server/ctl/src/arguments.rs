@@ -39,7 +39,7 @@ pub(crate) fn plain_options(
         }
         match option(command, &word) {
             Some(known) if takes_next_word(known, &word) => {
-                plain.push(with_value(word, words.next()))
+                plain.push(with_value(word, words.next()));
             }
             Some(flag) if matches!(flag.get_action(), ArgAction::SetTrue) => {
                 push_flag(&mut plain, command, flag, word);

@@ -338,21 +338,7 @@ async fn run(command: ClientCommand, restore: Restore) -> Result<(), Failure> {
         ClientCommand::Watch(watch) => {
             commands::watch::watch(&watch.options, watch.arguments, None).await
         }
-        ClientCommand::Lease(LeaseCommand::Grant(grant)) => {
-            commands::leases::grant(&grant.options, &grant.arguments).await
-        }
-        ClientCommand::Lease(LeaseCommand::Revoke(revoke)) => {
-            commands::leases::revoke(&revoke.options, &revoke.arguments).await
-        }
-        ClientCommand::Lease(LeaseCommand::TimeToLive(asked)) => {
-            commands::leases::time_to_live(&asked.options, &asked.arguments).await
-        }
-        ClientCommand::Lease(LeaseCommand::List(list)) => {
-            commands::leases::list(&list.options).await
-        }
-        ClientCommand::Lease(LeaseCommand::KeepAlive(kept)) => {
-            commands::leases::keep_alive(&kept.options, &kept.arguments).await
-        }
+        ClientCommand::Lease(command) => run_lease(command).await,
         ClientCommand::Lock(lock) => commands::locks::lock(&lock.options, lock.arguments).await,
         ClientCommand::Elect(elect) => {
             commands::locks::elect(&elect.options, elect.arguments).await
@@ -421,6 +407,24 @@ async fn run(command: ClientCommand, restore: Restore) -> Result<(), Failure> {
         }
         ClientCommand::Hash(hash) | ClientCommand::Endpoint(EndpointCommand::Hash(hash)) => {
             commands::cluster::hash(&hash.options, &hash.arguments).await
+        }
+    }
+}
+
+async fn run_lease(command: LeaseCommand) -> Result<(), Failure> {
+    match command {
+        LeaseCommand::Grant(grant) => {
+            commands::leases::grant(&grant.options, &grant.arguments).await
+        }
+        LeaseCommand::Revoke(revoke) => {
+            commands::leases::revoke(&revoke.options, &revoke.arguments).await
+        }
+        LeaseCommand::TimeToLive(asked) => {
+            commands::leases::time_to_live(&asked.options, &asked.arguments).await
+        }
+        LeaseCommand::List(list) => commands::leases::list(&list.options).await,
+        LeaseCommand::KeepAlive(kept) => {
+            commands::leases::keep_alive(&kept.options, &kept.arguments).await
         }
     }
 }

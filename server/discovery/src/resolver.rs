@@ -69,7 +69,7 @@ impl Resolver {
             match self.look_up_full(&name) {
                 Ok(records) => return Ok(records),
                 Err(Failure::NoRecords) if why.is_empty() => {
-                    why = format!("{name} has no SRV records")
+                    why = format!("{name} has no SRV records");
                 }
                 Err(Failure::NoRecords) => {}
                 Err(Failure::Server(error)) => why = format!("{name}: {error}"),
@@ -98,7 +98,7 @@ impl Resolver {
             for server in &self.servers {
                 match self.ask(*server, name) {
                     Err(Failure::Server(why)) => {
-                        failure = Failure::Server(format!("{server}: {why}"))
+                        failure = Failure::Server(format!("{server}: {why}"));
                     }
                     answer => return answer,
                 }

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::fs::File;
 use std::future::{Future, pending};
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_etcd::{OnLogLevel, RestoreOptions, Scope, VERSION};
@@ -81,9 +82,9 @@ async fn run_once(
     let layout = (!config.host.is_simulated()).then(|| config.layout());
     // The lock is taken before the ports are bound: a running etcd holds both, and the lock gives
     // the clearer error.
-    let etcds =
+    let etcd_lock =
         layout.as_ref().filter(|layout| layout.is_etcds()).map(EtcdLock::take).transpose()?;
-    if etcds.is_none() {
+    if etcd_lock.is_none() {
         options.check().map_err(ConfigError::from)?;
     }
     let descriptors = if config.host.is_simulated() {
@@ -91,32 +92,14 @@ async fn run_once(
     } else {
         FdBudget::raise()
     }?;
-    (options.max_unknown_peers, options.max_handshakes) =
-        (descriptors.peers / 4, descriptors.unknown_peers);
-    // As in etcd, the certificate files need not exist if no listener uses TLS.
-    let http_urls = config.listen_client_http_urls.iter().chain(&config.listen_metrics_urls);
-    let zookeeper_urls = config.listen_zookeeper_urls.iter().map(Address::url);
-    let is_encrypted = config
-        .listen_client_urls
-        .iter()
-        .chain(http_urls)
-        .chain(zookeeper_urls)
-        .any(Url::is_encrypted);
-    let client_tls = if is_encrypted {
-        // The self-signed certificate is stored where etcd stores it: scripts read it there, and
-        // clients may be configured to trust it.
-        let self_signed_dir = Some(config.data_dir.join("fixtures/client"));
-        let mut settings = config.client_tls.clone();
-        settings.self_signed_dir = self_signed_dir;
-        Some(Tls::for_urls(&settings, &config.tls_protocol, &config.listen_client_urls)?)
-    } else {
-        None
-    };
+    options.max_unknown_peers = descriptors.peers / 4;
+    options.max_handshakes = descriptors.unknown_peers;
+    let client_tls = client_tls(config)?;
     let jwt = config.jwt.as_ref().map(Jwt::new).transpose()?;
     let client_listeners = listeners::for_clients(config, client_tls.as_ref()).await?;
     let zookeeper_listeners = listeners::for_zookeeper(config, client_tls.as_ref()).await?;
     // The take-over comes only now, so that etcd can still be started after a mistake in the flags.
-    if let Some(lock) = etcds {
+    if let Some(lock) = etcd_lock {
         tenure_migrate::take_over(&options, config.memory_budget_bytes, lock).await?;
     } else if let Some(layout) = &layout {
         if !layout.is_tenures() {
@@ -195,6 +178,28 @@ async fn run_once(
     running.announce(texts(&config.advertise_client_urls), on_phase.clone());
     let Err(cause) = supervise(&mut running, &migration, shutdown, pending::<Infallible>()).await;
     stop(running, cause, clients, config.backup.as_ref(), on_phase).await
+}
+
+/// Loads the certificates of the client ports. Returns `None` if no such port uses TLS.
+fn client_tls(config: &Config) -> Result<Option<Arc<Tls>>, ServeError> {
+    // As in etcd, the certificate files need not exist if no listener uses TLS.
+    let http_urls = config.listen_client_http_urls.iter().chain(&config.listen_metrics_urls);
+    let zookeeper_urls = config.listen_zookeeper_urls.iter().map(Address::url);
+    let is_encrypted = config
+        .listen_client_urls
+        .iter()
+        .chain(http_urls)
+        .chain(zookeeper_urls)
+        .any(Url::is_encrypted);
+    if !is_encrypted {
+        return Ok(None);
+    }
+    // The self-signed certificate is stored where etcd stores it: scripts read it there, and
+    // clients may be configured to trust it.
+    let self_signed_dir = Some(config.data_dir.join("fixtures/client"));
+    let mut settings = config.client_tls.clone();
+    settings.self_signed_dir = self_signed_dir;
+    Ok(Some(Tls::for_urls(&settings, &config.tls_protocol, &config.listen_client_urls)?))
 }
 
 /// The reason why a member stops.

@@ -81,7 +81,7 @@ fn read_rotation(json: &str) -> Result<Rotation, String> {
         };
         match key.to_ascii_lowercase().as_str() {
             "maxsize" => {
-                rotation.file_bytes = number()?.unwrap_or(DEFAULT_MIB).saturating_mul(1 << 20)
+                rotation.file_bytes = number()?.unwrap_or(DEFAULT_MIB).saturating_mul(1 << 20);
             }
             "maxage" => {
                 rotation.max_age =

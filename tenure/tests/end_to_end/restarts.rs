@@ -39,7 +39,7 @@ async fn a_restart_of_all_continues_with_the_same_data() {
 async fn a_follower_far_behind_is_sent_a_checkpoint() {
     const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
     let mut cluster = Cluster::in_process(3, |config| {
-        (config.snapshot_count, config.snapshot_catchup_entries) = (100, 10)
+        (config.snapshot_count, config.snapshot_catchup_entries) = (100, 10);
     })
     .await;
     let follower = (cluster.leader().await + 1) % 3;

@@ -90,7 +90,7 @@ impl Backup {
             Ok(restored) => self.check_pairs(restored),
             Err(error) if self.is_excused(error) => {}
             Err(error) => {
-                self.cluster.report.fail("listing-is-honest", format!("{listed}: {error}"))
+                self.cluster.report.fail("listing-is-honest", format!("{listed}: {error}"));
             }
         }
         result.ok()

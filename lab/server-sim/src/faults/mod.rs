@@ -84,7 +84,7 @@ async fn inject_one(cluster: &Cluster, fault: Fault, random: &mut Random) {
                 .for_each(|server| server.interrupt(kill, cluster.time_up_to(MAX_DOWNTIME_MS)));
         }
         Fault::Restart => {
-            server.interrupt(Signal::Terminate, cluster.time_up_to(MAX_DOWNTIME_MS / 4))
+            server.interrupt(Signal::Terminate, cluster.time_up_to(MAX_DOWNTIME_MS / 4));
         }
         Fault::Isolate => others.iter().for_each(|other| simulation.cut(machine, &other.machine)),
         Fault::CutLink => simulation.cut(machine, &others[0].machine),

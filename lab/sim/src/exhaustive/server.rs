@@ -94,13 +94,13 @@ impl Server {
             }
             Input::Heartbeat if leads => self.wait_until(self.node.next_deadline()),
             Input::LoseQuorum if leads => {
-                self.wait_until(self.now.after(options().election_timeout_us))
+                self.wait_until(self.now.after(options().election_timeout_us));
             }
             Input::Timeout | Input::Heartbeat | Input::LoseQuorum => return None,
             Input::Propose => drop(self.node.propose(self.now, Bytes::from_static(b"x")).ok()?),
             Input::Read => output.begun_read = Some(self.node.read_index(self.now).ok()?),
             Input::Change(target) => {
-                drop(self.node.change_membership(self.now, target, true).ok()?)
+                self.node.change_membership(self.now, target, true).ok()?;
             }
             Input::Sync if self.writes.is_empty() => return None,
             Input::Sync => self.sync(&mut output),

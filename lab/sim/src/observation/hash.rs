@@ -87,7 +87,7 @@ impl Hash for Observation<'_> {
                 put(&[member.as_u64(), request.0, action.id() as u64]);
             }
             Observation::LeaseCompleted { member, request, .. } => {
-                put(&[member.as_u64(), request.0])
+                put(&[member.as_u64(), request.0]);
             }
             Observation::Rejected { operation } => put(&[u64::from(operation.0)]),
             Observation::Completed { client, operation, response, .. } => {

@@ -236,7 +236,7 @@ impl ZooKeeperClient {
                     .then(|| Frame::Request(Request::Read(Read::SetWatches(Box::new(watches)))));
             }
             Output::Connected(Err(Refusal::Expired)) => {
-                (self.session, self.watches) = Default::default()
+                (self.session, self.watches) = Default::default();
             }
             Output::Connected(Err(_)) => {}
             Output::Event { event, path, .. } => {

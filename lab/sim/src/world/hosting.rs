@@ -162,7 +162,7 @@ impl World {
             // its new ones.
             RaftEvent::BecameCandidate { .. } => self.replay(member),
             RaftEvent::ConfigurationChanged { .. } if is_leader => {
-                self.schedule_targeted_fault(member)
+                self.schedule_targeted_fault(member);
             }
             _ => {}
         }

@@ -34,7 +34,7 @@ impl World {
             Intervention::Disturb { links, how } => self.disturb(&links, Some(how)),
             Intervention::Heal { links } => self.heal_links(links),
             Intervention::StallDisk { machine, lasts_us } => {
-                self.stall(machine, DiskPart::Log, lasts_us)
+                self.stall(machine, DiskPart::Log, lasts_us);
             }
             Intervention::FillDisk { machine, lasts_us } => self.fill(machine, lasts_us),
             Intervention::RotDisk { machine } => self.rot(machine),

@@ -227,7 +227,7 @@ fn answered_by_a_register(model: &Numbers, sketches: &[Sketch], moments: &[u64])
         let moment = moments[at];
         match operation.returned() {
             Some(returned) => {
-                effects.push((operation.called + moment.min(returned - operation.called), at))
+                effects.push((operation.called + moment.min(returned - operation.called), at));
             }
             None if moment.is_multiple_of(2) => effects.push((operation.called + moment * 10, at)),
             None => {}

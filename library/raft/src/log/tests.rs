@@ -296,7 +296,7 @@ impl Pair {
         let log = &mut self.log;
         match action {
             Action::Splice { back, steps, wrong_prev_term } => {
-                self.splice(back, &steps, wrong_prev_term)
+                self.splice(back, &steps, wrong_prev_term);
             }
             Action::Repeat { first, count } => self.repeat(first, count),
             Action::HandToDisk => {

@@ -257,7 +257,7 @@ impl Node {
         match self.role {
             Role::Follower(_) => {}
             Role::PreCandidate(_) | Role::Candidate(_) => {
-                self.become_follower(self.current_term(), None)
+                self.become_follower(self.current_term(), None);
             }
             Role::Leader(_) => panic!("a leader has all that is committed (paper §5.4.3)"),
         }

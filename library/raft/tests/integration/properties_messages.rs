@@ -152,7 +152,7 @@ impl Rig {
                 }
             }
             Effect::StoreSnapshotChunk { snapshot, .. } => {
-                self.storing.push_back(snapshot.last_included)
+                self.storing.push_back(snapshot.last_included);
             }
             Effect::Send(envelope) => {
                 assert_eq!(envelope.from, n(1));
@@ -166,7 +166,7 @@ impl Rig {
     fn disk_done(&mut self, notice: bool) {
         match self.disk.complete_one() {
             Some(Write::Log(write)) if notice => {
-                self.input(|node, now| node.on_persisted(now, write.token))
+                self.input(|node, now| node.on_persisted(now, write.token));
             }
             Some(Write::Install { snapshot, .. }) => {
                 assert_eq!(
@@ -246,7 +246,7 @@ impl Rig {
                 let _ = node.read_index(now);
             }),
             Action::Unreachable { peer } => {
-                self.input(|node, now| node.on_unreachable(now, n(peer)))
+                self.input(|node, now| node.on_unreachable(now, n(peer)));
             }
             Action::Transfer { target } => {
                 self.input(|node, now| {

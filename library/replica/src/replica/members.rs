@@ -252,7 +252,11 @@ impl<M: StateMachine> Replica<M> {
         match self.change_requests.answer_given(term, requester) {
             Some(response) => self.respond_to_change(requester, response),
             None => {
-                self.change_requests.add_task(term, requester, ChangeTask { change, force, caller })
+                self.change_requests.add_task(
+                    term,
+                    requester,
+                    ChangeTask { change, force, caller },
+                );
             }
         }
     }

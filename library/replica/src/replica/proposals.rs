@@ -141,7 +141,7 @@ impl<M: StateMachine> Replica<M> {
                 self.fail_write(attempt.request, Failure::TooManyRequests);
             }
             Err(ProposeError::TooLarge { .. }) => {
-                self.fail_write(attempt.request, Failure::TooLarge)
+                self.fail_write(attempt.request, Failure::TooLarge);
             }
         }
     }

@@ -163,7 +163,7 @@ impl<M: StateMachine> Replica<M> {
         match self.node.leader_id() {
             Some(to) if to == self.node.id() => self.on_repair(to, request),
             Some(to) => {
-                self.jobs.push_back(Job::Send { to, message: PeerMessage::Repair(request) })
+                self.jobs.push_back(Job::Send { to, message: PeerMessage::Repair(request) });
             }
             None => {}
         }

@@ -52,10 +52,10 @@ pub(crate) fn log(member: NodeId, event: &Event) {
             );
         }
         Event::TransferStarted { target } => {
-            info!(member, to = hex(*target), "transferring leadership")
+            info!(member, to = hex(*target), "transferring leadership");
         }
         Event::TransferAborted { target } => {
-            warn!(member, to = hex(*target), "aborted leadership transfer")
+            warn!(member, to = hex(*target), "aborted leadership transfer");
         }
         Event::Truncated { first, last } => {
             warn!(
@@ -80,7 +80,7 @@ pub(crate) fn log(member: NodeId, event: &Event) {
             );
         }
         Event::CommitAdvanced { commit } => {
-            trace!(member, index = commit.index.0, "advanced commit index")
+            trace!(member, index = commit.index.0, "advanced commit index");
         }
     }
 }

@@ -153,7 +153,7 @@ async fn distribute<O>(mut ready: mpsc::UnboundedReceiver<Vec<Response<O>>>) {
         for response in batch {
             match response {
                 Response::Proposal(Proposer { reply, guard }, outcome) => {
-                    drop((reply.send(outcome), guard))
+                    drop((reply.send(outcome), guard));
                 }
                 Response::Other(response) => response.deliver(),
             }

@@ -54,7 +54,7 @@ async fn leader_tasks_count_without_gap_or_repeat_through_partitions_and_crashes
             (
                 member,
                 tokio::spawn(async move {
-                    own.while_leader(|leader| count(leader, Arc::clone(&running))).await
+                    own.while_leader(|leader| count(leader, Arc::clone(&running))).await;
                 }),
             )
         };

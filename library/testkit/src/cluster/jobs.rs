@@ -202,7 +202,7 @@ fn finish<M: Testable>(
             started.replica.on_checkpoint_done(now, outcome);
         }
         Work::Apply => {
-            started.replica.on_apply_done(now, apply_job.take().expect("it has its event").run())
+            started.replica.on_apply_done(now, apply_job.take().expect("it has its event").run());
         }
     }
     Ok(())

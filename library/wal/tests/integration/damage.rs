@@ -71,7 +71,7 @@ fn any_flipped_byte_of_a_closed_log_is_noticed() {
             disk.flip(name, offset, 1 << (offset % 8));
             match open(&disk) {
                 Err(WalError::Corrupt { segment, .. }) => {
-                    assert_eq!(segment.to_str(), Some(&name[..]))
+                    assert_eq!(segment.to_str(), Some(&name[..]));
                 }
                 Err(WalError::UnsupportedVersion { .. }) => assert!((8..12).contains(&offset)),
                 Err(error) => panic!("byte {offset} of {name}: {error}"),

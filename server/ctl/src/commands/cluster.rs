@@ -118,7 +118,7 @@ pub(crate) async fn status(options: &Options, arguments: &StatusArguments) -> Re
         let call = async |channel| MaintenanceClient::new(channel).status(StatusRequest {}).await;
         match connection::request_of(options, &endpoint, call).await {
             Ok(response) => {
-                responses.push(EndpointResponse { endpoint, response: response.into_inner() })
+                responses.push(EndpointResponse { endpoint, response: response.into_inner() });
             }
             Err(error) => {
                 eprintln!("Failed to get the status of endpoint {endpoint} ({error})");
@@ -141,7 +141,7 @@ pub(crate) async fn hash(options: &Options, arguments: &HashArguments) -> Result
         let call = async |channel| MaintenanceClient::new(channel).hash_kv(request).await;
         match connection::request_of(options, &endpoint, call).await {
             Ok(response) => {
-                responses.push(EndpointResponse { endpoint, response: response.into_inner() })
+                responses.push(EndpointResponse { endpoint, response: response.into_inner() });
             }
             Err(error) => {
                 eprintln!("Failed to get the hash of endpoint {endpoint} ({error})");

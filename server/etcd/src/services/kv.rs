@@ -343,8 +343,7 @@ impl KvService {
         let (read, response) = pool.permits_for_executed().await.map_err(to_status)?;
         let chunks = pool.run_in_steps(move |is_over| {
             let _read = read;
-            let chunks = chunks(is_over);
-            chunks
+            chunks(is_over)
         });
         let chunks = chunks.await.map_err(|_| ApiError::Stopped)?.map_err(|why| match why {
             EncodeError::Unreadable(error) => {

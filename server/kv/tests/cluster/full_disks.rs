@@ -141,7 +141,7 @@ fn one_full_disk_does_not_block_writes_and_its_member_catches_up() {
     let full = leader % 3 + 1;
     limit(&cluster, full);
     (0..300).for_each(|key| {
-        assert_eq!(put(&mut cluster, leader, key), Ok(()), "two of three have space")
+        assert_eq!(put(&mut cluster, leader, key), Ok(()), "two of three have space");
     });
     assert!(cluster.members.contains_key(&full), "it does not stop");
     for member in cluster.members.values() {

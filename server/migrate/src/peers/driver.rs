@@ -84,7 +84,7 @@ impl Driver {
             Settlement::Pending | Settlement::Rejected(_) => {}
             Settlement::Replaced => self.shared.restart.notify_one(),
             Settlement::Disputed | Settlement::Settled => {
-                drop(self.shared.is_verified.send_replace(true))
+                self.shared.is_verified.send_replace(true);
             }
         }
     }
@@ -147,11 +147,11 @@ impl Predecessor<Kv> for Driver {
                     let _ = reply.send(self.bridge.on_snapshot(now, replica, &message));
                 }
                 Event::Presence(peer, presence) => {
-                    self.bridge.on_presence(now, replica, peer, presence)
+                    self.bridge.on_presence(now, replica, peer, presence);
                 }
                 Event::Removed => return Err(PredecessorError::Removed),
                 Event::Login { user, prefix } => {
-                    self.bridge.log_in(replica, user, prefix, transport)
+                    self.bridge.log_in(replica, user, prefix, transport);
                 }
                 Event::Differs => replica.reject_state(),
                 Event::Suspect(suspect) => self.bridge.set_suspect(suspect),

@@ -43,7 +43,7 @@ fn log_change(settlement: Settlement) {
     match settlement {
         Settlement::Pending => {}
         Settlement::Settled => {
-            tracing::info!("this member's state matches the state chosen by the cluster")
+            tracing::info!("this member's state matches the state chosen by the cluster");
         }
         Settlement::Rejected(Rejection::UnknownEntry(index)) => {
             tracing::warn!(

@@ -201,7 +201,7 @@ impl Verifier {
                     return Verdict::Differs;
                 }
                 Comparison::Different | Comparison::Impossible(COMPACTED) => {
-                    self.suspect = Some(leader)
+                    self.suspect = Some(leader);
                 }
                 Comparison::Impossible(reason) => return Verdict::Unknown(reason),
                 Comparison::Vouches(_) => return Verdict::Unknown("no etcd member is the leader"),

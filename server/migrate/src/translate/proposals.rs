@@ -113,10 +113,10 @@ fn request(command: Command) -> Option<Request> {
     match command {
         Command::Keys(KeyCommand::Put(request)) => out.put = Some(put(request)),
         Command::Keys(KeyCommand::DeleteRange(request)) => {
-            out.delete_range = Some(delete_range(request))
+            out.delete_range = Some(delete_range(request));
         }
         Command::Keys(KeyCommand::Txn(request)) => {
-            out.txn = Some(txn(request)?.encode_to_vec().into())
+            out.txn = Some(txn(request)?.encode_to_vec().into());
         }
         Command::Keys(KeyCommand::Compact { revision, physical }) => {
             out.compaction = Some(pb::CompactionRequest { revision, physical });
@@ -128,10 +128,10 @@ fn request(command: Command) -> Option<Request> {
             out.lease_revoke = Some(pb::LeaseRevokeRequest { id });
         }
         Command::Cluster(ClusterCommand::Raise(it)) => {
-            out.alarm = Some(alarm(AlarmAction::Activate, it)?)
+            out.alarm = Some(alarm(AlarmAction::Activate, it)?);
         }
         Command::Cluster(ClusterCommand::Disarm(it)) => {
-            out.alarm = Some(alarm(AlarmAction::Deactivate, it)?)
+            out.alarm = Some(alarm(AlarmAction::Deactivate, it)?);
         }
         Command::Users(command) => return user_request(command),
         Command::Leases(_)
@@ -168,7 +168,7 @@ fn user_request(command: UserCommand) -> Option<Request> {
             });
         }
         UserCommand::DeleteUser { name } => {
-            out.user_delete = Some(pb::AuthUserDeleteRequest { name })
+            out.user_delete = Some(pb::AuthUserDeleteRequest { name });
         }
         UserCommand::GrantRole { user, role } => {
             out.user_grant_role = Some(pb::AuthUserGrantRoleRequest { user, role });
@@ -178,7 +178,7 @@ fn user_request(command: UserCommand) -> Option<Request> {
         }
         UserCommand::AddRole { name } => out.role_add = Some(pb::AuthRoleAddRequest { name }),
         UserCommand::DeleteRole { name } => {
-            out.role_delete = Some(pb::AuthRoleDeleteRequest { role: name })
+            out.role_delete = Some(pb::AuthRoleDeleteRequest { role: name });
         }
         UserCommand::GrantPermission { role, permission } => {
             let perm = Some(permission_message(&permission));

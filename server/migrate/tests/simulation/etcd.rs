@@ -290,10 +290,10 @@ impl Etcd {
         } else if term < self.term {
             match kind {
                 kind::APPEND | kind::HEARTBEAT => {
-                    self.send(from, kind::APPEND_RESPONSE, Message::default())
+                    self.send(from, kind::APPEND_RESPONSE, Message::default());
                 }
                 kind::PRE_VOTE => {
-                    self.send(from, kind + 1, Message { reject: true, ..Message::default() })
+                    self.send(from, kind + 1, Message { reject: true, ..Message::default() });
                 }
                 _ => {}
             }
@@ -303,7 +303,7 @@ impl Etcd {
             kind::VOTE | kind::PRE_VOTE => self.on_vote_request(&message),
             kind::VOTE_RESPONSE if !message.reject => self.count(kind - 1, from),
             kind::PRE_VOTE_RESPONSE if !message.reject && term == self.term + 1 => {
-                self.count(kind - 1, from)
+                self.count(kind - 1, from);
             }
             kind::APPEND => self.on_append(message),
             kind::HEARTBEAT => {

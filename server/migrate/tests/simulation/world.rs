@@ -247,11 +247,11 @@ impl World {
         for (_, from, to, packet) in arrived {
             match (self.machines.get_mut(&to), packet) {
                 (_, Packet::Etcd(message)) if message.snapshot.is_some() => {
-                    self.deliver_snapshot(&message)
+                    self.deliver_snapshot(&message);
                 }
                 (Some(Machine::Etcd(etcd, true)), Packet::Etcd(message)) => etcd.step(message),
                 (Some(Machine::Tenure(_, Some(tenure))), packet) => {
-                    tenure.receive(now, from, packet)
+                    tenure.receive(now, from, packet);
                 }
                 _ => {}
             }

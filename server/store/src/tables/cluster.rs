@@ -142,7 +142,7 @@ impl ClusterCommand {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Downgrade(Some(ApiVersion { major, minor })) => {
-                out.extend([DOWNGRADE, *major, *minor])
+                out.extend([DOWNGRADE, *major, *minor]);
             }
             Self::Downgrade(None) => out.push(END_DOWNGRADE),
             Self::Raise(alarm) => {
@@ -247,7 +247,7 @@ impl Items for ClusterItems {
     fn put_next(&mut self, out: &mut Vec<u8>) -> bool {
         match self.cluster.item(self.next) {
             Some(Item::Downgrade(ApiVersion { major, minor })) => {
-                out.extend([DOWNGRADE_ITEM, major, minor])
+                out.extend([DOWNGRADE_ITEM, major, minor]);
             }
             Some(Item::Alarm(alarm)) => {
                 out.push(ALARM_ITEM);

@@ -294,7 +294,7 @@ impl Connection {
                 () = ready.notified() => {}
                 () = async { sleep(STALL).await }, if !is_idle => {}
                 () = async {
-                    sleep_until(deadline.expect("there is one")).await
+                    sleep_until(deadline.expect("there is one")).await;
                 }, if deadline.is_some() => {
                     return Err(io::ErrorKind::TimedOut.into());
                 }
@@ -446,10 +446,10 @@ impl Connection {
             let is_large = output.cost_bytes() > MAX_INLINE_BYTES;
             match output {
                 Output::Connected(Ok(session)) => {
-                    put_handshake(Some(session), has_flag, &mut self.out)
+                    put_handshake(Some(session), has_flag, &mut self.out);
                 }
                 Output::Connected(Err(Refusal::Expired)) => {
-                    put_handshake(None, has_flag, &mut self.out)
+                    put_handshake(None, has_flag, &mut self.out);
                 }
                 // No response is sent: the client would conclude from it that its session has
                 // expired.

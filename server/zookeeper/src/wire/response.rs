@@ -257,7 +257,7 @@ fn put_node(opcode: i32, node: &Node, out: &mut Vec<u8>) {
     match opcode {
         opcode::CREATE => return put_bytes(node.path(), out),
         opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
-            put_bytes(node.path(), out)
+            put_bytes(node.path(), out);
         }
         opcode::GET_DATA => put_nullable(node.data(), out),
         opcode::GET_ACL => put_list(node.acl(), out, put_acl_entry),

@@ -67,10 +67,10 @@ impl Checker for Calm {
                 }
             }
             Observation::Raft { event: Event::BecameLeader { term, .. }, .. } => {
-                self.on_leader(*term)
+                self.on_leader(*term);
             }
             Observation::Raft { event: Event::SnapshotInstalled { .. }, .. } => {
-                self.has_snapshot = true
+                self.has_snapshot = true;
             }
             Observation::Raft { event: Event::TransferStarted { .. }, .. } => self.transfers += 1,
             Observation::Answered { response: Response::Read { .. }, action, .. }
@@ -92,7 +92,7 @@ impl Calm {
     fn on_send(&mut self, envelope: &Envelope) {
         match &envelope.message {
             Message::AppendEntries { slice, .. } => {
-                self.said.entries += slice.entries().len() as u64
+                self.said.entries += slice.entries().len() as u64;
             }
             Message::RequestVote { .. }
                 if self.first_leader.is_none_or(|first| envelope.term <= first) =>

@@ -85,7 +85,7 @@ impl Checker for ChangeResponses {
                 its.for_each(|(_, asked)| asked.is_answered = true);
             }
             Observation::Started { member, .. } => {
-                self.asked.retain(|(id, _), _| *id != member.id())
+                self.asked.retain(|(id, _), _| *id != member.id());
             }
             Observation::ChangeCompleted { member, request, outcome, .. } => {
                 if let Some(asked) = self.asked.remove(&(member.id(), *request)) {

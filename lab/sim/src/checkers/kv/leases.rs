@@ -64,7 +64,7 @@ impl Checker for Leases {
                 self.jumped_us += jump_us;
             }
             Observation::Started { member, .. } => {
-                self.asked.retain(|(id, _), _| *id != member.id())
+                self.asked.retain(|(id, _), _| *id != member.id());
             }
             &Observation::LeaseAsked { member, request, action } => {
                 self.on_asked((member, request), action, moment.at_us);

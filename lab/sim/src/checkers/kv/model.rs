@@ -11,7 +11,7 @@ use tenure_store::{Caller, ClusterCommand, Command, KeyCommand, Rejection, SESSI
 use super::lease_model::{LeaseModel, Misplaced};
 use super::user_model::UserModel;
 use crate::workload::{
-    self, Action, Content, KeyState, MAX_KEYS, OperationId, Outcome, Seen, View,
+    self, Action, Content, Expected, KeyState, MAX_KEYS, OperationId, Outcome, Seen, View,
 };
 
 /// One version of a key: its state from `revision` on, or `None` if it was deleted.
@@ -185,34 +185,7 @@ impl Model {
                 Outcome::SwappedTwo { revision, succeeded, current: [current, None] }
             }
             Action::CompareSome { first, last, expected } => {
-                let there: Vec<KeyState> =
-                    (first..=last).filter_map(|key| self.latest(key)).collect();
-                let succeeded = match there[..] {
-                    [] => expected.fits(None),
-                    _ => there.iter().all(|&pair| expected.fits(Some(pair))),
-                };
-                if succeeded {
-                    self.put(first, Some(id));
-                    let first = self.latest(first);
-                    Outcome::SwappedSome {
-                        revision: before + 1,
-                        succeeded,
-                        first,
-                        count: 0,
-                        mod_revisions: 0,
-                    }
-                } else {
-                    let mod_revisions = there.iter().map(|pair| pair.mod_revision).sum();
-                    let count = there.len() as i64;
-                    let first = self.latest(first);
-                    Outcome::SwappedSome {
-                        revision: before,
-                        succeeded,
-                        first,
-                        count,
-                        mod_revisions,
-                    }
-                }
+                self.compare_range(first, last, expected, id)
             }
             Action::Touch { key, other } => {
                 let previous = self.latest(key);
@@ -246,6 +219,38 @@ impl Model {
         };
         self.revisions.push(outcome.revision());
         outcome
+    }
+
+    /// Writes the first key of a range if all keys in the range are as expected.
+    fn compare_range(
+        &mut self,
+        first: u8,
+        last: u8,
+        expected: Expected,
+        id: OperationId,
+    ) -> Outcome {
+        let before = self.revision();
+        let there: Vec<KeyState> = (first..=last).filter_map(|key| self.latest(key)).collect();
+        let succeeded = match there[..] {
+            [] => expected.fits(None),
+            _ => there.iter().all(|&pair| expected.fits(Some(pair))),
+        };
+        if succeeded {
+            self.put(first, Some(id));
+            let first = self.latest(first);
+            Outcome::SwappedSome {
+                revision: before + 1,
+                succeeded,
+                first,
+                count: 0,
+                mod_revisions: 0,
+            }
+        } else {
+            let mod_revisions = there.iter().map(|pair| pair.mod_revision).sum();
+            let count = there.len() as i64;
+            let first = self.latest(first);
+            Outcome::SwappedSome { revision: before, succeeded, first, count, mod_revisions }
+        }
     }
 
     /// Adds a version of `key` at the next revision. If `writer` is `None`, the key keeps its

@@ -179,7 +179,7 @@ impl Operations {
         };
         match content {
             Content::Operation(_, _, Some(serial)) if !self.model.is_due(*serial) => {
-                self.model.skip()
+                self.model.skip();
             }
             Content::Operation(id, ..) => return self.execute(index, *id),
             Content::Nothing | Content::Configuration(_) => self.model.skip(),

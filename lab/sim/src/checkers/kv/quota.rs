@@ -90,7 +90,7 @@ impl Checker for Quota {
             // After a restart or a pause, the member's knowledge is lost or may be outdated.
             Observation::Started { member, .. } => drop(self.members.remove(&member.id())),
             Observation::Fault { member, fault: Fault::Resumed } => {
-                drop(self.members.remove(member))
+                self.members.remove(member);
             }
             _ => {}
         }

@@ -84,7 +84,7 @@ impl Checker for Connections {
             }
             Observation::Committed { entry, time, content, .. } => match content {
                 Content::Nothing | Content::Configuration(_) => {
-                    self.model.on_no_op(entry.term.0, time.0)
+                    self.model.on_no_op(entry.term.0, time.0);
                 }
                 Content::Command(command) => {
                     let Command::Znodes(command) = &**command else { return Ok(()) };

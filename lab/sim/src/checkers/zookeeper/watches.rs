@@ -60,10 +60,10 @@ impl Watches {
                 match (event, znodes.get(&path).map(|znode| znode.stat)) {
                     (DataChanged | ChildrenChanged, None) => missed.push((Deleted, path)),
                     (DataChanged, Some(stat)) if stat.mzxid <= *zxid => {
-                        drop(self.data.insert(path))
+                        self.data.insert(path);
                     }
                     (ChildrenChanged, Some(stat)) if stat.pzxid <= *zxid => {
-                        drop(self.child.insert(path))
+                        self.child.insert(path);
                     }
                     (_, None) => drop(self.data.insert(path)),
                     (_, Some(_)) => missed.push((event, path)),

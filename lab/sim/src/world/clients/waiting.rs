@@ -214,7 +214,7 @@ impl World {
             let reads_all = *is_over || watcher.is_quick;
             let most = if reads_all { u64::MAX } else { random.below(MAX_READ + 1) };
             read(watches, number, watcher, most, &mut load, |told| {
-                observers.observe(*now_us, &told)
+                observers.observe(*now_us, &told);
             });
         }
     }

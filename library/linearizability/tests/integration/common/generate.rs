@@ -60,7 +60,7 @@ pub(crate) fn generate(random: &mut Random, mix: &Mix) -> Numbered {
                     let operation = running.remove(&client).expect("it runs");
                     match (operation.is_completed, operation.takes_effect_at) {
                         (true, _) => {
-                            history.complete(operation.id, operation.output.expect("done"), now)
+                            history.complete(operation.id, operation.output.expect("done"), now);
                         }
                         (false, Some(at)) => late.push((at, operation.id)),
                         (false, None) => {}

@@ -22,7 +22,7 @@ impl Cluster {
                 }
             }
             Happening::DiskDone { id, start } if self.is_running(id, start) => {
-                self.on_disk_done(id)
+                self.on_disk_done(id);
             }
             Happening::Persisted { id, start, token } if self.is_running(id, start) => {
                 self.input(id, |node, now| node.on_persisted(now, token));
@@ -223,7 +223,7 @@ impl Cluster {
         let chunk = SnapshotChunk { above, offset, data, done };
         // The caller drains the resulting effects. Draining here would recurse once for each chunk.
         self.input_before_drain(id, |node, now| {
-            node.on_snapshot_chunk_loaded(now, to, snapshot, chunk)
+            node.on_snapshot_chunk_loaded(now, to, snapshot, chunk);
         });
     }
 

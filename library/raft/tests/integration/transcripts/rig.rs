@@ -511,7 +511,7 @@ impl Rig {
             }
             Effect::Event(event) => self.say(LineKind::Event, id, event),
             Effect::ReadReady { .. } | Effect::ReadFailed { .. } => {
-                self.say(LineKind::Event, id, effect)
+                self.say(LineKind::Event, id, effect);
             }
             Effect::Persist { .. }
             | Effect::Apply(_)

@@ -57,7 +57,7 @@ impl Runner {
             Command::Read(id) => rig.read(node_id(*id)?)?,
             Command::Transfer(id, target) => self.transfer(node_id(*id)?, node_id(*target)?)?,
             Command::Change(id, target, settings) => {
-                self.change(node_id(*id)?, target, settings)?
+                self.change(node_id(*id)?, target, settings)?;
             }
             Command::Unreachable(id, peer) => self.unreachable(node_id(*id)?, node_id(*peer)?),
 
@@ -78,7 +78,7 @@ impl Runner {
             Command::Restart(id) => rig.start(node_id(*id)?),
             Command::HoldDisk(id) => rig.server(node_id(*id)?).disk_held = true,
             Command::SlowDisk(id, milliseconds) => {
-                rig.server(node_id(*id)?).disk_us = milliseconds * 1_000
+                rig.server(node_id(*id)?).disk_us = milliseconds * 1_000;
             }
             Command::Flush(id) => rig.flush(node_id(*id)?, 1),
             Command::Persist(id, count) => rig.persist(node_id(*id)?, count.unwrap_or(1)),
@@ -86,7 +86,7 @@ impl Runner {
             Command::ReleaseDisk(id) => rig.release_disk(node_id(*id)?),
             Command::Snapshot(id) => rig.take_snapshot(node_id(*id)?),
             Command::Compact(id, through) => {
-                rig.compact(node_id(*id)?, Index(through.unwrap_or(u64::MAX)))
+                rig.compact(node_id(*id)?, Index(through.unwrap_or(u64::MAX)));
             }
             Command::HoldChunks(id) => rig.server(node_id(*id)?).chunks_held = true,
             Command::Load(id) => rig.load(node_id(*id)?, 1),
@@ -117,8 +117,10 @@ impl Runner {
                     configuration = Configuration::of_voters(ids);
                 }
                 "also" => {
-                    also =
-                        value.split_whitespace().map(notation::node_id).collect::<Result<_, _>>()?
+                    also = value
+                        .split_whitespace()
+                        .map(notation::node_id)
+                        .collect::<Result<_, _>>()?;
                 }
                 "configuration" => configuration = notation::configuration(value)?,
                 "max_append_bytes" => options.max_append_bytes = value.parse()?,

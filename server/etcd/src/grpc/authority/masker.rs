@@ -228,7 +228,7 @@ impl Literal {
         match &mut self.kind {
             Kind::Value => {}
             Kind::Name { matches } => {
-                *matches &= name.get(offset..offset + bytes.len()) == Some(bytes)
+                *matches &= name.get(offset..offset + bytes.len()) == Some(bytes);
             }
             Kind::Authority if self.is_huffman => {
                 for (at, byte) in (offset..).zip(bytes) {

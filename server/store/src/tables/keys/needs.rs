@@ -128,7 +128,7 @@ impl<'a> Needs<'a> {
                 }
             }
             Use::Copy(key) => {
-                keys.latest(key).into_iter().for_each(|record| self.add_value(find(record)))
+                keys.latest(key).into_iter().for_each(|record| self.add_value(find(record)));
             }
             Use::Previous(key, range_end) => {
                 self.add_response(keys.iter_latest(&Interval::parse(key, range_end)).map(find));

@@ -148,11 +148,11 @@ impl UserCommand {
             }
             Self::DeleteUser { name } => put(DELETE_USER, &[name.as_bytes()]),
             Self::ChangePassword { name, password } => {
-                put(CHANGE_PASSWORD, &[name.as_bytes(), password])
+                put(CHANGE_PASSWORD, &[name.as_bytes(), password]);
             }
             Self::GrantRole { user, role } => put(GRANT_ROLE, &[user.as_bytes(), role.as_bytes()]),
             Self::RevokeRole { user, role } => {
-                put(REVOKE_ROLE, &[user.as_bytes(), role.as_bytes()])
+                put(REVOKE_ROLE, &[user.as_bytes(), role.as_bytes()]);
             }
             Self::AddRole { name } => put(ADD_ROLE, &[name.as_bytes()]),
             Self::DeleteRole { name } => put(DELETE_ROLE, &[name.as_bytes()]),

@@ -248,14 +248,14 @@ impl Users {
             UserCommand::AddUser { name, password } => self.add_user(name, password.as_ref())?,
             UserCommand::DeleteUser { name } => self.delete_user(name)?,
             UserCommand::ChangePassword { name, password } => {
-                self.change_password(name, password)?
+                self.change_password(name, password)?;
             }
             UserCommand::GrantRole { user, role } => self.grant_role(user, role)?,
             UserCommand::RevokeRole { user, role } => self.revoke_role(user, role)?,
             UserCommand::AddRole { name } => self.add_role(name)?,
             UserCommand::DeleteRole { name } => self.delete_role(name)?,
             UserCommand::GrantPermission { role, permission } => {
-                self.grant_permission(role, permission)?
+                self.grant_permission(role, permission)?;
             }
             UserCommand::RevokePermission { role, key, range_end } => {
                 self.revoke_permission(role, key, range_end)?;

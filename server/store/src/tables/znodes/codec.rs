@@ -163,7 +163,7 @@ impl ImportStep {
             ImportStep::Sessions(timeouts) => {
                 out.push(22);
                 put_list(timeouts, out, |&(id, timeout_ms), out| {
-                    put_numbers([id, timeout_ms.into()], out)
+                    put_numbers([id, timeout_ms.into()], out);
                 });
             }
             ImportStep::End { timeout_ms } => {

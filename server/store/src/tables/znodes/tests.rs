@@ -284,7 +284,7 @@ fn beyond_the_quota_znodes_can_only_be_deleted() {
 fn a_part_has_only_the_changed_znodes_unless_the_deletions_are_forgotten() {
     let mut client = Client::new();
     (0..200).for_each(|number| {
-        client.create(&format!("/n{number}"), Kind::Persistent).expect("it is new")
+        client.create(&format!("/n{number}"), Kind::Persistent).expect("it is new");
     });
     let first = Writer::new(client.store.snapshot()).flatten().collect::<Vec<u8>>();
     let since = client.store.cursor();

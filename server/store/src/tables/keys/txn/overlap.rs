@@ -100,7 +100,7 @@ impl Spans {
             // There is no key between a key and the same key with a zero byte appended.
             Interval::Point(only) => self.insert_span(only.to_vec(), [only, &[0_u8][..]].concat()),
             Interval::Span(start, end) if start < end => {
-                self.insert_span(start.to_vec(), end.to_vec())
+                self.insert_span(start.to_vec(), end.to_vec());
             }
             // Here etcd treats the zero byte, which means "no end", as an end before all keys.
             Interval::Span(..) | Interval::From(_) => {}

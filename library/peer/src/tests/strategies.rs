@@ -1,0 +1,372 @@
+//! Proptest strategies that generate arbitrary valid messages.
+
+use bytes::Bytes;
+use proptest::collection::{btree_map, vec};
+use proptest::prelude::*;
+use tenure_raft::{
+    AppendReply, ClusterTime, Configuration, Entry, EntryId, Envelope, Index, Learner, LogSlice,
+    Message, Payload, ReadId, Round, Snapshot, SnapshotChunk, SnapshotReply, Term, Voters,
+};
+use tenure_replica::identity::{Incarnation, Pin};
+use tenure_replica::{
+    Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, Digest, ExtendTimers,
+    ExtendTimersReply, Forward, ForwardRefusal, ForwardRefused, LogHash, MemberChange, MemberInfo,
+    MembersChanged, Repair, RequestId, StateQuery, StateReport,
+};
+
+use super::{envelope, node};
+use crate::*;
+
+fn any_node() -> impl Strategy<Value = NodeId> {
+    (1..=u64::MAX).prop_map(node)
+}
+
+fn any_term() -> impl Strategy<Value = Term> {
+    (0..=Term::LIMIT.0).prop_map(Term)
+}
+
+fn any_index() -> impl Strategy<Value = Index> {
+    (0_u64..1 << 62).prop_map(Index)
+}
+
+fn any_cluster_time() -> impl Strategy<Value = ClusterTime> {
+    (0..=ClusterTime::LIMIT.0).prop_map(ClusterTime)
+}
+
+fn any_entry_id() -> impl Strategy<Value = EntryId> {
+    let place = (1_u64..1 << 40, 1_u64..1 << 40);
+    prop_oneof![
+        Just(EntryId::ZERO),
+        place.prop_map(|(term, index)| EntryId::new(Index(index), Term(term)))
+    ]
+}
+
+fn any_bytes(max: usize) -> impl Strategy<Value = Bytes> {
+    vec(any::<u8>(), 0..max).prop_map(Bytes::from)
+}
+
+fn any_voters() -> impl Strategy<Value = Voters> {
+    vec((any_node(), 1_u32..5), 0..6).prop_map(Voters::weighted)
+}
+
+fn any_configuration() -> impl Strategy<Value = Configuration> {
+    let learner =
+        prop_oneof![Just(Learner::Waits), (1_u32..4).prop_map(|votes| Learner::Joins { votes })];
+    let learners = btree_map(any_node(), learner, 0..3);
+    let context = btree_map(any_node(), any_bytes(20), 0..3);
+    (any_voters(), proptest::option::of(any_voters()), learners, context).prop_map(
+        |(voters, old_voters, learners, context)| Configuration {
+            voters,
+            old_voters,
+            learners,
+            context,
+        },
+    )
+}
+
+fn any_payload() -> impl Strategy<Value = Payload> {
+    prop_oneof![
+        Just(Payload::Empty),
+        any_bytes(200).prop_map(Payload::Command),
+        any_configuration().prop_map(|it| Payload::Configuration(Box::new(it))),
+    ]
+}
+
+fn any_slice() -> impl Strategy<Value = LogSlice> {
+    (any_entry_id(), vec((0_u64..3, 0_u64..1_000_000, any_payload()), 0..8)).prop_map(
+        |(prev, steps)| {
+            let mut time = ClusterTime(0);
+            let mut last = EntryId::new(prev.index, prev.term.max(Term(1)));
+            let entries = steps.into_iter().map(|(later, later_us, payload)| {
+                time = time.after(later_us);
+                last = EntryId::new(last.index.next(), Term(last.term.0 + later));
+                Entry { id: last, time, payload }
+            });
+            LogSlice::parse(prev, entries.collect()).expect("contiguous by construction")
+        },
+    )
+}
+
+fn any_raft_message() -> impl Strategy<Value = Message> {
+    let snapshot = (any_entry_id(), any_cluster_time(), any_configuration()).prop_map(
+        |(last_included, time, configuration)| Snapshot { last_included, time, configuration },
+    );
+    prop_oneof![
+        (any_term(), any_entry_id())
+            .prop_map(|(proposed_term, last)| Message::PreVote { proposed_term, last }),
+        (any_term(), any::<bool>())
+            .prop_map(|(proposed_term, granted)| Message::PreVoteReply { proposed_term, granted }),
+        (any_entry_id(), any::<bool>()).prop_map(|(last, leadership_transfer)| {
+            Message::RequestVote { last, leadership_transfer }
+        }),
+        any::<bool>().prop_map(|granted| Message::RequestVoteReply { granted }),
+        (any_slice(), any_index())
+            .prop_map(|(slice, leader_commit)| Message::AppendEntries { slice, leader_commit }),
+        any_index().prop_map(|match_index| Message::AppendEntriesReply(AppendReply::Accepted {
+            match_index
+        })),
+        (any_entry_id(), any_entry_id()).prop_map(|(prev, hint)| Message::AppendEntriesReply(
+            AppendReply::Rejected { prev, hint }
+        )),
+        (any_index(), any::<u64>(), any_cluster_time()).prop_map(|(commit_index, round, time)| {
+            Message::Heartbeat { commit_index, round: Round(round), time }
+        }),
+        any::<u64>().prop_map(|round| Message::HeartbeatReply { round: Round(round) }),
+        any_index().prop_map(|commit_index| Message::CommitNotice { commit_index }),
+        (snapshot, any_index(), 0_u64..1 << 50, any_bytes(300), any::<bool>()).prop_map(
+            |(snapshot, above, offset, data, done)| {
+                let chunk = SnapshotChunk { above, offset, data, done };
+                Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk }
+            }
+        ),
+        (any_entry_id(), 0_u64..1 << 50, any_index()).prop_map(
+            |(last_included, next_offset, above)| {
+                let reply = SnapshotReply::Received { next_offset, above };
+                Message::InstallSnapshotReply { last_included, reply }
+            }
+        ),
+        (any_entry_id(), 0_u64..1 << 50, any_index()).prop_map(
+            |(last_included, next_offset, above)| {
+                let reply = SnapshotReply::Missing { next_offset, above };
+                Message::InstallSnapshotReply { last_included, reply }
+            }
+        ),
+        (any_entry_id(), any_index()).prop_map(|(last_included, match_index)| {
+            Message::InstallSnapshotReply {
+                last_included,
+                reply: SnapshotReply::Installed { match_index },
+            }
+        }),
+        Just(Message::NewerTerm),
+        Just(Message::TimeoutNow),
+        any::<u64>().prop_map(|read| Message::ReadIndex { read: ReadId(read) }),
+        (any::<u64>(), proptest::option::of(any_index()))
+            .prop_map(|(read, index)| Message::ReadIndexReply { read: ReadId(read), index }),
+    ]
+}
+
+pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
+    let raft = (any_node(), any_node(), any_term(), any_raft_message()).prop_map(
+        |(from, to, term, message)| PeerMessage::Raft(Envelope { from, to, term, message }),
+    );
+    let forward = (any_term(), any::<u64>(), any::<u64>(), vec(any_bytes(100), 0..5)).prop_map(
+        |(term, boot, oldest_attempt, commands)| {
+            PeerMessage::Forward(Forward { term, boot, oldest_attempt, commands })
+        },
+    );
+    let why = prop_oneof![
+        Just(ForwardRefusal::NotLeader),
+        Just(ForwardRefusal::Overloaded),
+        Just(ForwardRefusal::NoSpace),
+        Just(ForwardRefusal::Unsupported)
+    ];
+    let refused = (any_term(), any::<u64>(), vec(any::<u64>(), 0..5), why).prop_map(
+        |(term, boot, attempts, why)| {
+            PeerMessage::ForwardRefused(ForwardRefused { term, boot, attempts, why })
+        },
+    );
+    let space = any::<bool>().prop_map(|is_short| PeerMessage::DiskSpace { is_short });
+    let acknowledged =
+        (any_term(), vec((any_node(), any_index()), 0..5), any_index(), any::<[u64; 3]>())
+            .prop_map(|(term, members, index, [uploaded_us, verified_us, replayed_us])| {
+                PeerMessage::Acknowledged(Acknowledged {
+                    term,
+                    members,
+                    archived: Box::new(tenure_replica::Archived {
+                        index,
+                        object: index.to_string(),
+                        uploaded_us,
+                        verified_us,
+                        replayed_us,
+                    }),
+                })
+            });
+    let state_hash = (any::<u64>(), any::<u64>())
+        .prop_map(|(index, hash)| PeerMessage::StateHash { index, hash });
+    let log_hash = (any_term(), any::<u64>()).prop_map(|(term, hash)| {
+        PeerMessage::LogHash(LogHash { term, applied: EntryId::new(Index(7), Term(2)), hash })
+    });
+    let state_hash = prop_oneof![state_hash, log_hash];
+    let state_report =
+        (any_node(), any::<[u64; 3]>()).prop_map(|(origin, [hash, data_hash, rank])| {
+            PeerMessage::StateReport(Some(StateReport {
+                origin,
+                digest: Digest { hash, data_hash, rank },
+            }))
+        });
+    let state_query =
+        (any_term(), any_index(), any::<u64>()).prop_map(|(term, index, data_hash)| {
+            PeerMessage::StateQuery(StateQuery {
+                term,
+                last: EntryId::new(index, Term(1)),
+                data_hash,
+            })
+        });
+    let state_report = prop_oneof![state_report, state_query, Just(PeerMessage::StateReport(None))];
+    let members = prop_oneof![any_change_members(), any_members_changed()];
+    let repair = prop_oneof![
+        vec(any::<u8>(), 0..9).prop_map(|data| Repair::Request(data.into())),
+        vec(any::<u8>(), 0..9).prop_map(|data| Repair::Response(data.into())),
+        any_index().prop_map(Repair::NeedsSnapshot),
+        any_index().prop_map(Repair::NeedsEntry),
+    ];
+    let extend = any::<(u64, u64, [u8; 3])>().prop_map(|(boot, number, command)| {
+        PeerMessage::ExtendTimers(ExtendTimers {
+            boot,
+            number: RequestId(number),
+            command: command.to_vec().into(),
+        })
+    });
+    let extended = any::<[u64; 5]>().prop_map(|[boot, number, voted, led, time]| {
+        let number = RequestId(number);
+        let voted_term = Term(voted);
+        let led_term = Term(led);
+        PeerMessage::ExtendTimersReply(ExtendTimersReply {
+            boot,
+            number,
+            voted_term,
+            led_term,
+            applied_time: ClusterTime(time),
+            voters_hash: (boot ^ time) as u32,
+        })
+    });
+    let said = prop_oneof![
+        extend,
+        extended,
+        space,
+        acknowledged,
+        state_hash,
+        state_report,
+        repair.prop_map(PeerMessage::Repair)
+    ];
+    prop_oneof![6 => raft, 1 => forward, 1 => refused, 3 => said, 2 => members]
+}
+
+fn any_urls() -> impl Strategy<Value = Vec<String>> {
+    vec(".{0,20}", 0..4)
+}
+
+fn any_change_members() -> impl Strategy<Value = PeerMessage> {
+    let learner =
+        prop_oneof![Just(Learner::Waits), (1_u32..4).prop_map(|votes| Learner::Joins { votes })];
+    let votes = proptest::option::of(1_u32..9);
+    let change = prop_oneof![
+        (any_node(), any_urls(), learner).prop_map(|(id, peer_urls, learner)| MemberChange::Add {
+            id,
+            peer_urls,
+            learner
+        }),
+        any_node().prop_map(|id| MemberChange::Remove { id }),
+        (any_node(), any_urls()).prop_map(|(id, client_urls)| {
+            let info = MemberInfo { client_urls, directory_id: Some(7), ..MemberInfo::default() };
+            MemberChange::Publish { id, info }
+        }),
+        (any_node(), any_urls()).prop_map(|(id, peer_urls)| MemberChange::Update { id, peer_urls }),
+        (any_node(), votes, proptest::option::of(any_node()))
+            .prop_map(|(id, votes, replaces)| MemberChange::Promote { id, votes, replaces }),
+    ];
+    (any_term(), any::<(u64, u64, bool)>(), change).prop_map(
+        |(term, (boot, number, force), change)| {
+            let user = Bytes::from_static(b"ann");
+            let caller = (number % 2 == 0).then_some(user);
+            PeerMessage::ChangeMembers(ChangeMembers {
+                term,
+                boot,
+                number: RequestId(number),
+                change,
+                force,
+                caller,
+            })
+        },
+    )
+}
+
+fn any_members_changed() -> impl Strategy<Value = PeerMessage> {
+    let numbers = any::<(u64, u64, u64)>();
+    let refusal = prop_oneof![
+        Just(ChangeRefusal::MemberNotFound),
+        Just(ChangeRefusal::PeerUrlExists),
+        Just(ChangeRefusal::NotALearner),
+        Just(ChangeRefusal::NotCaughtUp),
+        Just(ChangeRefusal::TooManyLearners),
+        Just(ChangeRefusal::NoVoters),
+        Just(ChangeRefusal::PermissionDenied),
+        numbers.prop_map(|(needed, of, reachable)| ChangeRefusal::WouldLoseQuorum {
+            needed,
+            of,
+            reachable
+        }),
+        ".{0,30}".prop_map(|why| ChangeRefusal::Unsafe { why }),
+    ];
+    let response = prop_oneof![
+        any_index().prop_map(ChangeResponse::Done),
+        refusal.prop_map(ChangeResponse::Refused)
+    ];
+    (any_term(), any::<(u64, u64)>(), response).prop_map(|(term, (boot, number), response)| {
+        PeerMessage::MembersChanged(MembersChanged {
+            term,
+            boot,
+            number: RequestId(number),
+            response,
+        })
+    })
+}
+
+pub(super) fn any_members() -> impl Strategy<Value = Members> {
+    let member = (any_node(), ".{0,9}", any_urls())
+        .prop_map(|(id, name, peer_urls)| MemberAddress { id, name, peer_urls });
+    (any::<u64>(), vec(member, 0..5)).prop_map(|(cluster_id, members)| Members {
+        cluster_id,
+        members,
+        initial_state: InitialState::Restored(!cluster_id),
+        history_id: HistoryId::new(cluster_id % 3),
+    })
+}
+
+fn any_hello() -> impl Strategy<Value = Hello> {
+    let incarnation = || any::<(u64, u64)>().prop_map(|(boot, id)| Incarnation { boot, id });
+    let pin = (any::<u64>(), proptest::option::of(incarnation()), any_term(), any_index())
+        .prop_map(|(directory_id, incarnation, term, index)| Pin {
+            directory_id,
+            incarnation,
+            acknowledged: EntryId { term, index },
+        });
+    (
+        any::<(u64, u64, bool)>(),
+        any_node(),
+        any_node(),
+        incarnation(),
+        0..3_u8,
+        proptest::option::of(pin),
+    )
+        .prop_map(
+            |((cluster_id, directory_id, is_removed), from, to, incarnation, kind, pin)| Hello {
+                cluster_id,
+                from,
+                directory_id,
+                incarnation,
+                state_machine: "tenure-kv".into(),
+                initial_state: InitialState::from_parts(kind, !cluster_id).expect("a kind"),
+                history_id: HistoryId::new(directory_id % 3),
+                to,
+                pin,
+                is_removed,
+            },
+        )
+}
+
+pub(super) fn any_versions() -> impl Strategy<Value = Versions> {
+    any::<[u32; 2]>().prop_map(|[oldest, newest]| Versions { oldest, newest })
+}
+
+pub(super) fn any_handshake() -> impl Strategy<Value = Handshake> {
+    let lane = prop_oneof![Just(Lane::Urgent), Just(Lane::Bulk)];
+    (any_versions(), any_hello(), lane, any_urls()).prop_map(
+        |(versions, hello, lane, peer_urls)| Handshake { versions, hello, lane, peer_urls },
+    )
+}
+
+pub(super) fn any_handshake_reply() -> impl Strategy<Value = HandshakeReply> {
+    (any_versions(), proptest::option::of(any_hello()), proptest::option::of(".{0,100}"))
+        .prop_map(|(versions, hello, refusal)| HandshakeReply { versions, hello, refusal })
+}
