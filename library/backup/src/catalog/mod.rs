@@ -216,7 +216,7 @@ impl Range {
                     .map_or(&[][..], |(_, log)| log);
                 let log = run[run.partition_point(|log| log.last < base.index)..].to_vec();
                 let first = base.moment(directory.timeline);
-                let last = log.last().map_or(first, |log| log.moment(directory.timeline));
+                let last = end_of_run(&log, directory.timeline).unwrap_or(first);
                 let size_bytes = listing.log_bytes(log.iter());
                 ranges.push(Range { first, last, size_bytes, directory, bases: Vec::new(), log });
             }
@@ -228,6 +228,20 @@ impl Range {
         }
         ranges
     }
+}
+
+/// The newest state of a contiguous run of log objects, with the latest time that the run covers.
+///
+/// A member that uploads without a quorum, as it stops, claims only the earliest time of its last
+/// entry. Its object may be the newest although the leader has vouched for a later time in another.
+fn end_of_run(log: &[LogName], timeline: Timeline) -> Option<Moment> {
+    let newest = log.last()?;
+    let has_entries = newest.after < newest.last;
+    // An earlier state cannot have outlasted the newest entry. If it seems to, its clock was ahead.
+    let is_valid =
+        |log: &&LogName| log.time <= newest.latest || has_entries && log.last == newest.last;
+    let time = log.iter().filter(is_valid).map(|log| log.time).fold(newest.time, Timestamp::max);
+    Some(Moment { time, ..newest.moment(timeline) })
 }
 
 /// Splits log objects, ordered by their last index, into runs without gaps. Returns each run with

@@ -104,6 +104,27 @@ async fn a_clock_that_is_set_back_does_not_extend_a_range_into_the_past() {
 }
 
 #[tokio::test]
+async fn the_last_upload_of_a_stopping_member_does_not_move_the_end_of_a_range_back() {
+    let end_time = async |log: &[LogName]| {
+        let catalog = archive(&[&timeline(0, &[base(10)], log)]).catalog().await.unwrap();
+        catalog.ranges().next().unwrap().last.time.0
+    };
+    let by_leader = at(25, log(10, 20));
+    let duplicate = LogName { lifetime: lifetime(21, 0), ..log(10, 20) };
+    assert_eq!(end_time(&[by_leader, duplicate]).await, 25);
+    let uncertain = LogName { latest: Timestamp(26), ..log(10, 21) };
+    assert_eq!(end_time(&[by_leader, uncertain]).await, 25);
+
+    assert_eq!(
+        end_time(&[at(99, log(10, 20)), log(20, 30)]).await,
+        30,
+        "the first clock was ahead"
+    );
+    let idle = at(15, LogName { lifetime: lifetime(21, 0), ..log(20, 20) });
+    assert_eq!(end_time(&[by_leader, idle]).await, 15, "the clock was set back");
+}
+
+#[tokio::test]
 async fn gaps_before_between_and_after_the_ranges_are_reported() {
     let orphan = LogName { has_base: true, lifetime: lifetime(5, 1000), ..log(0, 5) };
     let log = [orphan, log(5, 20), log(40, 50), log(60, 70)];
