@@ -56,7 +56,7 @@ static PKI: LazyLock<Pki> = LazyLock::new(|| {
     let root = parameters(0).self_signed(&key(0)).expect("a root");
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, tenure_tls::to_pem("CERTIFICATE", root.der())).expect("it is written");
-    let verifier = |is_strict| Verifier::of_file(file.path()).expect("a CA").strict(is_strict);
+    let verifier = |is_strict| Verifier::from_file(file.path()).expect("a CA").strict(is_strict);
     let template = |depth| {
         let issuer = Issuer::new(parameters(depth - 1), key(depth - 1));
         let der = parameters(depth)

@@ -36,7 +36,7 @@ mod cache {
 const SECRET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../server/service/tests/jwt/secret.pem");
 
 static KEYS: LazyLock<(Jwt, hmac::Key)> = LazyLock::new(|| {
-    let method = SignMethod::named("HS256").expect("a method");
+    let method = SignMethod::from_name("HS256").expect("a method");
     let settings = JwtSettings {
         method,
         public_key: None,

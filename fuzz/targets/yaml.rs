@@ -18,11 +18,11 @@ mod yaml;
 fuzz_target!(|bytes: &[u8]| {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     for (name, value) in
-        config_file::read(text, &|name| etcd_flags::EtcdFlag::named(name).is_some())
+        config_file::read(text, &|name| etcd_flags::EtcdFlag::from_name(name).is_some())
             .unwrap_or_default()
             .flags
     {
-        if let Some(flag) = etcd_flags::EtcdFlag::named(&name) {
+        if let Some(flag) = etcd_flags::EtcdFlag::from_name(&name) {
             let _ = flag.read(&value);
         }
     }

@@ -295,10 +295,10 @@ mod tests {
             ("tenure --rev 2 --prefix get k", "rev: 2"),
             ("tenure user add --interactive ann", "name: \"ann\""),
             ("tenure user passwd ann --interactive=0", "interactive: false"),
-            ("tenure get k --insecure-transport=false", "allows_plaintext: false"),
+            ("tenure get k --insecure-transport=false", "insecure_transport: false"),
             (
                 "tenure get k --insecure-skip-tls-verify --insecure-skip-tls-verify=F",
-                "trusts_anybody: false",
+                "insecure_skip_tls_verify: false",
             ),
             ("tenure make-mirror a:1", "dest_insecure_transport: true"),
             ("tenure member retain a --dial-timeout 1s b", "peer_urls: [\"a\", \"b\"]"),

@@ -15,11 +15,11 @@ pub(crate) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     let file = File::open(&arguments.file)
         .map_err(|error| format!("{}: {error}", arguments.file.display()))?;
     let options = RestoreOptions {
-        skips_hash_check: arguments.skip_hash_check,
-        keeps_revisions: arguments.member.keep_revisions,
+        skip_hash_check: arguments.skip_hash_check,
+        keep_revisions: arguments.member.keep_revisions,
         keep_leases: arguments.member.keep_leases,
         bump_revision: arguments.bump_revision,
-        marks_compacted: arguments.mark_compacted,
+        mark_compacted: arguments.mark_compacted,
     };
     write(&config, file, options).await
 }

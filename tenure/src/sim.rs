@@ -16,7 +16,7 @@ use tenure_sim::{
 };
 
 use crate::lab;
-use crate::stdout::tell;
+use crate::stdout::print_line;
 
 /// Interval between updates of the progress bar.
 const REDRAW: Duration = Duration::from_millis(200);
@@ -97,7 +97,7 @@ enum Mix {
 impl Changes {
     fn plan(&self, seed: u64) -> Plan {
         let mut plan = match self.mix {
-            Mix::Swarm => Plan::of_seed(seed),
+            Mix::Swarm => Plan::from_seed(seed),
             Mix::Typical => Plan::typical(seed),
             Mix::Calm => Plan::calm(seed),
         };
@@ -123,7 +123,7 @@ impl Changes {
             *mix == Mix::Swarm && members.is_none() && seconds.is_none() && settings.is_empty();
         let replay = format!("to reproduce it: {}", self.replay(seed));
         if is_plain {
-            format!("{replay}\nor `tenure lab`, and then {}#seed={seed}", lab::usual_address())
+            format!("{replay}\nor `tenure lab`, and then {}#seed={seed}", lab::default_url())
         } else {
             replay
         }
@@ -172,13 +172,13 @@ fn search_all(name: &str) -> ExitCode {
         let name = scenario.name;
         let began = Instant::now();
         match search(&scenario) {
-            Ok(Explored { states, transitions, most_committed }) => tell(&format!(
+            Ok(Explored { states, transitions, max_commit_index }) => print_line(&format!(
                 "{name}: {states} states, {transitions} transitions, \
-                 commit index up to {most_committed}, {:.1} s",
+                 commit index up to {max_commit_index}, {:.1} s",
                 began.elapsed().as_secs_f64()
             )),
             Err(counterexample) => {
-                tell(&format!("{name} fails: {counterexample}"));
+                print_line(&format!("{name} fails: {counterexample}"));
                 return ExitCode::FAILURE;
             }
         }
@@ -188,7 +188,7 @@ fn search_all(name: &str) -> ExitCode {
 
 fn play_one(arguments: &SimArguments, seed: u64) -> ExitCode {
     let plan = arguments.changes.plan(seed);
-    tell(&format!("seed {seed}: {}", plan.summary()));
+    print_line(&format!("seed {seed}: {}", plan.summary()));
     let began = Instant::now();
     let TraceArguments { trace, short } = arguments.trace_arguments;
     let outcome = if trace || short {
@@ -205,9 +205,9 @@ fn play_one(arguments: &SimArguments, seed: u64) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(failure) => {
-            tell(&failure.to_string());
+            print_line(&failure.to_string());
             if !trace {
-                tell(&arguments.changes.how_to_see(seed));
+                print_line(&arguments.changes.how_to_see(seed));
             }
             if arguments.shrink {
                 shrink_failure(arguments, failure);
@@ -223,9 +223,9 @@ fn shrink_failure(arguments: &SimArguments, failure: Failure) {
     let seed = failure.seed;
     let mut changes = arguments.changes.clone();
     let Shrunk { settings, failure, runs } = shrink(&changes.plan(seed), failure);
-    tell(&format!("shrunk in {runs} runs, with {} settings: {failure}", settings.len()));
+    print_line(&format!("shrunk in {runs} runs, with {} settings: {failure}", settings.len()));
     changes.settings.extend(settings);
-    tell(&changes.how_to_see(seed));
+    print_line(&changes.how_to_see(seed));
 }
 
 fn print_report(report: &Report, took: Duration) {
@@ -240,7 +240,7 @@ fn print_report(report: &Report, took: Duration) {
          trace {trace_hash:016x}\n{coverage}",
         seconds / took.as_secs_f64()
     );
-    tell(text.trim_end());
+    print_line(text.trim_end());
 }
 
 /// The combined results of all runs.
@@ -285,7 +285,7 @@ fn play_many(arguments: &SimArguments) -> ExitCode {
     let first = arguments.from.unwrap_or_else(fresh_seed);
     let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
     let jobs = arguments.jobs.unwrap_or(cores).min(count.max(1));
-    tell(&format!(
+    print_line(&format!(
         "seeds {first} to {} on {jobs} threads",
         first.saturating_add(count).saturating_sub(1)
     ));
@@ -293,9 +293,9 @@ fn play_many(arguments: &SimArguments) -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
     let began = Instant::now();
     let totals = play_on_threads(arguments, first, count, jobs, began);
-    tell(&totals.line(count, began.elapsed()));
+    print_line(&totals.line(count, began.elapsed()));
     for failure in &totals.failures {
-        tell(&format!("{failure}\n{}", arguments.changes.how_to_see(failure.seed)));
+        print_line(&format!("{failure}\n{}", arguments.changes.how_to_see(failure.seed)));
     }
     if arguments.shrink
         && let Some(failure) = totals.failures.first()
@@ -307,7 +307,7 @@ fn play_many(arguments: &SimArguments) -> ExitCode {
     }
     let missing = totals.coverage.missing();
     if !missing.is_empty() {
-        tell(&format!("not covered by these runs: {missing:?}"));
+        print_line(&format!("not covered by these runs: {missing:?}"));
     }
     ExitCode::SUCCESS
 }

@@ -171,7 +171,7 @@ fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
         } else {
             "not verified by a digest"
         };
-        stdout::tell(&format!(
+        stdout::print_line(&format!(
             "read {} znodes up to zxid {:#x}; {digest}",
             database.node_count(),
             database.last_zxid

@@ -20,9 +20,9 @@ const STEPS: f64 = 6.0;
 pub(crate) struct Chart {
     pub(crate) title: String,
     /// The label of the x axis.
-    pub(crate) across: &'static str,
+    pub(crate) x_label: &'static str,
     /// The unit of the y axis.
-    pub(crate) up: &'static str,
+    pub(crate) y_unit: &'static str,
     pub(crate) lines: Vec<Line>,
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct Line {
 /// The mapping from data values to SVG coordinates.
 struct Scale {
     /// The largest value on the x axis, which starts at 0.
-    most: f64,
+    max_x: f64,
     /// The range of the y axis, as the exponents of the powers of ten that enclose all values.
     decades: (i32, i32),
 }
@@ -48,11 +48,11 @@ impl Scale {
         let least_up = points().map(|&(_, y)| y).fold(f64::INFINITY, f64::min).clamp(1e-3, 1e9);
         let most_up = points().map(|&(_, y)| y).fold(least_up, f64::max);
         let lowest = least_up.log10().floor() as i32;
-        Scale { most, decades: (lowest, (most_up.log10().ceil() as i32).max(lowest + 1)) }
+        Scale { max_x: most, decades: (lowest, (most_up.log10().ceil() as i32).max(lowest + 1)) }
     }
 
     fn x(&self, value: f64) -> f64 {
-        LEFT + value / self.most * (WIDTH - LEFT - RIGHT)
+        LEFT + value / self.max_x * (WIDTH - LEFT - RIGHT)
     }
 
     fn y(&self, value: f64) -> f64 {
@@ -87,17 +87,17 @@ impl Chart {
             let value = 10_f64.powi(decade);
             let y = scale.y(value);
             rule(out, (LEFT, y), (WIDTH - RIGHT, y));
-            text(out, (LEFT - 8.0, y + 4.0), "end", &format!("{value} {}", self.up));
+            text(out, (LEFT - 8.0, y + 4.0), "end", &format!("{value} {}", self.y_unit));
         }
-        let step = round_step(scale.most / STEPS);
+        let step = round_step(scale.max_x / STEPS);
         let mut value = 0.0;
-        while value <= scale.most {
+        while value <= scale.max_x {
             let x = scale.x(value);
             rule(out, (x, TOP), (x, HEIGHT - BOTTOM));
             text(out, (x, HEIGHT - BOTTOM + 18.0), "middle", &value.to_string());
             value += step;
         }
-        text(out, (LEFT + (WIDTH - LEFT - RIGHT) / 2.0, HEIGHT - 12.0), "middle", self.across);
+        text(out, (LEFT + (WIDTH - LEFT - RIGHT) / 2.0, HEIGHT - 12.0), "middle", self.x_label);
     }
 }
 
@@ -141,8 +141,12 @@ mod tests {
     #[test]
     fn chart_axes_increase_upwards_and_to_the_right() {
         let line = Line { name: "p50", points: vec![(1000.0, 0.5), (2000.0, 5.0), (4000.0, 50.0)] };
-        let chart =
-            Chart { title: "puts".to_owned(), across: "a second", up: "ms", lines: vec![line] };
+        let chart = Chart {
+            title: "puts".to_owned(),
+            x_label: "a second",
+            y_unit: "ms",
+            lines: vec![line],
+        };
         let scale = Scale::new(&chart.lines);
         assert_eq!(scale.decades, (-1, 2));
         assert!(scale.x(1000.0) < scale.x(2000.0) && scale.y(0.5) > scale.y(5.0));
@@ -156,7 +160,7 @@ mod tests {
 
     #[test]
     fn empty_chart_renders() {
-        let chart = Chart { title: String::new(), across: "", up: "", lines: Vec::new() };
+        let chart = Chart { title: String::new(), x_label: "", y_unit: "", lines: Vec::new() };
         let svg = chart.svg();
         assert!(!svg.contains("NaN") && !svg.contains("inf"), "{svg}");
     }

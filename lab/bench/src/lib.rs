@@ -43,12 +43,12 @@ use self::arguments::{
     OutputFormat, PutArguments, RangeArguments, TxnArguments, WatchArguments,
 };
 use self::cluster::FailoverArguments;
-use self::locking::Locking;
-use self::renewing::Renewing;
-use self::report::Reported;
-use self::watching::Watching;
+use self::locking::LockLoad;
+use self::renewing::LeaseLoad;
+use self::report::LoadResult;
+use self::watching::WatchLoad;
 use self::workload::Operation;
-use tenure_ctl::stdout::tell;
+use tenure_ctl::stdout::print_line;
 
 /// What to measure.
 #[derive(Debug, Subcommand)]
@@ -105,7 +105,7 @@ async fn run(command: BenchCommand) -> Result<(), String> {
         }
         BenchCommand::Txn(TxnArguments { load }) => requests(Operation::Txn, true, &load).await,
         BenchCommand::Watch(WatchArguments { watches, key_space, value_bytes, rate, common }) => {
-            let load = Watching {
+            let load = WatchLoad {
                 target: common.target(),
                 watches: watches as usize,
                 key_space,
@@ -116,7 +116,7 @@ async fn run(command: BenchCommand) -> Result<(), String> {
             print(&common, &watching::run(&load).await?)
         }
         BenchCommand::Lease(LeaseArguments { rate, common }) => {
-            let load = Renewing {
+            let load = LeaseLoad {
                 target: common.target(),
                 clients: common.clients as usize,
                 rate: rate.rate,
@@ -124,7 +124,7 @@ async fn run(command: BenchCommand) -> Result<(), String> {
             print(&common, &[renewing::run(&load).await?])
         }
         BenchCommand::Lock(LockArguments { common }) => {
-            let load = Locking { target: common.target(), clients: common.clients as usize };
+            let load = LockLoad { target: common.target(), clients: common.clients as usize };
             print(&common, &[locking::run(&load).await?])
         }
         BenchCommand::Failover(arguments) => cluster::failover(&arguments).await,
@@ -148,11 +148,11 @@ async fn requests(
     }
 }
 
-fn print(arguments: &CommonArguments, results: &[Reported]) -> Result<(), String> {
+fn print(arguments: &CommonArguments, results: &[LoadResult]) -> Result<(), String> {
     for reported in results {
         match arguments.write_out {
-            OutputFormat::Table => tell(report::text(reported).trim_end()),
-            OutputFormat::Json => tell(&report::json(reported).to_string()),
+            OutputFormat::Table => print_line(report::text(reported).trim_end()),
+            OutputFormat::Json => print_line(&report::json(reported).to_string()),
         }
     }
     let is_idle = results.iter().all(|reported| reported.measurement.done == 0);

@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 
 use super::connection::{CallError, Connection};
 use super::pace::Pace;
-use super::report::Reported;
+use super::report::LoadResult;
 use super::tally::{Measurement, Tally};
 use super::target::Target;
 use super::workload::{Distribution, Keys, Operation, Requests, Sizes, Values, scattered};
@@ -29,7 +29,7 @@ pub(crate) struct Load {
 }
 
 /// Runs the load, and returns its measurement.
-pub(crate) async fn run(load: &Load) -> Result<Reported, String> {
+pub(crate) async fn run(load: &Load) -> Result<LoadResult, String> {
     let connections = load.target.connect().await?;
     let tally = Rc::new(Tally::new());
     let pace = Rc::new(Pace::start(load.rate)?);
@@ -55,7 +55,7 @@ pub(crate) async fn run(load: &Load) -> Result<Reported, String> {
         ("keys", load.key_space.to_string()),
     ];
     parameters.extend(load.rate.map(|rate| ("rate", rate.to_string())));
-    Ok(Reported {
+    Ok(LoadResult {
         what: load.operation.name(),
         parameters,
         target: load.target.clone(),
@@ -76,7 +76,7 @@ async fn client(
         let request = requests.next();
         let sent = Instant::now();
         match connection.skim(request.rpc, request.frame.clone()).await {
-            Ok(response) => match request.complaint(&response) {
+            Ok(response) => match request.response_error(&response) {
                 None => tally.on_done(due),
                 Some(complaint) => tally.on_error(complaint.to_owned()),
             },

@@ -9,20 +9,20 @@ use tokio::task::JoinSet;
 use super::connection::{Connection, Rpc, frame};
 use super::pace::Pace;
 use super::renewing::grant;
-use super::report::Reported;
+use super::report::LoadResult;
 use super::tally::Tally;
 use super::target::Target;
 
 /// The parameters of `bench lock`.
 #[derive(Clone, Debug)]
-pub(crate) struct Locking {
+pub(crate) struct LockLoad {
     pub(crate) target: Target,
     /// The number of clients that contend for the lock. Each has its own lease.
     pub(crate) clients: usize,
 }
 
 /// Runs the load, and returns the measurement of the lock acquisitions.
-pub(crate) async fn run(load: &Locking) -> Result<Reported, String> {
+pub(crate) async fn run(load: &LockLoad) -> Result<LoadResult, String> {
     let connections = load.target.connect().await?;
     let tally = Rc::new(Tally::new());
     let pace = Rc::new(Pace::start(None)?);
@@ -40,7 +40,7 @@ pub(crate) async fn run(load: &Locking) -> Result<Reported, String> {
     }
     let [measurement] = load.target.measure(&pace, [&tally], clients).await?;
     let parameters = vec![("clients", load.clients.to_string())];
-    Ok(Reported { what: "lock", parameters, target: load.target.clone(), measurement })
+    Ok(LoadResult { what: "lock", parameters, target: load.target.clone(), measurement })
 }
 
 /// Repeatedly acquires the lock and releases it at once, until the load ends.

@@ -68,7 +68,7 @@ impl Pace {
     }
 
     /// Resets the histogram of send delays, at the start of the measurement window.
-    pub(crate) fn count(&self) {
+    pub(crate) fn reset_delays(&self) {
         if let Some(schedule) = &self.schedule {
             schedule.late_us.borrow_mut().reset();
         }

@@ -8,13 +8,13 @@ use tokio::task::JoinSet;
 
 use super::connection::{Connection, Rpc, frame};
 use super::pace::Pace;
-use super::report::Reported;
+use super::report::LoadResult;
 use super::tally::Tally;
 use super::target::Target;
 
 /// The parameters of `bench lease`.
 #[derive(Clone, Debug)]
-pub(crate) struct Renewing {
+pub(crate) struct LeaseLoad {
     pub(crate) target: Target,
     /// The number of clients. Each has its own lease and its own keep-alive stream.
     pub(crate) clients: usize,
@@ -23,7 +23,7 @@ pub(crate) struct Renewing {
 }
 
 /// Runs the load, and returns the measurement of the keep-alives.
-pub(crate) async fn run(load: &Renewing) -> Result<Reported, String> {
+pub(crate) async fn run(load: &LeaseLoad) -> Result<LoadResult, String> {
     let connections = load.target.connect().await?;
     let tally = Rc::new(Tally::new());
     let mut leases = Vec::new();
@@ -45,7 +45,7 @@ pub(crate) async fn run(load: &Renewing) -> Result<Reported, String> {
     }
     let [measurement] = load.target.measure(&pace, [&tally], clients).await?;
     let parameters = vec![("clients", load.clients.to_string())];
-    Ok(Reported { what: "keep-alive", parameters, target: load.target.clone(), measurement })
+    Ok(LoadResult { what: "keep-alive", parameters, target: load.target.clone(), measurement })
 }
 
 /// Grants a lease whose TTL exceeds the load's duration by a minute, and returns its id.

@@ -14,7 +14,7 @@ const QUANTILES: [(&str, f64); 5] =
 
 /// The result of a load, together with the load's description.
 #[derive(Clone, Debug)]
-pub(crate) struct Reported {
+pub(crate) struct LoadResult {
     /// The name of the measured operation, such as `put`.
     pub(crate) what: &'static str,
     /// The parameters of the load, as pairs of name and value.
@@ -24,8 +24,8 @@ pub(crate) struct Reported {
 }
 
 /// Formats a result as text.
-pub(crate) fn text(reported: &Reported) -> String {
-    let Reported { what, parameters, target, measurement } = reported;
+pub(crate) fn text(reported: &LoadResult) -> String {
+    let LoadResult { what, parameters, target, measurement } = reported;
     let mut out = format!("{what}: ");
     for (name, value) in parameters {
         write!(out, "{} {value}, ", name.replace('_', " ")).expect("a string takes everything");
@@ -93,8 +93,8 @@ fn latencies_json(histogram: &Histogram<u64>) -> Value {
 }
 
 /// Formats a result as JSON. Latencies and CPU times are in microseconds.
-pub(crate) fn json(reported: &Reported) -> Value {
-    let Reported { what, parameters, target, measurement } = reported;
+pub(crate) fn json(reported: &LoadResult) -> Value {
+    let LoadResult { what, parameters, target, measurement } = reported;
     let servers = measurement.servers;
     let refusal_us = &measurement.refusal_us;
     let mut json = json!({
@@ -128,7 +128,7 @@ mod tests {
     use super::super::usage::Usage;
     use super::*;
 
-    fn example() -> Reported {
+    fn example() -> LoadResult {
         let target = Target {
             endpoints: vec!["127.0.0.1:1".to_owned(), "127.0.0.1:2".to_owned()],
             connections: 8,
@@ -155,7 +155,7 @@ mod tests {
             }),
             own_cpu_us: 10_000,
         };
-        Reported {
+        LoadResult {
             what: "put",
             parameters: vec![("clients", "4".to_owned()), ("value_bytes", "64-256".to_owned())],
             target,

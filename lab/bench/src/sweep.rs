@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::chart::{Chart, Line};
 use super::load::{self, Load};
-use super::report::Reported;
+use super::report::LoadResult;
 
 /// The default rates, in percent of the closed-loop throughput. They are denser near saturation,
 /// where latencies change most.
@@ -16,7 +16,11 @@ const QUANTILES: [(&str, f64); 4] =
 
 /// Runs the load at each rate, writes a chart of the latencies to `path`, and returns all results.
 /// If `rates` is empty, the rates are derived from a closed-loop run, whose result comes first.
-pub(crate) async fn run(load: &Load, rates: &[u32], path: &Path) -> Result<Vec<Reported>, String> {
+pub(crate) async fn run(
+    load: &Load,
+    rates: &[u32],
+    path: &Path,
+) -> Result<Vec<LoadResult>, String> {
     // If the file cannot be written, fail now rather than after minutes of measuring.
     fs::write(path, "").map_err(|error| format!("cannot write to {}: {error}", path.display()))?;
     let mut results = Vec::new();
@@ -38,8 +42,8 @@ pub(crate) async fn run(load: &Load, rates: &[u32], path: &Path) -> Result<Vec<R
     }
     let chart = Chart {
         title: format!("{}: latency over offered load", load.operation.name()),
-        across: "requests a second",
-        up: "ms",
+        x_label: "requests a second",
+        y_unit: "ms",
         lines: lines.to_vec(),
     };
     fs::write(path, chart.svg())

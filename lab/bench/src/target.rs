@@ -46,7 +46,7 @@ impl Target {
     ) -> Result<[Measurement; N], String> {
         progress::wait("warming up", self.warm_up, tallies[0]).await;
         let window = Window::open(&self.pids, &tallies)?;
-        pace.count();
+        pace.reset_delays();
         progress::wait("measuring ", self.duration, tallies[0]).await;
         let (servers, own_cpu_us) = window.close(&self.pids, &tallies)?;
         pace.end();
@@ -88,7 +88,7 @@ struct Window {
 
 impl Window {
     fn open(pids: &[u32], tallies: &[&Tally]) -> Result<Window, String> {
-        let window = Window { servers: Usage::of(pids)?, own_cpu_us: usage::own_cpu_us()? };
+        let window = Window { servers: Usage::from_pids(pids)?, own_cpu_us: usage::own_cpu_us()? };
         let now = Instant::now();
         for tally in tallies {
             tally.open(now);
@@ -104,7 +104,7 @@ impl Window {
             tally.close(now);
         }
         let own_cpu_us = usage::own_cpu_us()? - self.own_cpu_us;
-        let servers = Usage::of(pids)?.since(self.servers);
+        let servers = Usage::from_pids(pids)?.since(self.servers);
         Ok(((!pids.is_empty()).then_some(servers), own_cpu_us))
     }
 }

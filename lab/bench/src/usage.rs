@@ -20,7 +20,7 @@ pub(crate) struct Usage {
 
 impl Usage {
     /// Reads the total usage of the processes since they started.
-    pub(crate) fn of(pids: &[u32]) -> Result<Usage, String> {
+    pub(crate) fn from_pids(pids: &[u32]) -> Result<Usage, String> {
         let mut sum = Usage { written_bytes: Some(0), ..Usage::default() };
         for &pid in pids {
             let status = read(pid, "status")?;
@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn work_and_memory_are_detected() {
         let own = [std::process::id()];
-        let before = Usage::of(&own).expect("this process");
+        let before = Usage::from_pids(&own).expect("this process");
         let memory = vec![1_u8; 20 << 20];
         let mut sum = 0_u64;
         while own_cpu_us().expect("this process") < before.cpu_us + 20_000 {
@@ -125,9 +125,9 @@ mod tests {
             );
         }
         drop(memory);
-        let used = Usage::of(&own).expect("this process").since(before);
+        let used = Usage::from_pids(&own).expect("this process").since(before);
         assert!(used.cpu_us >= 20_000);
         assert!(used.peak_memory_bytes >= 20 << 20 && used.peak_memory_bytes >= used.memory_bytes);
-        assert!(Usage::of(&[u32::MAX]).is_err(), "no such process");
+        assert!(Usage::from_pids(&[u32::MAX]).is_err(), "no such process");
     }
 }

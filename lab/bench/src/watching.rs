@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use super::connection::{Connection, ResponseStream, Rpc, frame};
 use super::pace::Pace;
-use super::report::Reported;
+use super::report::LoadResult;
 use super::tally::Tally;
 use super::target::Target;
 use super::workload::key;
@@ -29,7 +29,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parameters of `bench watch`.
 #[derive(Clone, Debug)]
-pub(crate) struct Watching {
+pub(crate) struct WatchLoad {
     pub(crate) target: Target,
     /// The number of watches. Each watches one key, and the watches of one connection share a
     /// stream.
@@ -55,7 +55,7 @@ struct Shared {
 
 /// Runs the load. Returns the measurement of the events, and then the measurement of the puts that
 /// caused them.
-pub(crate) async fn run(load: &Watching) -> Result<[Reported; 2], String> {
+pub(crate) async fn run(load: &WatchLoad) -> Result<[LoadResult; 2], String> {
     let connections = load.target.connect().await?;
     let mut streams = Vec::new();
     for (number, connection) in connections.iter().enumerate() {
@@ -94,7 +94,7 @@ pub(crate) async fn run(load: &Watching) -> Result<[Reported; 2], String> {
     let mut common =
         vec![("keys", load.key_space.to_string()), ("value_bytes", load.value_bytes.to_string())];
     common.extend(load.rate.map(|rate| ("rate", rate.to_string())));
-    let reported = |what, (name, count): (_, usize), measurement| Reported {
+    let reported = |what, (name, count): (_, usize), measurement| LoadResult {
         what,
         parameters: [(name, count.to_string())].into_iter().chain(common.clone()).collect(),
         target: load.target.clone(),
@@ -159,7 +159,7 @@ async fn receive(mut stream: ResponseStream, shared: Rc<Shared>) {
 }
 
 /// Runs one client that puts random keys, until the load ends or a put fails.
-async fn put(load: Watching, number: usize, connection: Rc<Connection>, shared: Rc<Shared>) {
+async fn put(load: WatchLoad, number: usize, connection: Rc<Connection>, shared: Rc<Shared>) {
     let mut random = Rng::with_seed(number as u64);
     loop {
         while load.rate.is_none() && shared.in_flight.get() > MAX_IN_FLIGHT {
@@ -182,7 +182,7 @@ async fn put(load: Watching, number: usize, connection: Rc<Connection>, shared: 
 }
 
 /// Returns the number of watches on the key with the given number.
-fn watches_of(key: u32, load: &Watching) -> i64 {
+fn watches_of(key: u32, load: &WatchLoad) -> i64 {
     let watches = load.watches as i64;
     let keys = i64::from(load.key_space);
     watches / keys + i64::from(i64::from(key) < watches % keys)
@@ -202,7 +202,7 @@ mod tests {
             duration: Duration::ZERO,
         };
         for (watches, key_space) in [(1000, 1), (10, 3), (2, 5), (0, 1)] {
-            let load = Watching {
+            let load = WatchLoad {
                 target: target.clone(),
                 watches,
                 key_space,

@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 
 use crate::log::{Logged, entries, respond_after};
-use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, MessageLabel, Mistake, Request, Server};
 use crate::view::{Part, View};
 
 /// Mistake: a replica that receives nothing from the other replica for a timeout makes itself
@@ -163,19 +163,19 @@ impl Server for Machine {
         }
     }
 
-    fn describe(message: &Message) -> Words {
+    fn describe(message: &Message) -> MessageLabel {
         match message {
-            Message::Report(_, view) => Words::new("Heartbeat", *view, "I live"),
-            Message::Roles(roles, _) => Words::new(
+            Message::Report(_, view) => MessageLabel::new("Heartbeat", *view, "I live"),
+            Message::Roles(roles, _) => MessageLabel::new(
                 "Heartbeat yes",
                 roles.number,
                 format!("{} is the primary", roles.primary),
             ),
             Message::Copy(view, log) => {
-                Words::new("Copy", *view, format!("all that I have: {} entries", log.len()))
+                MessageLabel::new("Copy", *view, format!("all that I have: {} entries", log.len()))
             }
             Message::Copied(view, length) => {
-                Words::new("Copy yes", *view, format!("I have {length}"))
+                MessageLabel::new("Copy yes", *view, format!("I have {length}"))
             }
         }
     }

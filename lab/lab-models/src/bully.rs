@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, MessageLabel, Mistake, Request, Server};
 use crate::view::{Part, View};
 
 /// Mistake: the winner of an election leads without a majority, as in the published algorithm.
@@ -150,15 +150,15 @@ impl Server for Bully {
         View { part, does, term, ..View::default() }
     }
 
-    fn describe(message: &Message) -> Words {
+    fn describe(message: &Message) -> MessageLabel {
         match message {
-            Message::Election => Words::new("Election", 0, "does anybody above me live?"),
-            Message::Alive => Words::new("Election yes", 0, "I do, leave it to me"),
+            Message::Election => MessageLabel::new("Election", 0, "does anybody above me live?"),
+            Message::Alive => MessageLabel::new("Election yes", 0, "I do, leave it to me"),
             Message::Leader { is_new: true, .. } => {
-                Words::new("Leader", 0, "I am the highest: follow me")
+                MessageLabel::new("Leader", 0, "I am the highest: follow me")
             }
-            Message::Leader { .. } => Words::new("Heartbeat", 0, "I am still there"),
-            Message::Follow { .. } => Words::new("Heartbeat yes", 0, "I follow you"),
+            Message::Leader { .. } => MessageLabel::new("Heartbeat", 0, "I am still there"),
+            Message::Follow { .. } => MessageLabel::new("Heartbeat yes", 0, "I follow you"),
         }
     }
 }

@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 
 use crate::log::{Logged, entries, respond_after};
-use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, MessageLabel, Mistake, Request, Server};
 use crate::view::{Part, View};
 
 /// Mistake: there is no manager, and each server removes unresponsive servers from its own copy of
@@ -207,29 +207,29 @@ impl<const CRAQ: bool> Server for Link<CRAQ> {
         }
     }
 
-    fn describe(message: &Message) -> Words {
+    fn describe(message: &Message) -> MessageLabel {
         match message {
-            Message::Report(_) => Words::new("Heartbeat", 0, "I live"),
+            Message::Report(_) => MessageLabel::new("Heartbeat", 0, "I live"),
             Message::Chain(chain, _) => {
                 let order: Vec<String> = chain.order.iter().map(ToString::to_string).collect();
-                Words::new(
+                MessageLabel::new(
                     "Heartbeat yes",
                     chain.number,
                     format!("the chain is {}", order.join(" → ")),
                 )
             }
             Message::Pass(number, log) => {
-                Words::new("Pass", *number, format!("{} writes", log.len()))
+                MessageLabel::new("Pass", *number, format!("{} writes", log.len()))
             }
             Message::Settled(number, length) => {
-                Words::new("Pass yes", *number, format!("the tail has {length}"))
+                MessageLabel::new("Pass yes", *number, format!("the tail has {length}"))
             }
-            Message::Forward(request) => Words::new("Forward", 0, request.to_string()),
+            Message::Forward(request) => MessageLabel::new("Forward", 0, request.to_string()),
             Message::Ask(number, request) => {
-                Words::new("Ask", *number, format!("how much do you have? For “{request}”"))
+                MessageLabel::new("Ask", *number, format!("how much do you have? For “{request}”"))
             }
             Message::Has(number, _, length) => {
-                Words::new("Ask yes", *number, format!("{length} writes"))
+                MessageLabel::new("Ask yes", *number, format!("{length} writes"))
             }
         }
     }

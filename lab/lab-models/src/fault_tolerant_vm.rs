@@ -11,7 +11,7 @@
 //! both continue: [`NO_FLAG`]. If the shared disk is unavailable, neither may continue.
 
 use crate::log::{Logged, entries, respond_after};
-use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, MessageLabel, Mistake, Request, Server};
 use crate::view::{Part, View};
 
 /// Mistake: the primary responds without waiting for the backup.
@@ -169,13 +169,19 @@ impl Server for Machine {
         }
     }
 
-    fn describe(message: &Message) -> Words {
+    fn describe(message: &Message) -> MessageLabel {
         match message {
-            Message::Inputs(inputs) => Words::new("Inputs", 1, format!("{} inputs", inputs.len())),
-            Message::Executed(count) => Words::new("Inputs yes", 1, format!("I have {count}")),
-            Message::TestAndSet => Words::new("TestAndSet", 2, "may I go on alone?"),
-            Message::Flag(true) => Words::new("TestAndSet yes", 2, "yes, the flag is yours"),
-            Message::Flag(false) => Words::new("TestAndSet no", 2, "no, the other one has it"),
+            Message::Inputs(inputs) => {
+                MessageLabel::new("Inputs", 1, format!("{} inputs", inputs.len()))
+            }
+            Message::Executed(count) => {
+                MessageLabel::new("Inputs yes", 1, format!("I have {count}"))
+            }
+            Message::TestAndSet => MessageLabel::new("TestAndSet", 2, "may I go on alone?"),
+            Message::Flag(true) => MessageLabel::new("TestAndSet yes", 2, "yes, the flag is yours"),
+            Message::Flag(false) => {
+                MessageLabel::new("TestAndSet no", 2, "no, the other one has it")
+            }
         }
     }
 }

@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, MessageLabel, Mistake, Request, Server};
 use crate::view::{Entry, Part, View};
 
 /// Mistake: a server releases the lock without writing back the changes in its cache.
@@ -193,23 +193,25 @@ impl Server for Machine {
         }
     }
 
-    fn describe(message: &Message) -> Words {
+    fn describe(message: &Message) -> MessageLabel {
         match message {
-            Message::Renew(_, _, false) => Words::new("Heartbeat", 1, "I live"),
-            Message::Renew(_, _, true) => Words::new("Lock", 1, "I want the lock"),
-            Message::Renewed(..) => Words::new("Heartbeat yes", 1, "your lease goes on"),
-            Message::Grant(_, _, files) => {
-                Words::new("Lock yes", 2, format!("you have it, and {} files", files.values.len()))
-            }
-            Message::Revoke(_) => Words::new("Revoke", 2, "another one wants the lock"),
-            Message::Release(_, _, None) => Words::new("Revoke yes", 1, "here it is"),
+            Message::Renew(_, _, false) => MessageLabel::new("Heartbeat", 1, "I live"),
+            Message::Renew(_, _, true) => MessageLabel::new("Lock", 1, "I want the lock"),
+            Message::Renewed(..) => MessageLabel::new("Heartbeat yes", 1, "your lease goes on"),
+            Message::Grant(_, _, files) => MessageLabel::new(
+                "Lock yes",
+                2,
+                format!("you have it, and {} files", files.values.len()),
+            ),
+            Message::Revoke(_) => MessageLabel::new("Revoke", 2, "another one wants the lock"),
+            Message::Release(_, _, None) => MessageLabel::new("Revoke yes", 1, "here it is"),
             Message::Release(_, _, Some(_)) => {
-                Words::new("Revoke yes", 1, "here it is, and all my changes")
+                MessageLabel::new("Revoke yes", 1, "here it is, and all my changes")
             }
             Message::Log(_, (_, key, value)) => {
-                Words::new("Write", 2, format!("to my log: {key}={value}"))
+                MessageLabel::new("Write", 2, format!("to my log: {key}={value}"))
             }
-            Message::Logged(..) => Words::new("Write yes", 2, "it is in your log"),
+            Message::Logged(..) => MessageLabel::new("Write yes", 2, "it is in your log"),
         }
     }
 }

@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::log::{Logged, entries, respond_after};
-use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, MessageLabel, Mistake, Request, Server};
 use crate::view::{Part, View};
 
 /// Mistake: a replica serves reads locally, even if its chunk version is stale.
@@ -198,26 +198,28 @@ impl Server for Machine {
         }
     }
 
-    fn describe(message: &Message) -> Words {
+    fn describe(message: &Message) -> MessageLabel {
         match message {
-            Message::Report(_) => Words::new("Heartbeat", 0, "I live"),
+            Message::Report(_) => MessageLabel::new("Heartbeat", 0, "I live"),
             Message::Lease(Chunk { version, replicas }, _) => {
                 let names: Vec<String> = replicas.iter().map(ToString::to_string).collect();
                 let text = format!(
                     "the replicas are {}, and the first one is the primary",
                     names.join(" ")
                 );
-                Words::new("Heartbeat yes", *version, text)
+                MessageLabel::new("Heartbeat yes", *version, text)
             }
-            Message::Write(version, records, _) => {
-                Words::new("Write", *version, format!("{} records, in this order", records.len()))
-            }
+            Message::Write(version, records, _) => MessageLabel::new(
+                "Write",
+                *version,
+                format!("{} records, in this order", records.len()),
+            ),
             Message::Written(version, length) => {
-                Words::new("Write yes", *version, format!("I have {length}"))
+                MessageLabel::new("Write yes", *version, format!("I have {length}"))
             }
-            Message::Ask(request) => Words::new("Forward", 0, request.to_string()),
+            Message::Ask(request) => MessageLabel::new("Forward", 0, request.to_string()),
             Message::Appended(request) => {
-                Words::new("Forward yes", 0, format!("all replicas have “{request}”"))
+                MessageLabel::new("Forward yes", 0, format!("all replicas have “{request}”"))
             }
         }
     }

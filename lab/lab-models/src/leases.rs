@@ -9,7 +9,7 @@
 //! In practice the issuer is a Raft cluster such as Tenure. Here it is one server, which persists
 //! the current lease on its disk.
 
-use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, MessageLabel, Mistake, Request, Server};
 use crate::view::{Part, View};
 
 /// Mistake: the holder uses the lease for its full duration, with no margin for clock drift.
@@ -119,12 +119,12 @@ impl Server for Member {
         View { part, does, term, ..View::default() }
     }
 
-    fn describe(message: &Message) -> Words {
+    fn describe(message: &Message) -> MessageLabel {
         match message {
-            Message::Ask(_) => Words::new("Ask", 0, "I want the lease"),
-            Message::Granted(_) => Words::new("Ask yes", 0, "you have it"),
+            Message::Ask(_) => MessageLabel::new("Ask", 0, "I want the lease"),
+            Message::Granted(_) => MessageLabel::new("Ask yes", 0, "you have it"),
             Message::Taken(holder) => {
-                Words::new("Ask no", holder.0 as u64 + 1, format!("{holder} has it"))
+                MessageLabel::new("Ask no", holder.0 as u64 + 1, format!("{holder} has it"))
             }
         }
     }

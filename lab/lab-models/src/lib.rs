@@ -57,8 +57,8 @@ pub mod two_phase;
 pub use checker::Verdict;
 pub use log::Logged;
 pub use network::{Act, Plan};
-pub use server::{ClientResponse, Id, Io, Mistake, Request, Server, Times, Words};
-pub use trace::{Asked, Flight, Health, Moment, Seen, Trace};
+pub use server::{ClientResponse, Id, Io, MessageLabel, Mistake, Request, Server, Times};
+pub use trace::{Flight, Health, Moment, RequestRecord, Seen, Trace};
 pub use view::{Entry, Part, View};
 
 use network::Network;

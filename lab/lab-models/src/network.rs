@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::checker::Checker;
 use crate::random::Random;
-use crate::server::{ClientResponse, Done, Id, Io, Mistake, Request, Server, Times};
-use crate::trace::{Asked, Flight, Health, Moment, Seen, Trace};
+use crate::server::{ClientResponse, Effects, Id, Io, Mistake, Request, Server, Times};
+use crate::trace::{Flight, Health, Moment, RequestRecord, Seen, Trace};
 use crate::view::{Part, View};
 
 /// The one-way delay between a client and a server, in microseconds.
@@ -105,7 +105,7 @@ enum Event<S: Server> {
         of: Id,
         life: u32,
         disk: Option<Kept<S::Disk>>,
-        done: Done<S>,
+        done: Effects<S>,
     },
     Answered {
         by: Id,
@@ -193,7 +193,7 @@ impl<S: Server> Network<S> {
                 times: plan.times,
                 mistakes: plan.mistakes.clone(),
                 random: Random(random.below(u64::MAX)),
-                done: Done::default(),
+                done: Effects::default(),
             },
             disk: Kept::default(),
             written: Kept::default(),
@@ -322,7 +322,7 @@ impl<S: Server> Network<S> {
         let machine = &mut self.machines[id.0];
         machine.life += 1;
         machine.io.now_us = self.now_us;
-        machine.io.done = Done::default();
+        machine.io.done = Effects::default();
         machine.server = Some(S::start(machine.disk.content.clone(), &mut machine.io));
         self.after_step(id);
     }
@@ -387,7 +387,7 @@ impl<S: Server> Network<S> {
         }
     }
 
-    fn let_out(&mut self, id: Id, done: Done<S>) {
+    fn let_out(&mut self, id: Id, done: Effects<S>) {
         for (to, message) in done.sent {
             self.send(id, to, message);
         }
@@ -415,7 +415,7 @@ impl<S: Server> Network<S> {
         let number = self.trace.asked.len() as u32;
         let request = Request { number, key, value: writes.then_some(number + 1) };
         self.checker.on_asked(self.now_us, request);
-        self.trace.asked.push(Asked::new(request, to, self.now_us));
+        self.trace.asked.push(RequestRecord::new(request, to, self.now_us));
         self.tell(Some(to), "client", format!("a client asks {to}: {request}"));
         self.plan(self.now_us + CLIENT_US, Event::Asks { to, request });
     }

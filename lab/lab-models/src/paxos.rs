@@ -14,7 +14,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, MessageLabel, Mistake, Request, Server};
 use crate::view::{Entry, Part, View};
 
 /// Mistake: acceptors keep their promises and accepted values only in memory, and lose them in a
@@ -188,30 +188,30 @@ impl Server for Paxos {
         }
     }
 
-    fn describe(message: &Message) -> Words {
+    fn describe(message: &Message) -> MessageLabel {
         match message {
             Message::Prepare((number, _)) => {
-                Words::new("Prepare", *number, "will you ignore all lower ballots?")
+                MessageLabel::new("Prepare", *number, "will you ignore all lower ballots?")
             }
             Message::Promise((number, _), None) => {
-                Words::new("Prepare yes", *number, "I will, and have accepted nothing")
+                MessageLabel::new("Prepare yes", *number, "I will, and have accepted nothing")
             }
-            Message::Promise((number, _), Some(((old, _), value))) => Words::new(
+            Message::Promise((number, _), Some(((old, _), value))) => MessageLabel::new(
                 "Prepare yes",
                 *number,
                 format!("I will, and accepted “{value}” in ballot {old}"),
             ),
             Message::Accept((number, _), value) => {
-                Words::new("Accept", *number, format!("will you accept “{value}”?"))
+                MessageLabel::new("Accept", *number, format!("will you accept “{value}”?"))
             }
             Message::Accepted((number, _)) => {
-                Words::new("Accept yes", *number, "I have accepted it")
+                MessageLabel::new("Accept yes", *number, "I have accepted it")
             }
             Message::Refused((number, _), (higher, _)) => {
-                Words::new("Accept no", *number, format!("I have promised ballot {higher}"))
+                MessageLabel::new("Accept no", *number, format!("I have promised ballot {higher}"))
             }
             Message::Chosen((number, _), value) => {
-                Words::new("Chosen", *number, format!("“{value}” is chosen"))
+                MessageLabel::new("Chosen", *number, format!("“{value}” is chosen"))
             }
         }
     }

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::paxos::{Acceptor, Ballot};
-use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, MessageLabel, Mistake, Request, Server};
 use crate::two_phase::{Phase, entry_of};
 use crate::view::{Part, View};
 
@@ -209,28 +209,38 @@ impl Server for Member {
         }
     }
 
-    fn describe((request, message): &Self::Message) -> Words {
+    fn describe((request, message): &Self::Message) -> MessageLabel {
         let outcome = |commits: bool| if commits { "we do it" } else { "we do not do it" };
         match message {
-            Message::Prepare => Words::new("Prepare", 2, format!("can you do “{request}”?")),
-            Message::Vote(true) => Words::new("Prepare yes", 2, "yes, and I will if you say so"),
-            Message::Vote(false) => Words::new("Prepare no", 2, "no, something else has locked it"),
-            Message::Decide(true) => Words::new("Commit", 1, format!("“{request}”: we do it")),
+            Message::Prepare => MessageLabel::new("Prepare", 2, format!("can you do “{request}”?")),
+            Message::Vote(true) => {
+                MessageLabel::new("Prepare yes", 2, "yes, and I will if you say so")
+            }
+            Message::Vote(false) => {
+                MessageLabel::new("Prepare no", 2, "no, something else has locked it")
+            }
+            Message::Decide(true) => {
+                MessageLabel::new("Commit", 1, format!("“{request}”: we do it"))
+            }
             Message::Decide(false) => {
-                Words::new("Abort", 6, format!("“{request}”: we do not do it"))
+                MessageLabel::new("Abort", 6, format!("“{request}”: we do not do it"))
             }
-            Message::Ask => Words::new("Ask", 2, format!("what has become of “{request}”?")),
-            Message::Claim((number, _)) => {
-                Words::new("Claim", 3, format!("let me decide on “{request}”, in ballot {number}"))
+            Message::Ask => MessageLabel::new("Ask", 2, format!("what has become of “{request}”?")),
+            Message::Claim((number, _)) => MessageLabel::new(
+                "Claim",
+                3,
+                format!("let me decide on “{request}”, in ballot {number}"),
+            ),
+            Message::Claimed(_, None) => {
+                MessageLabel::new("Claim yes", 3, "I have recorded nothing")
             }
-            Message::Claimed(_, None) => Words::new("Claim yes", 3, "I have recorded nothing"),
             Message::Claimed(_, Some((_, commits))) => {
-                Words::new("Claim yes", 3, format!("I have recorded: {}", outcome(*commits)))
+                MessageLabel::new("Claim yes", 3, format!("I have recorded: {}", outcome(*commits)))
             }
             Message::Record(_, commits) => {
-                Words::new("Record", 3, format!("“{request}”: {}", outcome(*commits)))
+                MessageLabel::new("Record", 3, format!("“{request}”: {}", outcome(*commits)))
             }
-            Message::Recorded(_) => Words::new("Record yes", 3, "I have recorded it"),
+            Message::Recorded(_) => MessageLabel::new("Record yes", 3, "I have recorded it"),
         }
     }
 }

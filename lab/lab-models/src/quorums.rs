@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, MessageLabel, Mistake, Request, Server};
 use crate::view::{Entry, View};
 
 /// Mistake: R = 1, so a read uses only the local copy.
@@ -108,19 +108,21 @@ impl Server for Replica {
         View { does, term, settled: log.len(), log, ..View::default() }
     }
 
-    fn describe(message: &Message) -> Words {
+    fn describe(message: &Message) -> MessageLabel {
         match message {
             Message::Read(request) => {
-                Words::new("Read", 0, format!("which {} do you have?", request.key))
+                MessageLabel::new("Read", 0, format!("which {} do you have?", request.key))
             }
             Message::Cell(_, ((number, _), value)) => {
                 let value = value.map_or("nothing".to_owned(), |value| value.to_string());
-                Words::new("Read yes", *number, format!("{value}, version {number}"))
+                MessageLabel::new("Read yes", *number, format!("{value}, version {number}"))
             }
-            Message::Write(request, ((number, _), _)) => {
-                Words::new("Write", *number, format!("take version {number} of {}", request.key))
-            }
-            Message::Written(_) => Words::new("Write yes", 0, "I have it"),
+            Message::Write(request, ((number, _), _)) => MessageLabel::new(
+                "Write",
+                *number,
+                format!("take version {number} of {}", request.key),
+            ),
+            Message::Written(_) => MessageLabel::new("Write yes", 0, "I have it"),
         }
     }
 }

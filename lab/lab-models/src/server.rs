@@ -40,11 +40,11 @@ pub trait Server: Sized {
     fn view(&self) -> View;
 
     /// Describes a message for display.
-    fn describe(message: &Self::Message) -> Words;
+    fn describe(message: &Self::Message) -> MessageLabel;
 }
 
 /// The description of a message, for display.
-pub struct Words {
+pub struct MessageLabel {
     /// The kind of the message. A response is named after its request, as in `Prepare yes`.
     pub kind: &'static str,
     /// The term, view or leader to which the message belongs, which selects its colour; 0 for none.
@@ -53,10 +53,10 @@ pub struct Words {
     pub text: String,
 }
 
-impl Words {
+impl MessageLabel {
     /// Creates the description of a message.
-    pub fn new(kind: &'static str, term: u64, text: impl Into<String>) -> Words {
-        Words { kind, term, text: text.into() }
+    pub fn new(kind: &'static str, term: u64, text: impl Into<String>) -> MessageLabel {
+        MessageLabel { kind, term, text: text.into() }
     }
 }
 
@@ -126,11 +126,11 @@ pub struct Io<S: Server> {
     pub(crate) times: Times,
     pub(crate) mistakes: Vec<Mistake>,
     pub(crate) random: Random,
-    pub(crate) done: Done<S>,
+    pub(crate) done: Effects<S>,
 }
 
 /// The effects of one step of a server, which the simulator then carries out.
-pub(crate) struct Done<S: Server> {
+pub(crate) struct Effects<S: Server> {
     pub(crate) disk: Option<S::Disk>,
     pub(crate) sent: Vec<(Id, S::Message)>,
     pub(crate) responses: Vec<(Request, ClientResponse)>,
@@ -138,9 +138,9 @@ pub(crate) struct Done<S: Server> {
     pub(crate) told: Vec<(&'static str, String)>,
 }
 
-impl<S: Server> Default for Done<S> {
-    fn default() -> Done<S> {
-        Done {
+impl<S: Server> Default for Effects<S> {
+    fn default() -> Effects<S> {
+        Effects {
             disk: None,
             sent: Vec::new(),
             responses: Vec::new(),

@@ -1,7 +1,7 @@
 //! The trace of a run, from which any moment of it can be drawn.
 
 use crate::checker::Verdict;
-use crate::server::{Id, Request, Words};
+use crate::server::{Id, MessageLabel, Request};
 use crate::view::View;
 
 /// The status of a server's process.
@@ -45,12 +45,12 @@ pub struct Flight {
     /// The receiver.
     pub to: Id,
     /// The description of the message.
-    pub words: Words,
+    pub words: MessageLabel,
 }
 
 /// A client request and its response. Times are in microseconds, and are 0 for stages that the
 /// request did not reach.
-pub struct Asked {
+pub struct RequestRecord {
     /// The request.
     pub request: Request,
     /// The server to which the request was sent.
@@ -67,10 +67,18 @@ pub struct Asked {
     pub response: String,
 }
 
-impl Asked {
-    pub(crate) fn new(request: Request, to: Id, asked_us: u64) -> Asked {
+impl RequestRecord {
+    pub(crate) fn new(request: Request, to: Id, asked_us: u64) -> RequestRecord {
         let response = String::new();
-        Asked { request, to, asked_us, received_us: 0, answered_us: 0, known_us: 0, response }
+        RequestRecord {
+            request,
+            to,
+            asked_us,
+            received_us: 0,
+            answered_us: 0,
+            known_us: 0,
+            response,
+        }
     }
 }
 
@@ -97,7 +105,7 @@ pub struct Trace {
     /// The messages, in the order in which they were sent.
     pub flights: Vec<Flight>,
     /// The client requests, indexed by [`Request::number`].
-    pub asked: Vec<Asked>,
+    pub asked: Vec<RequestRecord>,
     /// The notable events, in chronological order.
     pub moments: Vec<Moment>,
     /// The first violation of a rule, if any.

@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, MessageLabel, Mistake, Request, Server};
 use crate::view::{Entry, Part, View};
 
 /// Mistake: a participant that has voted yes aborts if the decision does not arrive in time.
@@ -161,18 +161,26 @@ impl Server for Participant {
         }
     }
 
-    fn describe(message: &Message) -> Words {
+    fn describe(message: &Message) -> MessageLabel {
         match message {
-            Message::Prepare(request) => Words::new("Prepare", 2, format!("can you do {request}?")),
-            Message::Vote(_, true) => Words::new("Prepare yes", 2, "yes, and I will if you say so"),
+            Message::Prepare(request) => {
+                MessageLabel::new("Prepare", 2, format!("can you do {request}?"))
+            }
+            Message::Vote(_, true) => {
+                MessageLabel::new("Prepare yes", 2, "yes, and I will if you say so")
+            }
             Message::Vote(_, false) => {
-                Words::new("Prepare no", 2, "no, something else has locked it")
+                MessageLabel::new("Prepare no", 2, "no, something else has locked it")
             }
-            Message::Decide(request, true) => Words::new("Commit", 1, format!("we do {request}")),
+            Message::Decide(request, true) => {
+                MessageLabel::new("Commit", 1, format!("we do {request}"))
+            }
             Message::Decide(request, false) => {
-                Words::new("Abort", 6, format!("we do not do {request}"))
+                MessageLabel::new("Abort", 6, format!("we do not do {request}"))
             }
-            Message::Ask(request) => Words::new("Ask", 2, format!("what has become of {request}?")),
+            Message::Ask(request) => {
+                MessageLabel::new("Ask", 2, format!("what has become of {request}?"))
+            }
         }
     }
 }

@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::log::{Logged, entries, respond_after};
-use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, MessageLabel, Mistake, Request, Server};
 use crate::view::{Part, View};
 
 /// Mistake: a restarted server takes part with an empty log, without recovering first.
@@ -201,18 +201,18 @@ impl Server for Replica {
         }
     }
 
-    fn describe(message: &Message) -> Words {
+    fn describe(message: &Message) -> MessageLabel {
         match message {
             Message::Prepare(view, state) => {
                 let text =
                     format!("{} requests, {} of them settled", state.log.len(), state.settled);
-                Words::new("Prepare", *view, text)
+                MessageLabel::new("Prepare", *view, text)
             }
             Message::PrepareOk(view, length) => {
-                Words::new("Prepare yes", *view, format!("I have {length}"))
+                MessageLabel::new("Prepare yes", *view, format!("I have {length}"))
             }
             Message::StartViewChange(view) => {
-                Words::new("StartViewChange", *view, format!("let us begin view {view}"))
+                MessageLabel::new("StartViewChange", *view, format!("let us begin view {view}"))
             }
             Message::DoViewChange(view, state) => {
                 let text = format!(
@@ -220,16 +220,20 @@ impl Server for Replica {
                     state.log.len(),
                     state.latest
                 );
-                Words::new("DoViewChange", *view, text)
+                MessageLabel::new("DoViewChange", *view, text)
             }
             Message::Recovery(_) => {
-                Words::new("Recovery", 0, "I have lost my memory: what do you know?")
+                MessageLabel::new("Recovery", 0, "I have lost my memory: what do you know?")
             }
-            Message::Recall(_, view, None) => Words::new("Recovery yes", *view, "ask the primary"),
-            Message::Recall(_, view, Some(state)) => {
-                Words::new("Recovery yes", *view, format!("all {} requests", state.log.len()))
+            Message::Recall(_, view, None) => {
+                MessageLabel::new("Recovery yes", *view, "ask the primary")
             }
-            Message::Forward(request) => Words::new("Forward", 0, request.to_string()),
+            Message::Recall(_, view, Some(state)) => MessageLabel::new(
+                "Recovery yes",
+                *view,
+                format!("all {} requests", state.log.len()),
+            ),
+            Message::Forward(request) => MessageLabel::new("Forward", 0, request.to_string()),
         }
     }
 }

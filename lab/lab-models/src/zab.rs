@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::log::{Logged, entries, respond_after};
-use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, MessageLabel, Mistake, Request, Server};
 use crate::view::{Part, View};
 
 /// Mistake: the server with the highest id wins, however old its log is.
@@ -137,22 +137,28 @@ impl Server for Zab {
         }
     }
 
-    fn describe(message: &Message) -> Words {
+    fn describe(message: &Message) -> MessageLabel {
         match message {
-            Message::Elect(epoch, (_, length)) => {
-                Words::new("Elect", *epoch, format!("follow me? I have {length} transactions"))
-            }
-            Message::Vote(epoch, true) => Words::new("Elect yes", *epoch, "I follow you"),
-            Message::Vote(epoch, false) => Words::new("Elect no", *epoch, "I know better"),
+            Message::Elect(epoch, (_, length)) => MessageLabel::new(
+                "Elect",
+                *epoch,
+                format!("follow me? I have {length} transactions"),
+            ),
+            Message::Vote(epoch, true) => MessageLabel::new("Elect yes", *epoch, "I follow you"),
+            Message::Vote(epoch, false) => MessageLabel::new("Elect no", *epoch, "I know better"),
             Message::Lead(epoch, log, settled) => {
                 let text =
                     format!("the log has {} transactions, {settled} of them settled", log.len());
-                Words::new(if log.len() > *settled { "Log" } else { "Heartbeat" }, *epoch, text)
+                MessageLabel::new(
+                    if log.len() > *settled { "Log" } else { "Heartbeat" },
+                    *epoch,
+                    text,
+                )
             }
             Message::Have(epoch, length) => {
-                Words::new("Log yes", *epoch, format!("I have {length}"))
+                MessageLabel::new("Log yes", *epoch, format!("I have {length}"))
             }
-            Message::Forward(request) => Words::new("Forward", 0, request.to_string()),
+            Message::Forward(request) => MessageLabel::new("Forward", 0, request.to_string()),
         }
     }
 }

@@ -11,7 +11,7 @@ use tenure_lab_models::{
 use tenure_sim::Intervention;
 
 use crate::acts::act_of;
-use crate::order::Order;
+use crate::order::RunSpec;
 use crate::recording::{Flight, Moment, Recording, Request, Verdict};
 use crate::scene::Scene;
 use crate::scenes::scenes;
@@ -20,7 +20,7 @@ use crate::state::{Health, Role, Seen, State};
 use crate::story;
 
 /// The script verbs that the models do not support. The page is given this list.
-pub(crate) const UNKNOWN: [&str; 31] = [
+pub(crate) const UNSUPPORTED_VERBS: [&str; 31] = [
     "stall", "peek", "transfer", "lease", "renew", "revoke", "claim", "look", "use", "release",
     "add", "remove", "delete", "swap", "all", "both", "raise", "send", "again", "lose", "delay",
     "double", "reorder", "fill", "rot", "drift", "snapshot", "compact", "learner", "promote",
@@ -38,7 +38,7 @@ pub(crate) fn same_faults(scene: &Scene) -> Vec<(&'static str, &'static str)> {
 }
 
 /// Plays `order` with the model of `protocol`, and records the run.
-pub(crate) fn play(order: &Order, protocol: Protocol) -> Recording {
+pub(crate) fn play(order: &RunSpec, protocol: Protocol) -> Recording {
     let plan = plan_of(order, protocol);
     let mut recording = recording_of(protocol.play(&plan), &plan);
     record_links(&mut recording, order);
@@ -46,13 +46,13 @@ pub(crate) fn play(order: &Order, protocol: Protocol) -> Recording {
 }
 
 /// Whether the run violates a rule if its random numbers come from `seed` from `at_us` on.
-pub(crate) fn fails_from(order: &Order, protocol: Protocol, at_us: u64, seed: u64) -> bool {
+pub(crate) fn fails_from(order: &RunSpec, protocol: Protocol, at_us: u64, seed: u64) -> bool {
     let mut plan = plan_of(order, protocol);
     plan.acts.push((at_us, Act::Reseed(seed)));
     protocol.play(&plan).verdict.is_some()
 }
 
-fn plan_of(order: &Order, protocol: Protocol) -> Plan {
+fn plan_of(order: &RunSpec, protocol: Protocol) -> Plan {
     let settings = order.settings;
     let ms = |time_ms: u64| time_ms * 1_000;
     let mistakes = protocol.mistakes().iter().zip(settings.mistakes);
@@ -86,7 +86,7 @@ fn recording_of(trace: Trace, plan: &Plan) -> Recording {
         kind: moment.kind,
         text: moment.text,
     };
-    let request = |asked: tenure_lab_models::Asked| Request {
+    let request = |asked: tenure_lab_models::RequestRecord| Request {
         id: asked.request.number,
         text: asked.request.to_string(),
         machine: asked.to.0,
@@ -158,7 +158,7 @@ fn seen_of(seen: SeenServer) -> Seen {
 
 /// Adds the cuts and heals of links to `recording`. A model's trace does not contain them, so they
 /// are taken from the steps of `order`.
-fn record_links(recording: &mut Recording, order: &Order) {
+fn record_links(recording: &mut Recording, order: &RunSpec) {
     let mut steps: Vec<&Step> = order.steps().collect();
     steps.sort_by_key(|step| step.at_us);
     let mut cuts: BTreeSet<(usize, usize)> = BTreeSet::new();
@@ -177,9 +177,9 @@ fn record_links(recording: &mut Recording, order: &Order) {
         }
         let machines = recording.machines;
         let (kind, text) = if is_cut {
-            ("fault", story::of_cut(links, |link| cuts.contains(&link), machines))
+            ("fault", story::describe_cut(links, |link| cuts.contains(&link), machines))
         } else {
-            ("healed", story::of_healed(links, machines))
+            ("healed", story::describe_heal(links, machines))
         };
         moments.push(Moment { at_us: *at_us, machine: None, kind, text });
     }
@@ -252,6 +252,6 @@ mod tests {
             .filter(is_unknown)
             .filter_map(|step| step.split(' ').next())
             .collect();
-        assert_eq!(unknown, BTreeSet::from(UNKNOWN));
+        assert_eq!(unknown, BTreeSet::from(UNSUPPORTED_VERBS));
     }
 }

@@ -7,7 +7,7 @@ use serde::Serialize;
 use tenure_sim::Run;
 
 use crate::beside;
-use crate::order::{Order, Source};
+use crate::order::{RunSpec, Source};
 use crate::play::{begin, play};
 
 /// The number of branch points, evenly spaced between the start of the run and its failure.
@@ -34,7 +34,7 @@ pub struct Branches {
 /// the run violates no rule.
 ///
 /// The seeds of the branches depend on `round`, so each round gives an independent sample.
-pub fn decide(order: &Order, round: u64) -> Option<Branches> {
+pub fn decide(order: &RunSpec, round: u64) -> Option<Branches> {
     let failed_us = play(order).verdict?.at_us;
     let moments = (0..MOMENTS).map(|moment| failed_us * moment / MOMENTS);
     // Each branch point has its own seed, so that neighbouring branches are not correlated.
@@ -52,7 +52,7 @@ pub fn decide(order: &Order, round: u64) -> Option<Branches> {
 /// Plays the branches of a Raft run, and returns the start time of each and whether it failed. The
 /// original run is played only once, and cloned at each of `moments`.
 fn raft_branches(
-    order: &Order,
+    order: &RunSpec,
     failed_us: u64,
     moments: impl Iterator<Item = u64>,
     seed: impl Fn(u64) -> u64,
@@ -91,8 +91,8 @@ fn fails(run: &mut Run, end_us: u64, max_events: u64) -> bool {
 mod tests {
     use super::*;
 
-    fn order(fields: &[(&str, &str)]) -> Order {
-        Order::parse(fields.iter().copied()).expect("it can be played")
+    fn order(fields: &[(&str, &str)]) -> RunSpec {
+        RunSpec::parse(fields.iter().copied()).expect("it can be played")
     }
 
     /// With the mistake `impatient`, a participant that has voted yes aborts if it does not receive

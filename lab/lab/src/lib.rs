@@ -4,7 +4,7 @@
 //! The Raft members run the server's own code, not a model of it. Only the other protocols, which
 //! are shown beside Raft under the same faults, are models (`tenure-lab-models`).
 //!
-//! A run is a pure function of an [`Order`]: a scene or a seed, settings, and a list of
+//! A run is a pure function of a [`RunSpec`]: a scene or a seed, settings, and a list of
 //! interventions. [`play`] returns a [`Recording`], from which the page (`lab/lab/page`) can draw
 //! any moment. When the user intervenes, the page extends the list and plays the run again;
 //! everything before the intervention stays the same.
@@ -13,9 +13,9 @@
 //! `docs/internals/laboratory.md` describes how to add a scene, and what a recording contains.
 //!
 //! ```
-//! use tenure_lab::{Order, play};
+//! use tenure_lab::{RunSpec, play};
 //!
-//! let order = Order::parse([("scene", "first-election"), ("do", "600 crash n1")]).unwrap();
+//! let order = RunSpec::parse([("scene", "first-election"), ("do", "600 crash n1")]).unwrap();
 //! let recording = play(&order);
 //! assert!(recording.told("n3 leads term 1").unwrap() < recording.told("n1 crashes").unwrap());
 //! ```
@@ -44,8 +44,8 @@ mod znodes;
 mod page;
 
 pub use decide::{Branches, decide};
-pub use order::{Order, OrderError, Source};
-pub use page::{PageFile, Question, catalogue, exported, page_file, page_with, shown};
+pub use order::{RunSpec, RunSpecError, Source};
+pub use page::{PageFile, PageQuery, catalogue, exported, page_file, page_with, shown};
 pub use play::play;
 pub use recording::{Fact, Flight, Moment, Recording, Request, Verdict};
 pub use scene::Scene;

@@ -15,7 +15,10 @@ const MAX_SHOWN_ENTRIES: usize = 3;
 ///
 /// Returns `None` for housekeeping messages that are not part of consensus, such as disk space
 /// reports and state hashes.
-pub(crate) fn of(message: &PeerMessage, names: &Names) -> Option<(&'static str, u64, String)> {
+pub(crate) fn describe(
+    message: &PeerMessage,
+    names: &Names,
+) -> Option<(&'static str, u64, String)> {
     let (kind, text) = match message {
         PeerMessage::Raft(Envelope { term, message, .. }) => {
             let (kind, text) = describe_raft(message, names);

@@ -20,7 +20,7 @@ pub enum Source {
 
 /// The specification of a run: a scene or seed, the settings and the interventions, which together
 /// determine the run completely.
-pub struct Order {
+pub struct RunSpec {
     /// The scene or seed to play.
     pub source: Source,
     /// The scene's settings, with the user's changes. Unused for a seed, which generates its own
@@ -32,9 +32,9 @@ pub struct Order {
     pub added: Vec<Step>,
 }
 
-/// An error from [`Order::parse`].
+/// An error from [`RunSpec::parse`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum OrderError {
+pub enum RunSpecError {
     /// No scene has this name.
     #[error("there is no scene “{0}”")]
     NoScene(String),
@@ -55,7 +55,7 @@ pub enum OrderError {
     Nothing,
 }
 
-impl Order {
+impl RunSpec {
     /// Parses an order from the query parameters of a URL: `scene` or `seed`, `set` (such as
     /// `members:5,spread:0`) and `do` (interventions). Other parameters belong to the page, and are
     /// ignored.
@@ -65,7 +65,7 @@ impl Order {
     /// Fails if neither a scene nor a seed is given, or if one of these parameters is invalid.
     pub fn parse<'a>(
         fields: impl IntoIterator<Item = (&'a str, &'a str)>,
-    ) -> Result<Order, OrderError> {
+    ) -> Result<RunSpec, RunSpecError> {
         let mut source = None;
         let mut set = "";
         let mut added = "";
@@ -73,11 +73,11 @@ impl Order {
             match name {
                 "scene" => {
                     let scene = scenes().find(|scene| scene.name == value);
-                    let scene = scene.ok_or_else(|| OrderError::NoScene(shortened(value)))?;
+                    let scene = scene.ok_or_else(|| RunSpecError::NoScene(shortened(value)))?;
                     source = Some(Source::Scene(scene));
                 }
                 "seed" => {
-                    let seed = value.parse().map_err(|_| OrderError::NoSeed(shortened(value)))?;
+                    let seed = value.parse().map_err(|_| RunSpecError::NoSeed(shortened(value)))?;
                     source = Some(Source::Seed(seed));
                 }
                 "set" => set = value,
@@ -85,18 +85,18 @@ impl Order {
                 _ => {}
             }
         }
-        match source.ok_or(OrderError::Nothing)? {
-            Source::Scene(scene) => Order::from_scene(scene, set, added),
+        match source.ok_or(RunSpecError::Nothing)? {
+            Source::Scene(scene) => RunSpec::from_scene(scene, set, added),
             Source::Seed(seed) => {
-                let plan = Plan::of_seed(seed);
+                let plan = Plan::from_seed(seed);
                 let added = script::parse(added, plan.machines(), u64::MAX)?;
                 let source = Source::Seed(seed);
-                Ok(Order { source, settings: Settings::USUAL, script: Vec::new(), added })
+                Ok(RunSpec { source, settings: Settings::USUAL, script: Vec::new(), added })
             }
         }
     }
 
-    fn from_scene(scene: &'static Scene, set: &str, added: &str) -> Result<Order, OrderError> {
+    fn from_scene(scene: &'static Scene, set: &str, added: &str) -> Result<RunSpec, RunSpecError> {
         let mut settings = scene.settings;
         let known = settings_of(settings.protocol);
         for word in set.split(',').filter(|word| !word.is_empty()) {
@@ -106,11 +106,11 @@ impl Order {
                 .zip(value.parse().ok())
                 .is_some_and(|(setting, value)| setting.set(&mut settings, value));
             if !is_set {
-                return Err(OrderError::Setting(shortened(word)));
+                return Err(RunSpecError::Setting(shortened(word)));
             }
         }
         if let Some(why) = settings.conflict() {
-            return Err(OrderError::Conflict(why));
+            return Err(RunSpecError::Conflict(why));
         }
         let machines = (settings.members + settings.spares) as usize;
         let length_us = settings.length * 1_000;
@@ -119,7 +119,7 @@ impl Order {
         if settings.protocol.is_some() {
             acts::check(&added)?;
         }
-        Ok(Order { source: Source::Scene(scene), settings, script, added })
+        Ok(RunSpec { source: Source::Scene(scene), settings, script, added })
     }
 
     /// Returns all interventions: first the script's, then the user's.
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn an_invalid_run_is_reported() {
         let error = |fields: &[(&str, &str)]| {
-            Order::parse(fields.iter().copied()).err().map(|error| error.to_string())
+            RunSpec::parse(fields.iter().copied()).err().map(|error| error.to_string())
         };
         let scene = ("scene", "first-election");
         for (fields, why) in [

@@ -10,7 +10,7 @@ use tenure_lab_models::Protocol;
 
 use crate::beside;
 use crate::decide::decide;
-use crate::order::{Order, OrderError, Source};
+use crate::order::{RunSpec, RunSpecError, Source};
 use crate::play::play;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -90,7 +90,7 @@ pub fn catalogue() -> String {
         .iter()
         .flat_map(|chapter| chapter.scenes.iter().map(move |scene| (chapter, scene)));
     let listed = scenes.map(|(chapter, scene)| {
-        let order = Order::parse([("scene", scene.name)]).expect("a test parses all scenes");
+        let order = RunSpec::parse([("scene", scene.name)]).expect("a test parses all scenes");
         let run = play(&order);
         Listed {
             name: scene.name,
@@ -108,7 +108,7 @@ pub fn catalogue() -> String {
 }
 
 /// Plays `order`, and returns a self-contained HTML page that shows the run without a server.
-pub fn page_with(order: &Order) -> String {
+pub fn page_with(order: &RunSpec) -> String {
     // Inside a script element, `<` could begin the closing tag.
     let run = shown(order).replace('<', "\\u003c");
     one_file(&format!("<script type=\"application/json\" id=\"recorded\">{run}</script>"))
@@ -126,7 +126,7 @@ pub fn exported(engine: Option<&[u8]>) -> Vec<(String, String)> {
         )
     };
     let scene = |scene: &Scene| {
-        let order = Order::parse([("scene", scene.name)]).expect("a test parses all scenes");
+        let order = RunSpec::parse([("scene", scene.name)]).expect("a test parses all scenes");
         data(scene.name, &shown(&order))
     };
     let (kind, runs) = match engine {
@@ -199,15 +199,15 @@ struct ShownSetting {
 }
 
 impl ShownSetting {
-    fn new(setting: &Setting, scene: &Scene, order: &Order) -> ShownSetting {
-        let Setting { name, about, least, most, .. } = *setting;
+    fn new(setting: &Setting, scene: &Scene, order: &RunSpec) -> ShownSetting {
+        let Setting { name, about, min: least, max: most, .. } = *setting;
         ShownSetting {
             name,
             about,
             least,
             most,
-            usual: setting.of(scene.settings),
-            value: setting.of(order.settings),
+            usual: setting.get(scene.settings),
+            value: setting.get(order.settings),
         }
     }
 }
@@ -216,7 +216,7 @@ impl ShownSetting {
 /// engine in the browser.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Question {
+pub enum PageQuery {
     /// Requests the recording of the run; see [`shown`].
     Run,
     /// Requests the round of branches that the parameter `round` selects; see [`decide`]. The
@@ -224,30 +224,30 @@ pub enum Question {
     Decide,
 }
 
-impl Question {
+impl PageQuery {
     /// Returns the JSON response to this query, for the run that the URL parameters `fields`
     /// specify.
     ///
     /// # Errors
     ///
-    /// Fails if [`Order::parse`] rejects `fields`.
-    pub fn respond(self, fields: &[(String, String)]) -> Result<String, OrderError> {
+    /// Fails if [`RunSpec::parse`] rejects `fields`.
+    pub fn respond(self, fields: &[(String, String)]) -> Result<String, RunSpecError> {
         let order =
-            Order::parse(fields.iter().map(|(name, value)| (name.as_str(), value.as_str())))?;
+            RunSpec::parse(fields.iter().map(|(name, value)| (name.as_str(), value.as_str())))?;
         let round = fields
             .iter()
             .find(|(name, _)| name == "round")
             .and_then(|(_, value)| value.parse().ok());
         Ok(match self {
-            Question::Run => shown(&order),
-            Question::Decide => serde_json::to_string(&decide(&order, round.unwrap_or(0)))
+            PageQuery::Run => shown(&order),
+            PageQuery::Decide => serde_json::to_string(&decide(&order, round.unwrap_or(0)))
                 .expect("numbers are JSON"),
         })
     }
 }
 
 /// Plays `order`, and returns the JSON from which the page displays the run.
-pub fn shown(order: &Order) -> String {
+pub fn shown(order: &RunSpec) -> String {
     let run = play(order);
     let shown = match order.source {
         Source::Scene(scene) => Shown {
@@ -262,7 +262,11 @@ pub fn shown(order: &Order) -> String {
                 .collect(),
             beside: beside::same_faults(scene),
             term_name: scene.settings.protocol.map_or(TERM_NAME, Protocol::term_name),
-            unknown: if scene.settings.protocol.is_some() { &beside::UNKNOWN } else { &[] },
+            unknown: if scene.settings.protocol.is_some() {
+                &beside::UNSUPPORTED_VERBS
+            } else {
+                &[]
+            },
             script: &order.script,
             added: &order.added,
             run: &run,

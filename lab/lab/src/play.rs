@@ -1,4 +1,4 @@
-//! Plays the run that an `Order` specifies, and records it.
+//! Plays the run that a `RunSpec` specifies, and records it.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -6,10 +6,10 @@ use std::rc::Rc;
 use tenure_sim::{Plan, Run};
 
 use crate::beside;
-use crate::order::{Order, Source};
+use crate::order::{RunSpec, Source};
 use crate::recorder::Recorder;
 use crate::recording::{Recording, Verdict};
-use crate::settings::UNCHECKED;
+use crate::settings::CALM_RULE;
 
 /// The maximum length of the recording of a seed, in simulated microseconds.
 const MAX_LENGTH_US: u64 = 120_000_000;
@@ -18,13 +18,13 @@ const CHECK_INTERVAL_US: u64 = 10_000;
 
 /// Sets up the simulator for a Raft run, and schedules the interventions. Returns the run before
 /// its first event, its plan, and the length to record in microseconds.
-pub(crate) fn begin(order: &Order) -> (Run, Plan, u64) {
+pub(crate) fn begin(order: &RunSpec) -> (Run, Plan, u64) {
     let (plan, length_us) = match order.source {
         Source::Scene(_) => (order.settings.plan(), order.settings.length * 1_000),
         Source::Seed(seed) => {
-            let mut plan = Plan::of_seed(seed);
+            let mut plan = Plan::from_seed(seed);
             if !order.added.is_empty() {
-                plan.rules_off.push(UNCHECKED);
+                plan.rules_off.push(CALM_RULE);
             }
             (plan, MAX_LENGTH_US)
         }
@@ -38,7 +38,7 @@ pub(crate) fn begin(order: &Order) -> (Run, Plan, u64) {
 
 /// Plays the run that `order` specifies, and returns its recording. The same order always gives the
 /// same recording.
-pub fn play(order: &Order) -> Recording {
+pub fn play(order: &RunSpec) -> Recording {
     if let (Source::Scene(scene), Some(protocol)) = (order.source, order.settings.protocol) {
         let mut recording = beside::play(order, protocol);
         recording.facts = (scene.facts)(&recording);

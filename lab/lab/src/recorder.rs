@@ -125,7 +125,7 @@ impl Recorder {
                 self.note_entries(entries);
             }
             Observation::Raft { member, event } => {
-                if let Some((kind, text)) = story::of_event(member.id(), event)
+                if let Some((kind, text)) = story::describe_event(member.id(), event)
                     && self.is_news(kind, &text)
                 {
                     self.tell(at_us, Some(member.id()), kind, text);
@@ -142,7 +142,7 @@ impl Recorder {
                     at_us,
                     None,
                     "fault",
-                    story::of_cut(
+                    story::describe_cut(
                         links,
                         |link| self.cuts.get(&link).is_some_and(|cuts| *cuts > 0),
                         self.latest.len(),
@@ -151,7 +151,7 @@ impl Recorder {
             }
             Observation::Healed { links, .. } => {
                 self.heal(at_us, links, false);
-                self.tell(at_us, None, "healed", story::of_healed(links, self.latest.len()));
+                self.tell(at_us, None, "healed", story::describe_heal(links, self.latest.len()));
             }
             Observation::MachinesHealed { machines, .. } => {
                 let pairs =
@@ -166,7 +166,7 @@ impl Recorder {
                     at_us,
                     Some(member),
                     "fault",
-                    story::of_disk_error(&observation.to_string()),
+                    story::normalize_disk_errors(&observation.to_string()),
                 );
             }
             Observation::CheckpointJobDone {
@@ -189,7 +189,7 @@ impl Recorder {
     fn see(&mut self, at_us: u64, member: &MemberView<'_>) {
         let machine = machine_of(member.id());
         let latest = &mut self.latest[machine];
-        let mut state = State::of(member, &latest.state);
+        let mut state = State::from_member(member, &latest.state);
         let deadline = Some(member.node().next_deadline())
             .filter(|&deadline| state.role != Role::Leader && deadline != Time::NEVER);
         if deadline != latest.deadline {
@@ -272,7 +272,7 @@ impl Recorder {
         (from, to): (NodeId, NodeId),
         message: &PeerMessage,
     ) {
-        let Some((kind, term, text)) = messages::of(message, &self.names) else { return };
+        let Some((kind, term, text)) = messages::describe(message, &self.names) else { return };
         let from = machine_of(from);
         let to = machine_of(to);
         self.recording.flights.push(Flight { left_us, arrives_us, from, to, kind, term, text });

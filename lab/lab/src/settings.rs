@@ -19,7 +19,7 @@ const BEYOND_US: u64 = 10_000_000;
 /// The checker rule that is disabled in scenes and in runs with interventions. In a run without
 /// random faults it expects a stable leader and a response to every request, which an intervention
 /// may prevent.
-pub(crate) const UNCHECKED: &str = "calm";
+pub(crate) const CALM_RULE: &str = "calm";
 
 /// The settings of a scene. Times are in milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -93,9 +93,9 @@ pub struct Setting {
     /// The setting's label on the page.
     pub about: &'static str,
     /// The minimum allowed value.
-    pub least: u64,
+    pub min: u64,
     /// The maximum allowed value.
-    pub most: u64,
+    pub max: u64,
     place: fn(&mut Settings) -> &mut u64,
 }
 
@@ -150,18 +150,18 @@ impl Setting {
         most: u64,
         place: fn(&mut Settings) -> &mut u64,
     ) -> Setting {
-        Setting { name, about, least, most, place }
+        Setting { name, about, min: least, max: most, place }
     }
 
     /// Returns the value of this setting in `settings`.
-    pub fn of(&self, mut settings: Settings) -> u64 {
+    pub fn get(&self, mut settings: Settings) -> u64 {
         *(self.place)(&mut settings)
     }
 
     /// Stores `value` in `settings` if it is within this setting's bounds, and returns whether it
     /// is.
     pub(crate) fn set(&self, settings: &mut Settings, value: u64) -> bool {
-        let is_allowed = (self.least..=self.most).contains(&value);
+        let is_allowed = (self.min..=self.max).contains(&value);
         if is_allowed {
             *(self.place)(settings) = value;
         }
@@ -212,7 +212,7 @@ impl Settings {
         plan.max_clock_drift_ppm = 0;
         plan.mean_apply_us = 0;
         plan.publishes_names = false;
-        plan.rules_off = vec![UNCHECKED];
+        plan.rules_off = vec![CALM_RULE];
         self.set_replica(&mut plan);
         plan
     }

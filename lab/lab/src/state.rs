@@ -78,7 +78,7 @@ pub struct State {
 impl State {
     /// Captures the state of a running member. `before` is its previous state, which supplies the
     /// health, the timer and the unchanged part of `terms`.
-    pub(crate) fn of(member: &MemberView<'_>, before: &State) -> State {
+    pub(crate) fn from_member(member: &MemberView<'_>, before: &State) -> State {
         let node = member.node();
         let status = node.status();
         let log = node.log();

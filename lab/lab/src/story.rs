@@ -10,7 +10,7 @@ use crate::labels;
 const MAX_SENDERS: usize = 2;
 
 /// Returns the category and the description of a Raft event, or `None` if the event is not shown.
-pub(crate) fn of_event(member: NodeId, event: &Event) -> Option<(&'static str, String)> {
+pub(crate) fn describe_event(member: NodeId, event: &Event) -> Option<(&'static str, String)> {
     Some(match event {
         Event::BecamePreCandidate { proposed_term } => (
             "vote",
@@ -73,7 +73,7 @@ pub(crate) fn of_event(member: NodeId, event: &Event) -> Option<(&'static str, S
 
 /// Replaces the operating system's messages for simulated disk errors in `text` with fixed ones.
 /// The messages differ between systems, and WebAssembly has none.
-pub(crate) fn of_disk_error(text: &str) -> String {
+pub(crate) fn normalize_disk_errors(text: &str) -> String {
     let errors =
         [(5, "the disk has failed"), (24, "too many files are open"), (28, "the disk is full")];
     errors.into_iter().fold(text.to_owned(), |text, (code, ours)| {
@@ -83,7 +83,7 @@ pub(crate) fn of_disk_error(text: &str) -> String {
 
 /// Describes the cut of `links`: as a partition if the network now has exactly two sides, and
 /// otherwise link by link. `is_cut` gives the state of any link after the cut.
-pub(crate) fn of_cut(
+pub(crate) fn describe_cut(
     links: &[(usize, usize)],
     is_cut: impl Fn((usize, usize)) -> bool,
     machines: usize,
@@ -113,7 +113,7 @@ pub(crate) fn of_cut(
 }
 
 /// Describes the healing of `links`.
-pub(crate) fn of_healed(links: &[(usize, usize)], machines: usize) -> String {
+pub(crate) fn describe_heal(links: &[(usize, usize)], machines: usize) -> String {
     if links.len() > machines {
         "the network is whole again".to_owned()
     } else {

@@ -13,7 +13,7 @@ use tenure_api::pb::etcdserverpb::{AuthenticateRequest, PutRequest, RangeRequest
 use tenure_backup::Timestamp;
 use tenure_net::socket::Socket;
 use tenure_runtime::Host;
-use tenure_runtime::simulation::{Machine, Simulation};
+use tenure_runtime::simulation::{Machine, SimulatedWorld};
 use tenure_workload::{Client, Members, Random};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
@@ -28,7 +28,7 @@ use crate::server::{CLIENT_PORT, Server, url};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum time that an operation may take when there are no faults.
 pub(crate) const LIVENESS_BOUND: Duration = Duration::from_mins(1);
-pub(crate) const RETRY: Duration = Duration::from_millis(200);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The time for which new connections reuse root's token instead of logging in again.
 pub(crate) const TOKEN_REUSE: Duration = Duration::from_secs(2);
 /// The name and the password of the administrator.
@@ -36,7 +36,7 @@ pub(crate) const ROOT: &str = "root";
 
 pub(crate) struct Cluster {
     pub(crate) plan: Rc<Plan>,
-    pub(crate) simulation: Simulation,
+    pub(crate) simulation: SimulatedWorld,
     pub(crate) servers: Vec<Rc<Server>>,
     /// A spare machine that is not a member of the cluster.
     pub(crate) spare: Rc<Server>,
@@ -97,7 +97,7 @@ impl Dialer {
     /// Connects a client without a token. The client buffers little data, so the server gets
     /// backpressure soon after the client stops reading.
     pub(crate) async fn anonymous(&self, member: usize, timeout: Duration) -> Option<Client> {
-        Client::over(self.socket(member, CLIENT_PORT).await?, timeout, Some(16 << 10)).await
+        Client::from_stream(self.socket(member, CLIENT_PORT).await?, timeout, Some(16 << 10)).await
     }
 
     /// Connects a client with all permissions. If authentication is enabled, the client uses root's
@@ -124,7 +124,7 @@ impl Dialer {
 /// Authenticates a user with a password, and returns the token.
 pub(crate) async fn log_in(client: &Client, name: &str, password: &str) -> Result<String, Status> {
     let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
-    Ok(client.in_time(AuthClient::new(client.grpc()).authenticate(request)).await?.token)
+    Ok(client.with_timeout(AuthClient::new(client.grpc()).authenticate(request)).await?.token)
 }
 
 /// Returns the etcd API error that a gRPC status carries, if any.
@@ -153,7 +153,7 @@ impl Cluster {
     pub(crate) fn new(plan: &Plan, report: Report) -> Cluster {
         let plan = Rc::new(plan.clone());
         let mut random = Random::new(plan.seed);
-        let simulation = Simulation::new(random.below(u64::MAX));
+        let simulation = SimulatedWorld::new(random.below(u64::MAX));
         let mut server = |index| Server::new(index, &simulation, &plan, random.split(), &report);
         let servers = (0..plan.members).map(&mut server).collect();
         let spare = server(plan.members);
@@ -256,25 +256,25 @@ impl Cluster {
             if let Some(client) = self.dialer.root(self.any_member(), TIMEOUT).await {
                 return client;
             }
-            sleep(RETRY).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     /// Retries `request`, each time on a new connection to a random member, until it returns
     /// `Some`.
-    pub(crate) async fn insist<T>(&self, mut request: impl AsyncFnMut(Client) -> Option<T>) -> T {
+    pub(crate) async fn retry<T>(&self, mut request: impl AsyncFnMut(Client) -> Option<T>) -> T {
         loop {
             if let Some(result) = request(self.connect().await).await {
                 return result;
             }
-            sleep(RETRY).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     /// Whether a server responds to a write and to a linearizable read.
     pub(crate) async fn serves(&self, server: &Server) -> bool {
         let Some(client) = self.dialer.root(server.index, TIMEOUT).await else { return false };
-        client.reads().await && client.weigh_down(1).await.is_ok()
+        client.can_read().await && client.put_padding(1).await.is_ok()
     }
 
     /// Waits until every healthy, started server serves reads and writes. No faults may be active.
@@ -286,7 +286,7 @@ impl Cluster {
             {
                 let serves = async {
                     while !self.serves(server).await {
-                        sleep(RETRY).await;
+                        sleep(RETRY_DELAY).await;
                     }
                 };
                 self.report
@@ -298,7 +298,7 @@ impl Cluster {
                     )
                     .await;
             }
-            sleep(RETRY).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 }

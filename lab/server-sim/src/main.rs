@@ -64,7 +64,7 @@ fn main() -> ExitCode {
             if number >= arguments.seeds {
                 return;
             }
-            let plan = Plan::of(arguments.from + number);
+            let plan = Plan::from_seed(arguments.from + number);
             if !arguments.having.iter().all(|text| format!("{plan:?}").contains(text)) {
                 continue;
             }

@@ -261,7 +261,7 @@ impl Fault {
 
 impl Plan {
     /// Draws the plan for a seed.
-    pub fn of(seed: u64) -> Plan {
+    pub fn from_seed(seed: u64) -> Plan {
         let mut random = Random::new(seed).split();
         let members = random.pick(&[1, 3, 3, 3, 3, 3, 4, 5]);
         let features = draw_features(members, &mut random);

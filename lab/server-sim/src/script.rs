@@ -147,11 +147,11 @@ impl Epoch {
         let delete = async |client: Client| {
             let request =
                 DeleteRangeRequest { key: "0".into(), range_end: ":".into(), prev_kv: false };
-            client.in_time(client.kv().delete_range(request)).await.ok()?.header
+            client.with_timeout(client.kv().delete_range(request)).await.ok()?.header
         };
         let header = cluster
             .report
-            .within(LIVENESS_BOUND, "service-resumes", "a delete", cluster.insist(delete))
+            .within(LIVENESS_BOUND, "service-resumes", "a delete", cluster.retry(delete))
             .await;
         // Serializable reads must not find the keys on any member.
         cluster.settle().await;

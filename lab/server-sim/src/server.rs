@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_net::Url;
-use tenure_runtime::simulation::{Crash, DirectoryCopy, Machine, MemoryDisk, Simulation};
+use tenure_runtime::simulation::{Crash, DirectoryCopy, Machine, MemoryDisk, SimulatedWorld};
 use tenure_server::{
     AutoCompaction, BackupConfig, Config, Host, ServeError, StartError, StopError, TlsProtocol,
     TlsSettings, serve,
@@ -58,9 +58,9 @@ pub(crate) struct Server {
     pub(crate) index: usize,
     pub(crate) machine: Machine,
     /// Whether the next process starts with `--initial-cluster-state=existing`.
-    pub(crate) joins: Cell<bool>,
+    pub(crate) join_existing: Cell<bool>,
     /// Whether the next process starts with `--force-new-cluster`.
-    pub(crate) forces: Cell<bool>,
+    pub(crate) force_new_cluster: Cell<bool>,
     /// Whether the next process starts with `--keep-leases`.
     pub(crate) keep_leases: Cell<bool>,
     /// Whether the next process runs the release from before the upgrade.
@@ -75,10 +75,10 @@ pub(crate) struct Server {
     /// Whether the server has exited because its data directory or its flags were rejected.
     pub(crate) was_rejected: Cell<bool>,
     /// The number of times that the operator has replaced the server's data directory.
-    pub(crate) directory: Cell<u32>,
+    pub(crate) directory_replacements: Cell<u32>,
     /// Whether the server has exited with a permanent refusal, after which it must never start on
     /// this data directory again.
-    is_refused_for_good: Cell<bool>,
+    is_refused_permanently: Cell<bool>,
     supervisor: RefCell<Option<(JoinHandle<()>, mpsc::UnboundedSender<Interrupt>)>>,
     plan: Rc<Plan>,
     random: RefCell<Random>,
@@ -88,7 +88,7 @@ pub(crate) struct Server {
 impl Server {
     pub(crate) fn new(
         index: usize,
-        simulation: &Simulation,
+        simulation: &SimulatedWorld,
         plan: &Rc<Plan>,
         random: Random,
         report: &Report,
@@ -96,16 +96,16 @@ impl Server {
         Rc::new(Server {
             index,
             machine: simulation.machine(address(index)),
-            joins: false.into(),
-            forces: false.into(),
+            join_existing: false.into(),
+            force_new_cluster: false.into(),
             keep_leases: false.into(),
             has_old_release: plan.has(Feature::Upgrade).into(),
             backup: None.into(),
             is_healthy: true.into(),
             has_disk_fault: false.into(),
             was_rejected: false.into(),
-            directory: 0.into(),
-            is_refused_for_good: false.into(),
+            directory_replacements: 0.into(),
+            is_refused_permanently: false.into(),
             supervisor: None.into(),
             plan: plan.clone(),
             random: random.into(),
@@ -173,9 +173,9 @@ impl Server {
         if let Some(copy) = copy {
             self.machine.replace_directory(DATA_DIR, copy);
         }
-        self.directory.update(|count| count + 1);
+        self.directory_replacements.update(|count| count + 1);
         self.was_rejected.set(false);
-        self.is_refused_for_good.set(false);
+        self.is_refused_permanently.set(false);
     }
 
     async fn supervise(self: Rc<Self>, mut interrupts: mpsc::UnboundedReceiver<Interrupt>) {
@@ -199,11 +199,13 @@ impl Server {
         let shutdown = Box::pin(async { _ = terminated.await });
         let mut process = pin!(serve(self.config(), shutdown, Arc::new(|_| ()), Arc::new(|_| ())));
         // A member that was refused can still be started with `--force-new-cluster`.
-        self.is_refused_for_good.update(|is_refused| is_refused && !self.forces.get());
-        let must_fail = self.is_refused_for_good.get();
+        self.is_refused_permanently
+            .update(|is_refused| is_refused && !self.force_new_cluster.get());
+        let must_fail = self.is_refused_permanently.get();
         // A joining server is not refused at once: it first checks whether the cluster has a new
         // member at its address.
-        let refusal_delay = if self.joins.get() { Duration::from_secs(30) } else { Duration::ZERO };
+        let refusal_delay =
+            if self.join_existing.get() { Duration::from_secs(30) } else { Duration::ZERO };
         let starts_again = || format!("{} was refused, and starts again", self.name());
         let (result, downtime) = tokio::select! {
             biased;
@@ -257,7 +259,7 @@ impl Server {
                 self.report.require(!self.is_healthy.get(), "healthy-member-runs", what);
                 self.was_rejected.set(true);
                 if matches!(error, Stopped(StopError::Refused(_))) && !has_disk_fault {
-                    self.is_refused_for_good.set(true);
+                    self.is_refused_permanently.set(true);
                 }
             }
             // After a split, the states may be compared before the logs are.
@@ -295,8 +297,8 @@ impl Server {
             advertise_client_urls: own(CLIENT_PORT),
             initial_advertise_peer_urls: Some(own(PEER_PORT)),
             initial_cluster: Some(founders.join(",")),
-            is_cluster_existing: self.joins.get(),
-            forces_new_cluster: self.forces.get(),
+            join_existing: self.join_existing.get(),
+            force_new_cluster: self.force_new_cluster.get(),
             keep_leases: self.keep_leases.get(),
             backup: self.backup.borrow().clone(),
             corrupt_check_interval: Duration::from_secs(7),
@@ -311,7 +313,7 @@ impl Server {
                 Vec::new()
             },
             zookeeper: tenure_zookeeper::Options {
-                are_reads_linearizable: self.plan.has(Feature::LinearizableZnodeReads),
+                linearizable_reads: self.plan.has(Feature::LinearizableZnodeReads),
                 ..tenure_zookeeper::Options::default()
             },
             ..base_config(&self.machine, self.name())
@@ -330,19 +332,19 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         listen_peer_urls: Vec::new(),
         listen_client_http_urls: Vec::new(),
         listen_metrics_urls: Vec::new(),
-        reuses_port: false,
+        reuse_port: false,
         advertise_client_urls: Vec::new(),
         initial_advertise_peer_urls: None,
         initial_cluster: None,
         initial_cluster_token: None,
-        is_cluster_existing: false,
-        forces_new_cluster: false,
+        join_existing: false,
+        force_new_cluster: false,
         keep_leases: false,
         max_learners: 1,
         heartbeat_interval_ms: 100,
         election_timeout_ms: 1000,
-        suspects_silent_leader: true,
-        campaigns_at_start: true,
+        suspect_silent_leader: true,
+        campaign_at_start: true,
         max_request_bytes: 3 << 19,
         max_txn_ops: 128,
         quota_bytes: None,
@@ -351,20 +353,20 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         corrupt_check_interval: Duration::from_mins(10),
         bcrypt_cost: 4,
         auth_token_ttl: Duration::from_mins(5),
-        uses_tokens: true,
+        accept_tokens: true,
         jwt: None,
         client_tls: TlsSettings::default(),
         peer_tls: TlsSettings::default(),
         tls_protocol: TlsProtocol::default(),
-        is_certificate_a_user: false,
+        client_cert_auth: false,
         cors: Vec::new(),
         host_whitelist: Vec::new(),
-        is_json_served: false,
+        enable_grpc_gateway: false,
         max_concurrent_streams: u32::MAX,
         grpc_keepalive_interval: Duration::ZERO,
         grpc_keepalive_timeout: Duration::ZERO,
         watch_progress_notify_interval: Duration::from_mins(10),
-        are_calls_timed: false,
+        extensive_metrics: false,
         slow_request: Duration::from_mins(1),
         snapshot_count: 10_000,
         snapshot_catchup_entries: 5000,

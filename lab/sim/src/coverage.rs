@@ -300,7 +300,7 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
         },
         Observation::Returned { .. } => Mark::LaneFull,
         Observation::Arrived { member, message: PeerMessage::Raft(envelope), .. }
-            if member.hands_over && matches!(envelope.message, Message::ReadIndex { .. }) =>
+            if member.is_transferring && matches!(envelope.message, Message::ReadIndex { .. }) =>
         {
             Mark::ReadDuringTransfer
         }

@@ -13,7 +13,7 @@
 //! ```
 //! use tenure_sim::{Plan, run};
 //!
-//! let mut plan = Plan::of_seed(1);
+//! let mut plan = Plan::from_seed(1);
 //! plan.faults_us = 3_000_000;
 //! let report = run(plan).unwrap();
 //! assert!(report.committed > 0);

@@ -85,7 +85,7 @@ impl Observers {
         self.coverage.observe(observation);
         let moment = Moment { at_us, plan: &self.plan, history: &self.history };
         match self.checkers.observe(&moment, observation) {
-            Ok(()) => self.history.take(observation),
+            Ok(()) => self.history.record(observation),
             Err(violation) => self.violation = Some(violation),
         }
     }

@@ -243,7 +243,7 @@ impl Run {
         let violation = match (self.world.observers().violation(), played) {
             (Some(violation), _) => violation.clone(),
             (None, Ok(value)) => return Ok(value),
-            (None, Err(panic)) => Violation::of_panic(&*panic),
+            (None, Err(panic)) => Violation::from_panic(&*panic),
         };
         Err(Failure { seed: self.world.plan().seed, at_us: self.now_us(), violation })
     }

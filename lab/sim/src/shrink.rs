@@ -230,7 +230,7 @@ mod tests {
     fn settings_round_trip_and_apply_to_the_plan() {
         let setting: Setting = "partition-ms=250".parse().unwrap();
         assert_eq!(setting.to_string(), "partition-ms=250");
-        let mut plan = Plan::of_seed(1);
+        let mut plan = Plan::from_seed(1);
         setting.apply(&mut plan);
         assert_eq!(plan.faults.partition_us, Some(250_000));
         "partition-ms=0".parse::<Setting>().unwrap().apply(&mut plan);
@@ -244,7 +244,7 @@ mod tests {
     /// can remove all clients and faults.
     #[test]
     fn shrinking_removes_irrelevant_faults() {
-        let mut plan = Plan::of_seed(1);
+        let mut plan = Plan::from_seed(1);
         (plan.progress_within_us, plan.faults_us) = (0, 1_000_000);
         let failure = run(plan.clone()).unwrap_err();
         assert_eq!(failure.violation.checker, "progress");

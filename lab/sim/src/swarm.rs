@@ -32,7 +32,7 @@ const MAX_OPERATIONS: u64 = 6_000;
 impl Plan {
     /// Draws the plan of a seed. Some plans have no faults at all, since some bugs show only when
     /// no fault can explain the behaviour.
-    pub fn of_seed(seed: u64) -> Plan {
+    pub fn from_seed(seed: u64) -> Plan {
         if Random::new(!seed).below(CALM_EVERY) == 0 { Plan::calm(seed) } else { Plan::swarm(seed) }
     }
 
@@ -298,10 +298,10 @@ fn draw_apart(plan: &mut Plan) {
     (plan.watchers, plan.lease_clients, plan.sessions) = waiting_clients(plan.seed);
     let raft = &mut plan.replica.raft;
     raft.first_election_timeout_us =
-        campaigns_at_start(plan.seed).then_some(raft.heartbeat_interval_us);
+        campaign_at_start(plan.seed).then_some(raft.heartbeat_interval_us);
     raft.read_overlap_us =
         Random::new(plan.seed.rotate_left(27)).split().pick(&[0, 1_000, u64::MAX]);
-    plan.replica.suspects_silent_leader =
+    plan.replica.suspect_silent_leader =
         Random::new(plan.seed.rotate_left(12)).split().pick(&[false, true]);
     plan.replica.quota_bytes = quota(plan.seed);
     if plan.replica.quota_bytes.is_some() {
@@ -389,7 +389,7 @@ fn first_segment_bytes(seed: u64) -> u64 {
 
 /// Draws whether a starting member waits only a heartbeat or two for a leader before it campaigns,
 /// as the server does. Uses a separate random stream.
-fn campaigns_at_start(seed: u64) -> bool {
+fn campaign_at_start(seed: u64) -> bool {
     Random::new(seed.rotate_left(24)).split().pick(&[false, true])
 }
 
@@ -548,7 +548,7 @@ fn replica_options(
         bootstrap_timeout_us: 0,
         bootstrap_listen_us: 0,
         // See `draw_apart`.
-        suspects_silent_leader: false,
+        suspect_silent_leader: false,
         request_timeout_us,
         read_retry_us: election_timeout_us / 2,
         forward_repeat_us: election_timeout_us / 2,
@@ -594,7 +594,7 @@ fn raft_options(
             election_timeout_us,
             election_timeout_us,
         ]),
-        // See `campaigns_at_start`.
+        // See `campaign_at_start`.
         first_election_timeout_us: None,
         heartbeat_interval_us,
         broken_connection_spread_us: random.pick(&[

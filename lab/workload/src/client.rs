@@ -27,7 +27,7 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-use crate::history::{Ask, ClientResponse, Guard, KEYS, KeyState, Operation, Scope, Seen};
+use crate::history::{ClientResponse, GroupRequest, Guard, KEYS, KeyState, Operation, Scope, Seen};
 
 /// One in this many operations writes a long value, so that the log and the checkpoints grow.
 const LONG_VALUE_EVERY: u64 = 40;
@@ -43,7 +43,7 @@ pub(crate) enum Failure {
     /// The outcome is unknown: the request may have been executed, or may still be executed later.
     Unknown,
     /// The response was malformed, or was an error that the server must not return.
-    Nonsense(String),
+    Invalid(String),
 }
 
 /// The future of a connection attempt. Resolves to `None` if the attempt fails.
@@ -90,7 +90,7 @@ impl Client {
     /// The client never reconnects, because the next process at the same address may be behind this
     /// one. `timeout` applies to each request. `window_bytes` is the HTTP/2 stream window, which
     /// limits how much unread data of a response the client buffers.
-    pub async fn over(
+    pub async fn from_stream(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         timeout: Duration,
         window_bytes: Option<u32>,
@@ -129,17 +129,17 @@ impl Client {
     }
 
     /// Sends the request of the operation `id` for a key group, and parses the response.
-    pub(crate) async fn ask(
+    pub(crate) async fn execute(
         &self,
         group: u32,
-        ask: Ask,
+        ask: GroupRequest,
         id: u64,
         is_linearizable: bool,
     ) -> Result<ClientResponse, Failure> {
         let mut kv = self.kv();
         let work = async {
             match ask {
-                Ask::Get(scope) => {
+                GroupRequest::Get(scope) => {
                     let request =
                         RangeRequest { serializable: !is_linearizable, ..range(group, scope) };
                     let response =
@@ -147,24 +147,24 @@ impl Client {
                     let seen = pairs_of(group, scope, &response.kvs)?;
                     Ok(ClientResponse { revision: revision(response.header)?, wrote: false, seen })
                 }
-                Ask::Put(key) => {
+                GroupRequest::Put(key) => {
                     let response =
                         kv.put(put(group, key, id)).await.map_err(|status| failure(&status))?;
                     let response = response.into_inner();
                     let seen = pairs_of(group, Scope::One(key), response.prev_kv.as_slice())?;
                     Ok(ClientResponse { revision: revision(response.header)?, wrote: true, seen })
                 }
-                Ask::Delete(scope) => {
+                GroupRequest::Delete(scope) => {
                     let response = kv.delete_range(delete(group, scope)).await;
                     let response = response.map_err(|status| failure(&status))?.into_inner();
                     let seen = pairs_of(group, scope, &response.prev_kvs)?;
                     if response.deleted != response.prev_kvs.len() as i64 {
-                        return Err(nonsense("as many keys deleted as shown"));
+                        return Err(invalid_response("as many keys deleted as shown"));
                     }
                     let wrote = response.deleted > 0;
                     Ok(ClientResponse { revision: revision(response.header)?, wrote, seen })
                 }
-                Ask::Swap { key, guard, also } => {
+                GroupRequest::Swap { key, guard, also } => {
                     let response = kv.txn(swap(group, key, guard, also, id)).await;
                     swapped(
                         group,
@@ -179,64 +179,65 @@ impl Client {
     }
 
     /// Writes a value of `bytes` bytes to a key that no client reads, so that the log grows.
-    pub async fn weigh_down(&self, bytes: usize) -> Result<(), Status> {
+    pub async fn put_padding(&self, bytes: usize) -> Result<(), Status> {
         let request = PutRequest {
             key: "weight".into(),
             value: vec![b'w'; bytes].into(),
             ..PutRequest::default()
         };
-        self.in_time(self.kv().put(request)).await.map(drop)
+        self.with_timeout(self.kv().put(request)).await.map(drop)
     }
 
     /// Compacts the history before a revision.
     pub async fn compact(&self, revision: i64) -> Result<(), Status> {
         let request = CompactionRequest { revision, physical: false };
-        self.in_time(self.kv().compact(request)).await.map(drop)
+        self.with_timeout(self.kv().compact(request)).await.map(drop)
     }
 
     /// Sends a linearizable read, and returns whether it succeeds.
-    pub async fn reads(&self) -> bool {
-        self.in_time(self.kv().range(range(0, Scope::All))).await.is_ok()
+    pub async fn can_read(&self) -> bool {
+        self.with_timeout(self.kv().range(range(0, Scope::All))).await.is_ok()
     }
 
     /// Requests the member's status.
     pub async fn status(&self) -> Result<StatusResponse, Status> {
-        self.in_time(MaintenanceClient::new(self.grpc()).status(StatusRequest {})).await
+        self.with_timeout(MaintenanceClient::new(self.grpc()).status(StatusRequest {})).await
     }
 
     /// Requests the hash of the keys and their history up to `revision` (HashKV). Returns the hash
     /// and the compact revision.
     pub(crate) async fn hash_kv(&self, revision: i64) -> Result<(u32, i64), Status> {
         let request = HashKvRequest { revision };
-        let response = self.in_time(MaintenanceClient::new(self.grpc()).hash_kv(request)).await?;
+        let response =
+            self.with_timeout(MaintenanceClient::new(self.grpc()).hash_kv(request)).await?;
         Ok((response.hash, response.compact_revision))
     }
 
     /// Requests the hash of the member's whole state.
     pub(crate) async fn hash(&self) -> Result<u32, Status> {
-        Ok(self.in_time(MaintenanceClient::new(self.grpc()).hash(HashRequest {})).await?.hash)
+        Ok(self.with_timeout(MaintenanceClient::new(self.grpc()).hash(HashRequest {})).await?.hash)
     }
 
     /// Transfers leadership to the member with the id `target`.
     pub async fn move_leader(&self, target: u64) -> Result<(), Status> {
         let request = MoveLeaderRequest { target_id: target };
-        self.in_time(MaintenanceClient::new(self.grpc()).move_leader(request)).await.map(drop)
+        self.with_timeout(MaintenanceClient::new(self.grpc()).move_leader(request)).await.map(drop)
     }
 
     /// Removes the member with the given id from the cluster.
     pub async fn remove_member(&self, id: u64) -> Result<(), Status> {
         let request = MemberRemoveRequest { id };
-        self.in_time(ClusterClient::new(self.grpc()).member_remove(request)).await.map(drop)
+        self.with_timeout(ClusterClient::new(self.grpc()).member_remove(request)).await.map(drop)
     }
 
     /// Adds a member, which becomes a voter as soon as it has caught up.
     pub async fn add_member(&self, peer_url: &str) -> Result<(), Status> {
         let request = MemberAddRequest { peer_urls: vec![peer_url.to_owned()], is_learner: false };
-        self.in_time(ClusterClient::new(self.grpc()).member_add(request)).await.map(drop)
+        self.with_timeout(ClusterClient::new(self.grpc()).member_add(request)).await.map(drop)
     }
 
     /// Awaits the response to a call. Fails with `DeadlineExceeded` after the client's timeout.
-    pub async fn in_time<T>(
+    pub async fn with_timeout<T>(
         &self,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, Status> {
@@ -253,7 +254,7 @@ pub fn written_pairs(operation: &Operation) -> Vec<(i64, Vec<u8>, Vec<u8>)> {
     let Some(response) = operation.response().filter(|response| response.wrote) else {
         return Vec::new();
     };
-    let keys = (0..KEYS).filter(|&key| operation.ask.puts(key));
+    let keys = (0..KEYS).filter(|&key| operation.request.puts(key));
     keys.map(|key| (response.revision, name(operation.group, key), value(operation.id))).collect()
 }
 
@@ -275,19 +276,19 @@ fn failure(status: &Status) -> Failure {
         Some(ApiError::Timeout | ApiError::TimeoutDueToLeaderFail | ApiError::Stopped) | None => {
             Failure::Unknown
         }
-        Some(other) => Failure::Nonsense(format!("the error {other:?}")),
+        Some(other) => Failure::Invalid(format!("the error {other:?}")),
     }
 }
 
-fn nonsense(expected: &str) -> Failure {
-    Failure::Nonsense(format!("a response without {expected}"))
+fn invalid_response(expected: &str) -> Failure {
+    Failure::Invalid(format!("a response without {expected}"))
 }
 
 fn revision(header: Option<ResponseHeader>) -> Result<i64, Failure> {
     header
         .map(|header| header.revision)
         .filter(|&revision| revision > 0)
-        .ok_or(nonsense("a revision"))
+        .ok_or(invalid_response("a revision"))
 }
 
 /// Returns the etcd key for a key of a group, such as `000007/2`.
@@ -374,7 +375,7 @@ fn swapped(
             seen
         }
         (false, [Response::ResponseRange(range)]) => pairs_of(group, Scope::All, &range.kvs)?,
-        (true | false, _) => return Err(nonsense("what the transaction asked for")),
+        (true | false, _) => return Err(invalid_response("what the transaction asked for")),
     };
     Ok(ClientResponse { revision, wrote: response.succeeded, seen })
 }
@@ -388,12 +389,12 @@ fn pairs_of(group: u32, scope: Scope, found: &[KeyValue]) -> Result<Vec<Seen>, F
         let pair = rest.next_if(|pair| pair.key == name(group, key));
         seen.push(Seen { key, pair: pair.map(parse).transpose()? });
     }
-    rest.next().map_or(Ok(seen), |_| Err(nonsense("only what was asked for, in order")))
+    rest.next().map_or(Ok(seen), |_| Err(invalid_response("only what was asked for, in order")))
 }
 
 fn parse(pair: &KeyValue) -> Result<KeyState, Failure> {
     let &KeyValue { create_revision, mod_revision, version, ref value, .. } = pair;
-    let writer = writer(value).ok_or_else(|| nonsense("a value that a client wrote"))?;
+    let writer = writer(value).ok_or_else(|| invalid_response("a value that a client wrote"))?;
     Ok(KeyState { writer, create_revision, mod_revision, version })
 }
 

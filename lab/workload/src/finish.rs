@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::checkers::Violation;
 use crate::client::Members;
-use crate::history::{Ask, Asker, Recorder, Scope};
+use crate::history::{GroupRequest, Origin, Recorder, Scope};
 use crate::load::{generation_at, groups_of};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,12 +32,12 @@ pub async fn read_everything(recorder: &Arc<Recorder>, members: &Members) -> Res
             let client = connecting.await.ok_or("it does not listen".to_owned())?;
             // Use client and connection numbers that the workload's clients do not have.
             let number = u64::MAX - member as u64;
-            let asker = Asker { client: number, member, connection: number };
+            let asker = Origin { client: number, member, connection: number };
             for group in groups {
-                let ask = Ask::Get(Scope::All);
+                let ask = GroupRequest::Get(Scope::All);
                 let id = recorder.invoke(asker, group, ask, true);
                 let response = client
-                    .ask(group, ask, id, true)
+                    .execute(group, ask, id, true)
                     .await
                     .map_err(|failure| format!("{failure:?}"))?;
                 recorder.complete(id, response);

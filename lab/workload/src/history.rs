@@ -45,7 +45,7 @@ pub(crate) enum Guard {
 /// A client's request on one key group. A written value contains the operation's id, so no two
 /// operations write the same value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Ask {
+pub(crate) enum GroupRequest {
     Get(Scope),
     Put(u8),
     Delete(Scope),
@@ -58,28 +58,30 @@ pub(crate) enum Ask {
     },
 }
 
-impl Ask {
+impl GroupRequest {
     pub(crate) fn is_write(self) -> bool {
         match self {
-            Ask::Get(_) => false,
-            Ask::Put(_) | Ask::Delete(_) | Ask::Swap { .. } => true,
+            GroupRequest::Get(_) => false,
+            GroupRequest::Put(_) | GroupRequest::Delete(_) | GroupRequest::Swap { .. } => true,
         }
     }
 
     /// Whether the request, if it writes at all, puts a value to the key `at`.
     pub(crate) fn puts(self, at: u8) -> bool {
         match self {
-            Ask::Get(_) | Ask::Delete(_) => false,
-            Ask::Put(key) => key == at,
-            Ask::Swap { key, also, .. } => key == at || also == at,
+            GroupRequest::Get(_) | GroupRequest::Delete(_) => false,
+            GroupRequest::Put(key) => key == at,
+            GroupRequest::Swap { key, also, .. } => key == at || also == at,
         }
     }
 
     /// Whether the request, if it writes at all, puts or deletes the key `at`.
     pub(crate) fn changes(self, at: u8) -> bool {
         match self {
-            Ask::Delete(scope) => scope.contains(at),
-            Ask::Get(_) | Ask::Put(_) | Ask::Swap { .. } => self.puts(at),
+            GroupRequest::Delete(scope) => scope.contains(at),
+            GroupRequest::Get(_) | GroupRequest::Put(_) | GroupRequest::Swap { .. } => {
+                self.puts(at)
+            }
         }
     }
 }
@@ -134,7 +136,7 @@ pub(crate) enum Outcome {
 
 /// The origin of an operation: the client, and the member and connection that it used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Asker {
+pub(crate) struct Origin {
     pub(crate) client: u64,
     /// The member's number, counted from 0.
     pub(crate) member: usize,
@@ -147,9 +149,9 @@ pub(crate) struct Asker {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation {
     pub(crate) id: u64,
-    pub(crate) asker: Asker,
+    pub(crate) origin: Origin,
     pub(crate) group: u32,
-    pub(crate) ask: Ask,
+    pub(crate) request: GroupRequest,
     /// Whether the operation must be linearizable. False only for serializable reads, which may be
     /// stale.
     pub(crate) is_linearizable: bool,
@@ -162,12 +164,12 @@ pub struct Operation {
 impl Operation {
     /// The name of the operation's kind in the plural, such as "puts", for statistics.
     pub fn kind(&self) -> &'static str {
-        match self.ask {
-            Ask::Get(_) if self.is_linearizable => "linearizable reads",
-            Ask::Get(_) => "serializable reads",
-            Ask::Put(_) => "puts",
-            Ask::Delete(_) => "deletes",
-            Ask::Swap { .. } => "transactions",
+        match self.request {
+            GroupRequest::Get(_) if self.is_linearizable => "linearizable reads",
+            GroupRequest::Get(_) => "serializable reads",
+            GroupRequest::Put(_) => "puts",
+            GroupRequest::Delete(_) => "deletes",
+            GroupRequest::Swap { .. } => "transactions",
         }
     }
 
@@ -186,8 +188,8 @@ impl Operation {
 
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Operation { id, asker, group, ask, called_us, floor, .. } = self;
-        let Asker { client, member, connection } = asker;
+        let Operation { id, origin: asker, group, request: ask, called_us, floor, .. } = self;
+        let Origin { client, member, connection } = asker;
         let how = if self.is_linearizable { "" } else { " serializable" };
         write!(f, "op {id} client {client} n{} conn {connection} group {group}{how} ", member + 1)?;
         write!(f, "{ask:?} called {called_us} us, floor @{floor}: ")?;
@@ -240,7 +242,13 @@ impl Recorder {
     }
 
     /// Records that a client is about to send a request. Returns the id of the new operation.
-    pub(crate) fn invoke(&self, asker: Asker, group: u32, ask: Ask, is_linearizable: bool) -> u64 {
+    pub(crate) fn invoke(
+        &self,
+        asker: Origin,
+        group: u32,
+        ask: GroupRequest,
+        is_linearizable: bool,
+    ) -> u64 {
         let mut operations = self.operations.lock().expect("no client panics with the books open");
         let id = operations.len() as u64;
         let called_us = self.now_us();
@@ -248,9 +256,9 @@ impl Recorder {
         let outcome = Outcome::Unknown;
         operations.push(Operation {
             id,
-            asker,
+            origin: asker,
             group,
-            ask,
+            request: ask,
             is_linearizable,
             called_us,
             floor,
@@ -267,7 +275,7 @@ impl Recorder {
         if operation.is_linearizable {
             self.floor.fetch_max(response.revision, Ordering::SeqCst);
         }
-        if operation.ask.is_write() {
+        if operation.request.is_write() {
             let before_us = self.last_write_us.swap(at_us, Ordering::SeqCst);
             self.longest_gap_us.fetch_max(at_us.saturating_sub(before_us), Ordering::SeqCst);
             self.last_answered_call_us.fetch_max(operation.called_us, Ordering::SeqCst);

@@ -21,5 +21,5 @@ pub use checkers::{Violation, verdict_of};
 pub use client::{Client, Connecting, Grpc, Members, Token, written_pairs};
 pub use finish::{compare, read_everything};
 pub use history::{Operation, Recorder};
-pub use load::{GENERATION, Intensity, LONGEST_TIMEOUT, Load, generation_at, groups_of};
+pub use load::{GENERATION, Intensity, Load, MAX_TIMEOUT, generation_at, groups_of};
 pub use random::Random;

@@ -10,7 +10,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::checkers::Violation;
 use crate::client::{Client, Failure, Members};
-use crate::history::{Ask, Asker, ClientResponse, Guard, KEYS, Recorder, Scope};
+use crate::history::{ClientResponse, GroupRequest, Guard, KEYS, Origin, Recorder, Scope};
 use crate::random::Random;
 
 /// The request timeouts of the clients. The short timeout leaves more operations with an unknown
@@ -21,11 +21,11 @@ const GROUPS: u32 = 6;
 /// The time for which one generation of key groups is in use.
 pub const GENERATION: Duration = Duration::from_secs(8);
 /// The interval between compactions.
-const COMPACTION_PACE: Duration = Duration::from_secs(3);
+const COMPACTION_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The longest request timeout of any client. This long after a generation has ended, no client
 /// still waits for a request on its key groups.
-pub const LONGEST_TIMEOUT: Duration = TIMEOUTS[1];
+pub const MAX_TIMEOUT: Duration = TIMEOUTS[1];
 
 /// The parameters that set the intensity of the workload.
 #[derive(Clone, Copy, Debug)]
@@ -135,7 +135,7 @@ impl Worker {
                 continue;
             };
             self.connections += 1;
-            self.use_up(&client, &mut pace).await;
+            self.use_connection(&client, &mut pace).await;
             if self.random.percent(50) {
                 self.member = self.random.below(self.common.members.count as u64) as usize;
             }
@@ -144,7 +144,7 @@ impl Worker {
 
     /// Sends requests on one connection until the load stops, or a request times out, loses its
     /// connection, needs a new login or gets an invalid response.
-    async fn use_up(&mut self, client: &Client, pace: &mut Interval) {
+    async fn use_connection(&mut self, client: &Client, pace: &mut Interval) {
         while !*self.common.is_over.borrow() {
             pace.tick().await;
             let recorder = self.common.recorder.clone();
@@ -155,9 +155,9 @@ impl Worker {
             let is_linearizable = ask.is_write() || self.random.percent(70);
             // This number is unique among the connections of all clients.
             let connection = self.number + self.connections * (self.common.intensity.clients + 1);
-            let asker = Asker { client: self.number, member: self.member, connection };
+            let asker = Origin { client: self.number, member: self.member, connection };
             let id = recorder.invoke(asker, group, ask, is_linearizable);
-            match client.ask(group, ask, id, is_linearizable).await {
+            match client.execute(group, ask, id, is_linearizable).await {
                 Ok(response) => {
                     self.remember(group, &response);
                     recorder.complete(id, response);
@@ -165,7 +165,7 @@ impl Worker {
                 Err(Failure::Refused) => recorder.refuse(id),
                 Err(Failure::Unauthenticated) => return recorder.refuse(id),
                 Err(Failure::Unknown) => return,
-                Err(Failure::Nonsense(what)) => {
+                Err(Failure::Invalid(what)) => {
                     let what = format!("op {id}, {ask:?} of group {group}, has {what}");
                     // The receiver is gone once the run has ended.
                     let _ = self.common.violations.send(Violation::new("answers make sense", what));
@@ -187,16 +187,16 @@ impl Worker {
         }
     }
 
-    fn draw(&mut self, group: u32) -> Ask {
+    fn draw(&mut self, group: u32) -> GroupRequest {
         let key = self.random.below(u64::from(KEYS)) as u8;
         let scope = if self.random.percent(40) { Scope::All } else { Scope::One(key) };
         match self.random.below(100) {
-            0..35 => Ask::Put(key),
-            35..70 => Ask::Get(scope),
-            70..78 => Ask::Delete(scope),
+            0..35 => GroupRequest::Put(key),
+            35..70 => GroupRequest::Get(scope),
+            70..78 => GroupRequest::Delete(scope),
             _ => {
                 let guard = self.seen.get(&(group, key)).copied().unwrap_or(Guard::ModRevision(0));
-                Ask::Swap { key, guard, also: (key + 1) % KEYS }
+                GroupRequest::Swap { key, guard, also: (key + 1) % KEYS }
             }
         }
     }
@@ -205,7 +205,7 @@ impl Worker {
 /// Periodically compacts the key history through a random member. This bounds the history's size,
 /// and exercises compaction.
 async fn compact(mut common: Common, mut random: Random) {
-    let mut pace = interval(COMPACTION_PACE);
+    let mut pace = interval(COMPACTION_INTERVAL);
     loop {
         tokio::select! {
             _ = common.is_over.wait_for(|is_over| *is_over) => return,

@@ -130,7 +130,7 @@ pub fn exists<D: Disk>(disk: &D, name: &str) -> io::Result<bool> {
 }
 
 /// Removes a file if it exists. Returns whether it existed.
-pub fn remove_if_there<D: Disk>(disk: &D, name: &str) -> io::Result<bool> {
+pub fn remove_if_exists<D: Disk>(disk: &D, name: &str) -> io::Result<bool> {
     let is_there = exists(disk, name)?;
     if is_there {
         disk.remove(name)?;

@@ -20,7 +20,7 @@ mod space;
 pub use any_disk::{AnyDisk, AnyFile};
 pub use disk::{
     Disk, DiskFile, ForkedDisk, SharedFile, exists, is_full, lacks_space, read_exact_at,
-    remove_if_there,
+    remove_if_exists,
 };
 pub use error::DiskError;
 #[cfg(any(test, feature = "simulated"))]

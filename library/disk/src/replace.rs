@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::disk::{Disk, DiskFile, is_full, remove_if_there};
+use crate::disk::{Disk, DiskFile, is_full, remove_if_exists};
 
 /// The name suffix of temporary files, which may be incomplete.
 pub const TEMPORARY_SUFFIX: &str = ".new";
@@ -23,7 +23,7 @@ pub fn replace_file<D: Disk>(disk: &D, name: &str, bytes: &[u8]) -> io::Result<(
 }
 
 fn write<D: Disk>(disk: &D, temporary: &str, bytes: &[u8]) -> io::Result<()> {
-    remove_if_there(disk, temporary)?;
+    remove_if_exists(disk, temporary)?;
     let mut file = disk.create(temporary)?;
     file.write_at(0, bytes)?;
     file.sync()

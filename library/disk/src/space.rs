@@ -3,7 +3,7 @@
 
 use std::io;
 
-use crate::disk::{Disk, DiskFile, exists, is_full, remove_if_there};
+use crate::disk::{Disk, DiskFile, exists, is_full, remove_if_exists};
 
 /// The name of the file that holds the reserved space. It contains no data, and is removed to
 /// release the space.
@@ -33,7 +33,7 @@ pub fn keep_space<D: Disk>(disk: &D) -> io::Result<()> {
     match kept {
         Ok(()) if is_there => Ok(()),
         Ok(()) => disk.sync_directory(),
-        Err(error) if is_full(&error) => remove_if_there(disk, SPACE_FILE).map(drop),
+        Err(error) if is_full(&error) => remove_if_exists(disk, SPACE_FILE).map(drop),
         Err(error) => Err(error),
     }
 }

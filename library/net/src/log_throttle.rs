@@ -22,7 +22,7 @@ pub struct LogThrottle {
 impl LogThrottle {
     /// Records an occurrence of the event. If a message should be logged now, returns the number of
     /// occurrences since the last message, including this one.
-    pub fn again(&mut self) -> Option<u64> {
+    pub fn record(&mut self) -> Option<u64> {
         self.count_since_logged += 1;
         if self.is_silent() {
             return None;
@@ -48,14 +48,14 @@ pub struct ReasonThrottle {
 impl ReasonThrottle {
     /// Records an occurrence of `reason`. If a message should be logged now, returns the number of
     /// occurrences since the last message, including this one.
-    pub fn again(&mut self, reason: String) -> Option<u64> {
+    pub fn record(&mut self, reason: String) -> Option<u64> {
         if self.reasons.len() == MAX_REASONS {
             self.reasons.retain(|known, throttle| *known == reason || throttle.is_silent());
         }
         if self.reasons.len() == MAX_REASONS && !self.reasons.contains_key(&reason) {
-            return self.overflow.again();
+            return self.overflow.record();
         }
-        self.reasons.entry(reason).or_default().again()
+        self.reasons.entry(reason).or_default().record()
     }
 }
 
@@ -66,10 +66,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn frequent_events_are_logged_once_a_minute_with_a_count() {
         let mut throttle = LogThrottle::default();
-        assert_eq!(throttle.again(), Some(1));
-        assert_eq!((throttle.again(), throttle.again()), (None, None));
+        assert_eq!(throttle.record(), Some(1));
+        assert_eq!((throttle.record(), throttle.record()), (None, None));
         tokio::time::advance(SILENCE).await;
-        assert_eq!(throttle.again(), Some(3));
+        assert_eq!(throttle.record(), Some(3));
     }
 
     #[tokio::test(start_paused = true)]
@@ -79,7 +79,7 @@ mod tests {
             let reasons =
                 (0..1000).flat_map(|number| [format!("{minute} {number}"), "frequent".to_owned()]);
             assert_eq!(
-                reasons.filter_map(|reason| throttle.again(reason)).count(),
+                reasons.filter_map(|reason| throttle.record(reason)).count(),
                 MAX_REASONS + 1
             );
             tokio::time::advance(SILENCE).await;

@@ -54,6 +54,6 @@ pub async fn connect(url: &Url, stream: Socket, _: &Tls) -> io::Result<Stream> {
 }
 
 /// Returns the error unchanged: there are no TLS errors.
-pub fn in_words(error: io::Error) -> io::Error {
+pub fn explain_error(error: io::Error) -> io::Error {
     error
 }

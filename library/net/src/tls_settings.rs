@@ -23,7 +23,7 @@ pub struct TlsSettings {
     pub trusted_ca_file: Option<PathBuf>,
     /// Whether every client must present a certificate. This setting needs `trusted_ca_file`, and
     /// so do `crl_file`, `allowed_cns` and `allowed_hostnames`.
-    pub requires_certificate: bool,
+    pub client_cert_auth: bool,
     /// The file with the certificate revocation lists: one or more, in DER or PEM.
     pub crl_file: Option<PathBuf>,
     /// The common names that the remote certificate may have. An empty list allows any.
@@ -34,9 +34,9 @@ pub struct TlsSettings {
     /// The name to verify in other servers' certificates, instead of the host in their URL.
     pub server_name: Option<String>,
     /// Whether a client must connect from an address that its certificate names.
-    pub checks_address: bool,
+    pub check_address: bool,
     /// Whether HTTP/2 is offered by ALPN, besides HTTP/1.1.
-    pub offers_http2: bool,
+    pub offer_http2: bool,
     /// Whether to generate a self-signed certificate if none is configured. The remote side cannot
     /// verify such a certificate.
     pub auto_tls: bool,
@@ -50,9 +50,9 @@ pub struct TlsSettings {
 #[non_exhaustive]
 pub struct TlsProtocol {
     /// Whether TLS 1.2 is enabled.
-    pub speaks_tls12: bool,
+    pub tls12: bool,
     /// Whether TLS 1.3 is enabled.
-    pub speaks_tls13: bool,
+    pub tls13: bool,
     /// The names of the enabled TLS 1.2 cipher suites. An empty list enables all supported suites.
     pub cipher_suites: Vec<String>,
     /// Whether to accept only certificates that webpki accepts. By default, certificates that Go
@@ -62,12 +62,7 @@ pub struct TlsProtocol {
 
 impl Default for TlsProtocol {
     fn default() -> Self {
-        Self {
-            speaks_tls12: true,
-            speaks_tls13: true,
-            cipher_suites: Vec::new(),
-            strict_certificates: false,
-        }
+        Self { tls12: true, tls13: true, cipher_suites: Vec::new(), strict_certificates: false }
     }
 }
 
@@ -78,11 +73,11 @@ impl TlsSettings {
     }
 
     /// Which checks on the remote certificate are configured, in this order:
-    /// `requires_certificate`, `allowed_hostnames`, `allowed_cns` and `crl_file`.
+    /// `client_cert_auth`, `allowed_hostnames`, `allowed_cns` and `crl_file`.
     #[doc(hidden)]
     pub fn requirements(&self) -> [bool; 4] {
         [
-            self.requires_certificate,
+            self.client_cert_auth,
             !self.allowed_hostnames.is_empty(),
             !self.allowed_cns.is_empty(),
             self.crl_file.is_some(),

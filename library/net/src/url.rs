@@ -83,7 +83,7 @@ impl Url {
     }
 
     /// Parses the URL of a Unix socket. As in etcd, the path is everything after the scheme.
-    fn of_socket(text: &str) -> Option<Url> {
+    fn parse_socket(text: &str) -> Option<Url> {
         let (scheme, rest) = text.split_once(':')?;
         let (slashes, path) = rest.strip_prefix("//").map_or(("", rest), |path| ("//", path));
         // As in any URL, the part before the first slash is a host, which may be preceded by a user
@@ -119,7 +119,7 @@ impl FromStr for Url {
         let owned = || text.to_owned();
         let scheme = text.split(':').next().unwrap_or_default();
         if ["unix", "unixs"].iter().any(|known| scheme.eq_ignore_ascii_case(known)) {
-            return Url::of_socket(text).ok_or_else(|| UrlError::Socket(owned()));
+            return Url::parse_socket(text).ok_or_else(|| UrlError::Socket(owned()));
         }
         let (scheme, rest) = text.split_once("://").ok_or_else(|| UrlError::Scheme(owned()))?;
         let scheme = scheme.to_ascii_lowercase();

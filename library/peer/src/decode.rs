@@ -12,7 +12,7 @@ use tenure_raft::{
 };
 use tenure_replica::record::{self, RecordError};
 use tenure_replica::{
-    Acknowledged, Archived, Digest, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing,
+    Acknowledged, BackupProgress, Digest, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing,
     ForwardProbe, ForwardRefusal, ForwardRefused, LogHash, PeerMessage, Repair, RequestId,
     StateQuery, StateReport,
 };
@@ -296,7 +296,7 @@ fn parse_acknowledged(acknowledged: pb::Acknowledged) -> Result<Acknowledged, De
         verified_us,
         replayed_us,
     } = acknowledged;
-    let archived = Box::new(Archived {
+    let archived = Box::new(BackupProgress {
         index: index(archived_index)?,
         object: archived_object,
         uploaded_us,

@@ -133,7 +133,7 @@ pub enum Lane {
 
 impl Lane {
     /// Returns the lane on which `message` is sent.
-    pub fn of(message: &PeerMessage) -> Self {
+    pub fn from_message(message: &PeerMessage) -> Self {
         if message.is_bulk() { Self::Bulk } else { Self::Urgent }
     }
 }

@@ -11,7 +11,6 @@ use tenure_raft::{
     ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, Payload, Round, Snapshot,
     SnapshotChunk, Term,
 };
-use tenure_replica::{ChangeMembers, ForwardRefused};
 
 use self::strategies::{
     any_handshake, any_handshake_reply, any_members, any_message, any_versions,

@@ -77,7 +77,7 @@ fn step(servers: &mut BTreeMap<NodeId, Server>) -> Time {
 /// Runs a cluster whose leader crashes and later restarts, and checks the counter on each server.
 pub(crate) fn main() {
     let ids = [1, 2, 3].map(|id| NodeId::new(id).expect("not zero"));
-    let disk = Restored::bootstrap(Configuration::of_voters(ids));
+    let disk = Restored::bootstrap(Configuration::from_voters(ids));
     let start = |id: NodeId| (id, Server::start(id, disk.clone(), id.as_u64(), Time(0)));
     let mut servers: BTreeMap<NodeId, Server> = ids.into_iter().map(start).collect();
     let mut crashed = None;

@@ -44,7 +44,7 @@ impl ClusterClock {
 
     /// Records a cluster time received from the leader of `term`. Ignores times from older terms,
     /// and times above `ClusterTime::LIMIT`.
-    pub(crate) fn hear(&mut self, term: Term, time: ClusterTime) {
+    pub(crate) fn observe(&mut self, term: Term, time: ClusterTime) {
         if time > ClusterTime::LIMIT || term < self.term {
             return;
         }
@@ -74,8 +74,8 @@ mod tests {
     #[test]
     fn it_advances_only_on_the_leader_and_resumes_from_the_latest_time() {
         let mut clock = ClusterClock::new(Term(1), ClusterTime(100));
-        clock.hear(Term(1), ClusterTime(250));
-        clock.hear(Term(1), ClusterTime(200));
+        clock.observe(Term(1), ClusterTime(250));
+        clock.observe(Term(1), ClusterTime(200));
         assert_eq!(clock.at(Time(1_000_000)), ClusterTime(250));
         clock.start(Time(5_000), Term(2), Term(1), ClusterTime(100));
         assert_eq!(clock.at(Time(5_000)), ClusterTime(250));
@@ -95,8 +95,8 @@ mod tests {
         clock.start(Time(1_000), Term(4), Term(3), ClusterTime(50));
         assert_eq!(clock.at(Time(1_000)), ClusterTime(50));
         clock.stop(Time(1_000));
-        clock.hear(Term(5), ClusterTime(40));
-        clock.hear(Term(4), ClusterTime(60));
+        clock.observe(Term(5), ClusterTime(40));
+        clock.observe(Term(4), ClusterTime(60));
         assert_eq!(clock.at(Time(2_000)), ClusterTime(40), "each leader has a clock of its own");
     }
 

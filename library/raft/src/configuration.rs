@@ -48,7 +48,7 @@ pub struct Voters {
 
 impl Voters {
     /// Creates a set of voters with one vote each.
-    pub fn of(ids: impl IntoIterator<Item = NodeId>) -> Voters {
+    pub fn from_ids(ids: impl IntoIterator<Item = NodeId>) -> Voters {
         Voters::weighted(ids.into_iter().map(|id| (id, 1)))
     }
 
@@ -236,8 +236,8 @@ pub struct Configuration {
 
 impl Configuration {
     /// Creates a non-joint configuration of voters with one vote each, without learners.
-    pub fn of_voters(ids: impl IntoIterator<Item = NodeId>) -> Configuration {
-        Configuration { voters: Voters::of(ids), ..Configuration::default() }
+    pub fn from_voters(ids: impl IntoIterator<Item = NodeId>) -> Configuration {
+        Configuration { voters: Voters::from_ids(ids), ..Configuration::default() }
     }
 
     /// Whether `id` has a vote, among the new or the old voters.

@@ -95,7 +95,8 @@ impl Node {
     /// only electable server that has the change in its log (thesis §4.2.2). It does not count its
     /// own vote then. After a restart, several changes can appear uncommitted.
     pub(crate) fn may_campaign(&self) -> bool {
-        let has_a_vote = self.log.uncommitted_configurations().any(|known| known.is_voter(self.id));
+        let has_a_vote =
+            self.log.configurations_since_commit().any(|known| known.is_voter(self.id));
         has_a_vote && !self.is_installing()
     }
 
@@ -258,7 +259,7 @@ impl Node {
     ///
     /// A RequestVote for a leadership transfer is exempt if it comes from a member: the leader
     /// itself requested that election.
-    pub(crate) fn refuse_disturbance(&mut self, envelope: &Envelope) -> bool {
+    pub(crate) fn refuse_disruptive_vote(&mut self, envelope: &Envelope) -> bool {
         let candidate = envelope.from;
         let reply = match envelope.message {
             Message::PreVote { proposed_term, .. } => {

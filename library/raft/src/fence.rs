@@ -13,10 +13,10 @@ use crate::role::Role;
 use crate::{Configuration, Envelope, Message, Node, Term, Time};
 
 impl Node {
-    /// Whether this server has [inherited its log](crate::Options::inherits_log) from another Raft
+    /// Whether this server has [inherited its log](crate::Options::inherit_log) from another Raft
     /// implementation, and its term is still below [`Term::FENCE`].
     pub fn follows_predecessor(&self) -> bool {
-        self.options.inherits_log && self.current_term() < Term::FENCE
+        self.options.inherit_log && self.current_term() < Term::FENCE
     }
 
     /// Sets whether this server may take over from the predecessor of an inherited log, by
@@ -70,12 +70,12 @@ impl Node {
     /// known that: it may have committed entries with a configuration that is two changes old. Only
     /// a majority of the intermediate configuration is certain to intersect that leader's quorum.
     pub(crate) fn former_voters(&self) -> Option<&Configuration> {
-        if !self.options.inherits_log || self.log.last().term >= Term::FENCE {
+        if !self.options.inherit_log || self.log.last().term >= Term::FENCE {
             return None;
         }
         let voters = &self.configuration().voters;
         self.log
-            .uncommitted_configurations()
+            .configurations_since_commit()
             .filter(|it| it.voters != *voters && !it.is_empty())
             .last()
     }

@@ -96,7 +96,7 @@ impl Node {
     /// of a later one.
     pub fn knows(&self, id: NodeId) -> bool {
         self.leader_id() == Some(id)
-            || self.log.uncommitted_configurations().any(|known| known.is_member(id))
+            || self.log.configurations_since_commit().any(|known| known.is_member(id))
     }
 
     /// Returns the term that this server may adopt from a message that `from` sent in `term`, or
@@ -115,7 +115,7 @@ impl Node {
         }
         // A server that joins must be able to reach the terms above the fence, and those after a
         // restore.
-        let fence = if self.options.inherits_log { Term::FENCE } else { Term(0) };
+        let fence = if self.options.inherit_log { Term::FENCE } else { Term(0) };
         let base = current.max(fence).max(self.options.min_term).max(self.options.plausible_term);
         let most = if self.knows(from) { term } else { Term(base.0 + MAX_UNKNOWN_PEER_TERM_JUMP) };
         Some(term.min(most))

@@ -132,8 +132,9 @@ fn check_bounds(node: &Node) {
                 "a leader's reads are bounded"
             );
             let window = (options.max_inflight_messages, options.max_inflight_bytes);
-            let keeps_to = |progress: &Progress| progress.keeps_to(window.0, window.1);
-            assert!(leader.progress.values().all(keeps_to), "appends keep to their window");
+            let is_within_limits =
+                |progress: &Progress| progress.is_within_limits(window.0, window.1);
+            assert!(leader.progress.values().all(is_within_limits), "appends keep to their window");
         }
         Role::PreCandidate(_) | Role::Candidate(_) => {}
     }

@@ -252,7 +252,7 @@ impl RaftLog {
     }
 
     /// Iterates over the newest configuration that is known to be committed, and all later ones.
-    pub(crate) fn uncommitted_configurations(&self) -> impl Iterator<Item = &Configuration> {
+    pub(crate) fn configurations_since_commit(&self) -> impl Iterator<Item = &Configuration> {
         let following = self.configurations.partition_point(|(at, _)| *at <= self.commit_index);
         let later = self.configurations[following..].iter().map(|(_, configuration)| configuration);
         std::iter::once(self.configuration_at(self.commit_index)).chain(later)

@@ -222,7 +222,7 @@ impl Node {
         }
         // The exception to the rule below: while a leader is alive, a vote request is refused and
         // does not raise our term (thesis §4.2.3).
-        if self.leader_is_alive() && self.refuse_disturbance(&envelope) {
+        if self.leader_is_alive() && self.refuse_disruptive_vote(&envelope) {
             return;
         }
         if envelope.term > self.current_term() {
@@ -283,7 +283,7 @@ impl Node {
         let Some(durable_index) = self.outbox.on_persisted(token) else { return };
         self.log.persisted_index = self.log.persisted_index.max(durable_index);
         self.count_own_vote();
-        self.outbox.send_what_waited(&self.log);
+        self.outbox.send_held_messages(&self.log);
     }
 
     /// Reports that the entries up to `index` have been applied.

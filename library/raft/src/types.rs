@@ -95,7 +95,7 @@ impl Term {
     /// The highest allowed value of [`Options::min_term`](crate::Options::min_term).
     pub const MAX_START: Term = Term(1 << 47);
 
-    /// The boundary of terms in an [inherited log](crate::Options::inherits_log): the previous Raft
+    /// The boundary of terms in an [inherited log](crate::Options::inherit_log): the previous Raft
     /// implementation leads the terms below it, and this crate those above. It is a power of ten,
     /// so that the predecessor's last term is still recognizable in the digits of later terms.
     pub const FENCE: Term = Term(1_000_000_000);

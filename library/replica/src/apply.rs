@@ -67,7 +67,7 @@ pub(crate) fn decode<M: StateMachine>(
 fn needs_admission(entry: &Entry) -> bool {
     let Payload::Command(bytes) = &entry.payload else { return false };
     matches!(
-        command::of_cluster(bytes),
+        command::decode_cluster_command(bytes),
         Some(ClusterCommand::Settle { .. } | ClusterCommand::Unknown)
     )
 }
@@ -143,10 +143,10 @@ impl<M: StateMachine> State<M> {
             Context { index, term, time, feature_level, is_awaited, is_replay, effects };
         let output = catch_unwind(AssertUnwindSafe(|| match body {
             Some(Body::Machine(command)) => {
-                self.execute(&mut context, &command, Conditions::of(entry), apply)
+                self.execute(&mut context, &command, Conditions::from_entry(entry), apply)
             }
             body => {
-                self.change(&mut context, body.and_then(Body::of_cluster), removed);
+                self.change(&mut context, body.and_then(Body::into_cluster_command), removed);
                 Ok(None)
             }
         }))

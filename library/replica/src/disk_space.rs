@@ -147,7 +147,12 @@ impl DiskSpace {
 
     /// Returns the number of bytes to request from the checkpoint worker, if the reservation should
     /// change now, and records the request as in flight. The next checkpoint needs `needed_bytes`.
-    pub(crate) fn ask(&mut self, now: Time, needed_bytes: u64, options: &Options) -> Option<u64> {
+    pub(crate) fn next_reservation(
+        &mut self,
+        now: Time,
+        needed_bytes: u64,
+        options: &Options,
+    ) -> Option<u64> {
         if self.in_flight.asked_bytes.is_some() || self.retry_at.is_some_and(|at| now < at) {
             return None;
         }
@@ -186,7 +191,12 @@ impl DiskSpace {
     /// Returns whether this member lacks space, if a report to the peers is due, and `None`
     /// otherwise. A report is due after a change (`is_news`), and periodically while space is
     /// lacking.
-    pub(crate) fn tell(&mut self, now: Time, is_news: bool, options: &Options) -> Option<bool> {
+    pub(crate) fn next_report(
+        &mut self,
+        now: Time,
+        is_news: bool,
+        options: &Options,
+    ) -> Option<bool> {
         let is_due = self.told_at.is_some_and(|at| at.after(options.space_retry_us) <= now);
         let lacks_space = !self.has_space();
         if is_news || lacks_space && is_due {
@@ -198,7 +208,7 @@ impl DiskSpace {
     }
 
     /// Records a peer's report of whether it lacks space.
-    pub(crate) fn on_told(&mut self, now: Time, from: NodeId, is_short: bool, options: &Options) {
+    pub(crate) fn on_report(&mut self, now: Time, from: NodeId, is_short: bool, options: &Options) {
         if is_short {
             self.others.insert(from, now.after(REPORT_EXPIRY_INTERVALS * options.space_retry_us));
         } else {
@@ -243,20 +253,22 @@ mod tests {
         let options = Options::default();
         let mut space = DiskSpace::default();
         let at = Time(1);
-        let asked = space.ask(at, 20 * MIB, &options).expect("nothing is kept yet");
+        let asked = space.next_reservation(at, 20 * MIB, &options).expect("nothing is kept yet");
         assert_eq!(asked, 20 * MIB + options.reserve_bytes);
         assert!(!space.reassess(20 * MIB), "it is not known");
         // While the worker was busy, the state has outgrown the requested reservation.
         assert!(!space.on_reserved(at, asked, 200 * MIB, &options));
         assert!(!space.reassess(200 * MIB) && !space.is_short());
-        let asked = space.ask(at, 200 * MIB, &options).expect("at once");
+        let asked = space.next_reservation(at, 200 * MIB, &options).expect("at once");
         assert!(!space.reassess(300 * MIB) && !space.is_short(), "it is being asked for");
         // Now there is no more space.
         assert!(space.on_reserved(at, 40 * MIB, 300 * MIB, &options));
         assert!(space.reassess(300 * MIB) && space.is_short());
-        assert_eq!(space.ask(at, 300 * MIB, &options), None, "later");
+        assert_eq!(space.next_reservation(at, 300 * MIB, &options), None, "later");
         let later = at.after(options.space_retry_us);
-        assert!(space.ask(later, 300 * MIB, &options).is_some_and(|again| again > asked));
+        assert!(
+            space.next_reservation(later, 300 * MIB, &options).is_some_and(|again| again > asked)
+        );
         assert!(!space.reassess(300 * MIB) && space.is_short(), "until it is known better");
         assert!(!space.on_reserved(later, 300 * MIB + options.reserve_bytes, 300 * MIB, &options));
         assert!(space.reassess(300 * MIB) && !space.is_short());

@@ -64,7 +64,7 @@ impl FailureDetector {
     }
 
     /// Records that a message from the member `from` has arrived.
-    pub(crate) fn hear(&mut self, now: Time, from: NodeId) {
+    pub(crate) fn on_message(&mut self, now: Time, from: NodeId) {
         let (heard_at, memory_us) = match &mut self.leader {
             // Members are slow while they replay their logs, which says little about their later
             // behaviour. A silence soon after the start is therefore forgotten quickly, unless it
@@ -97,7 +97,7 @@ impl FailureDetector {
         }
         if now.since_us(self.deadline()) > LATE_US {
             // This member was paused, and the same cause may have paused the leader too.
-            self.hear(now, self.leader?.0);
+            self.on_message(now, self.leader?.0);
             return None;
         }
         self.suspect = self.leader.take();
@@ -127,14 +127,14 @@ mod tests {
             ..Options::default()
         });
         detector.follow(ms(0), Some(member(1)));
-        heard_ms.into_iter().for_each(|time| detector.hear(ms(time), member(1)));
+        heard_ms.into_iter().for_each(|time| detector.on_message(ms(time), member(1)));
         detector
     }
 
     #[test]
     fn regular_leader_is_suspected_once_after_three_missed_heartbeats() {
         let mut detector = after([100, 200]);
-        detector.hear(ms(500), member(2));
+        detector.on_message(ms(500), member(2));
         assert_eq!([549, 550].map(|time| detector.suspect(ms(time))), [None, Some(member(1))]);
         detector.follow(ms(551), Some(member(1)));
         assert_eq!(detector.deadline(), Time::NEVER);
@@ -166,10 +166,10 @@ mod tests {
     fn a_needless_election_raises_the_timeout_and_a_needed_one_does_not() {
         for (back_ms, deadline_ms) in [(600, 470 + 1500), (5000, 470 + 350)] {
             let mut detector = after([]);
-            detector.hear(ms(100), member(1));
+            detector.on_message(ms(100), member(1));
             assert_eq!(detector.suspect(ms(450)), Some(member(1)));
             detector.follow(ms(470), Some(member(2)));
-            detector.hear(ms(back_ms), member(1));
+            detector.on_message(ms(back_ms), member(1));
             assert_eq!(detector.deadline(), ms(deadline_ms));
         }
     }

@@ -80,7 +80,7 @@ pub(crate) struct Release {
 }
 
 impl Release {
-    pub(crate) fn of<M: StateMachine>(level: FeatureLevel) -> Release {
+    pub(crate) fn new<M: StateMachine>(level: FeatureLevel) -> Release {
         let command = M::Command::shape().into();
         let state = M::state_shape().into();
         let schema = Schema { command, state, has_sessions: M::CAPABILITIES.has_sessions() };

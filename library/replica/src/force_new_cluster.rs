@@ -1,5 +1,5 @@
 //! Recovery from the loss of a quorum: one surviving member becomes the only member of its cluster
-//! (`Options::forces_new_cluster` in `tenure-runtime`).
+//! (`Options::force_new_cluster` in `tenure-runtime`).
 //!
 //! Like a new leader, the survivor keeps its whole log, because the last entries may have been
 //! committed and acknowledged to clients without its knowledge. It applies all entries, followed by
@@ -35,7 +35,7 @@ impl<D: Disk> Recovery<D> {
     /// The members in the configuration at the end of the log, each with its [`MemberInfo`].
     pub fn members(&self) -> impl Iterator<Item = (NodeId, MemberInfo)> + '_ {
         let configuration = self.configuration();
-        configuration.members().map(|id| (id, MemberInfo::of(configuration, id)))
+        configuration.members().map(|id| (id, MemberInfo::from_configuration(configuration, id)))
     }
 
     /// The configuration at the end of the log.
@@ -85,7 +85,7 @@ impl<D: Disk> Recovery<D> {
         }
         let mut context = self.configuration().context.clone();
         context.retain(|&member, _| member == id);
-        let configuration = Configuration { context, ..Configuration::of_voters([id]) };
+        let configuration = Configuration { context, ..Configuration::from_voters([id]) };
         let mut term = Term(self.restored.hard_state.current_term.0 + TERM_JUMP);
         term = term.max(first_term(start.options.unix_time));
         if start.record.initial_state == InitialState::Inherited {

@@ -42,7 +42,7 @@ pub use job::Job;
 pub use lane::{Lane, LaneBounds};
 pub use log::job::{LogDone, LogJob};
 pub use log::record;
-pub use log::worker::{Begun, LogWorker};
+pub use log::worker::{LogWorker, StartedJob};
 pub use machine::{
     Capabilities, ClusterEvent, Codec, Context, Digest, FileId, FileInfo, Garbage, Notice,
     SessionId, Shape, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, StateReplaced,
@@ -54,7 +54,7 @@ pub use membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};
 pub use membership::cluster_state::next_log_hash;
 pub use membership::info::MemberInfo;
 pub use message::{
-    Acknowledged, Archived, ChangeMembers, ExtendTimers, ExtendTimersReply, Forward,
+    Acknowledged, BackupProgress, ChangeMembers, ExtendTimers, ExtendTimersReply, Forward,
     ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, LogHash, MembersChanged,
     PeerMessage, Repair, StateQuery,
 };
@@ -64,7 +64,7 @@ pub use recovery::{
     Recovery, RecoveryError, Start, Started, begin_with, prepare_log, recover, start,
 };
 pub use replica::{Halt, Lag, Rejection, Replica, ReplicaStatus, Settlement};
-pub use request::{ChangeFailure, Changed, Failure, Reply, RequestId};
+pub use request::{ChangeApplied, ChangeFailure, Failure, Reply, RequestId};
 pub use restore::{Replay, Restore};
 pub use settlement::StateReport;
 pub use state::{Position, State};

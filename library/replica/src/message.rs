@@ -140,12 +140,12 @@ pub struct Acknowledged {
     /// The last durable log index of each member, as far as the leader knows.
     pub members: Vec<(NodeId, Index)>,
     /// The progress of the continuous backup.
-    pub archived: Box<Archived>,
+    pub archived: Box<BackupProgress>,
 }
 
 /// The progress of a continuous backup. Times are in microseconds since 1970, and 0 if unknown.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Archived {
+pub struct BackupProgress {
     /// The index up to which the backup no longer needs the log's entries.
     pub index: Index,
     /// The name of the backup object that ends at `index`.

@@ -24,7 +24,7 @@ pub struct Options {
     /// Whether a follower suspects its leader before the election timeout, when heartbeats that
     /// were regular stop arriving. A suspicion has the same effect as
     /// [`Replica::on_unreachable`](crate::Replica::on_unreachable).
-    pub suspects_silent_leader: bool,
+    pub suspect_silent_leader: bool,
     /// The request timeout. The outcome of a request that times out may be unknown.
     pub request_timeout_us: u64,
     /// The time after which a read index request is retried if the leader has not responded.
@@ -147,7 +147,7 @@ impl Default for Options {
             feature_level: FeatureLevel::MAX,
             bootstrap_timeout_us: 0,
             bootstrap_listen_us: 250_000,
-            suspects_silent_leader: false,
+            suspect_silent_leader: false,
             request_timeout_us: 7_000_000,
             read_retry_us: 500_000,
             forward_repeat_us: 500_000,

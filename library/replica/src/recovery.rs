@@ -264,7 +264,7 @@ impl<D: Disk> Recovery<D> {
         let Recovery { restored, log_size, wal, checkpoints, torn_tail } = self;
         let level = start.feature_level::<M>();
         let Start { record, mut options, seed, .. } = start;
-        options.raft.inherits_log = record.initial_state == InitialState::Inherited;
+        options.raft.inherit_log = record.initial_state == InitialState::Inherited;
         options.feature_level = level;
         let has_begun = !restored.entries.is_empty() || state.cluster.history_id.is_some();
         let is_restored = matches!(record.initial_state, InitialState::Restored(_));
@@ -308,7 +308,7 @@ pub fn recover<M: StateMachine, D: Disk>(
 ) -> Result<Recovery<D>, RecoveryError> {
     let Start { record, options, log_options, .. } = start;
     let level = start.feature_level::<M>();
-    let release = Release::of::<M>(level);
+    let release = Release::new::<M>(level);
     let opened = CheckpointWorker::open(checkpoint_disk, options.max_dead_checkpoint_bytes, state);
     // Checked first, because an incompatible release best explains why a checkpoint does not load.
     release.check(state.cluster.level, &state.cluster.schema)?;
@@ -320,7 +320,7 @@ pub fn recover<M: StateMachine, D: Disk>(
     let last_included = snapshot.last_included;
     // The entries that the checkpoint covers are not loaded. They are kept only for followers, and
     // may be far more than the entries to apply again.
-    let (mut wal, recovered) = Wal::open_behind(log_disk, *log_options, last_included.index.0)?;
+    let (mut wal, recovered) = Wal::open_after(log_disk, *log_options, last_included.index.0)?;
     let recovered_hard_state = recovered.hard_state.map(|state| HardState {
         current_term: Term(state.current_term),
         voted_for: state.voted_for.map(NodeId),
@@ -380,7 +380,9 @@ pub(crate) fn check_understood(
 ) -> Result<(), RecoveryError> {
     let Payload::Command(bytes) = &entry.payload else { return Ok(()) };
     command::decode_header(bytes, level).map_err(|why| NotUnderstood { id: entry.id, why })?;
-    if let Some(ClusterCommand::RaiseLevel { level, schema, .. }) = command::of_cluster(bytes) {
+    if let Some(ClusterCommand::RaiseLevel { level, schema, .. }) =
+        command::decode_cluster_command(bytes)
+    {
         release.check(level, &schema)?;
     }
     Ok(())

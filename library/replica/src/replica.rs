@@ -40,7 +40,7 @@ use tenure_raft::{
 
 use self::acknowledged::Acknowledgements;
 use self::applying::ApplyQueue;
-use self::checkpoints::Loads;
+use self::checkpoints::ChunkReads;
 use self::consistency_check::ConsistencyCheck;
 use self::extension::Extensions;
 use self::files::Upkeep;
@@ -49,7 +49,7 @@ use self::log_check::LogCheck;
 use self::members::Publication;
 use self::peers::Peers;
 use self::repair::Repairs;
-use self::settling::Settling;
+use self::settling::SettlementState;
 pub use self::settling::{Rejection, Settlement};
 use self::start::StartState;
 pub use self::status::{Lag, ReplicaStatus};
@@ -67,7 +67,7 @@ use crate::log::size::LogSize;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterCommand;
 use crate::membership::requests::ChangeRequests;
-use crate::message::{Archived, PeerMessage};
+use crate::message::{BackupProgress, PeerMessage};
 use crate::pending_reads::PendingReads;
 use crate::proposal::command::{self, Conditions, ProposalId};
 use crate::proposal::forward_dedup::ForwardDedup;
@@ -108,8 +108,8 @@ pub struct Replica<M: StateMachine> {
     log_size: LogSize,
     /// Whether more of the log is kept than usual, because a lagging follower needs it.
     is_log_held: bool,
-    archived: Archived,
-    loads: Loads<M>,
+    archived: BackupProgress,
+    loads: ChunkReads<M>,
     /// The last entry of the checkpoint that a backup is reading, which must not be deleted.
     held_checkpoint: Option<EntryId>,
     install: Option<Install<M>>,
@@ -119,7 +119,7 @@ pub struct Replica<M: StateMachine> {
     acknowledgements: Acknowledgements,
     log_check: LogCheck,
     comparison: ConsistencyCheck,
-    settling: Settling,
+    settling: SettlementState,
     applying: ApplyQueue,
     /// The last cursor passed to
     /// [`Incremental::forget_changes`](crate::capability::Incremental::forget_changes). The call is
@@ -175,7 +175,7 @@ impl<M: StateMachine> Replica<M> {
             state.applied_index, restored.snapshot.last_included.index,
             "the state is the one that the snapshot stands for"
         );
-        let checkpoint = CheckpointSchedule::covered(state.applied_index, state.size_bytes());
+        let checkpoint = CheckpointSchedule::new(state.applied_index, state.size_bytes());
         let identity = record.identity;
         let start = StartState::new(identity.member_id, &restored, seed, &options, now);
         let node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
@@ -183,13 +183,13 @@ impl<M: StateMachine> Replica<M> {
             extensions: Extensions::new(node.current_term()),
             writes: PendingProposals::new(identity.member_id, identity.boot),
             failure_detector: options
-                .suspects_silent_leader
+                .suspect_silent_leader
                 .then(|| FailureDetector::new(&options.raft)),
             suspicions: 0,
             upkeep: Upkeep::new(now, &options),
             repairs: Repairs::default(),
-            settling: Settling::new(state.cluster.inheritance),
-            release: Release::of::<M>(options.feature_level),
+            settling: SettlementState::new(state.cluster.inheritance),
+            release: Release::new::<M>(options.feature_level),
             checked_level: 0,
             early_writes: VecDeque::new(),
             failure_reasons: BTreeMap::new(),
@@ -207,8 +207,8 @@ impl<M: StateMachine> Replica<M> {
             checkpoint,
             log_size,
             is_log_held: false,
-            archived: Archived::default(),
-            loads: Loads::new(),
+            archived: BackupProgress::default(),
+            loads: ChunkReads::new(),
             held_checkpoint: None,
             install: None,
             space: DiskSpace::default(),
@@ -449,7 +449,7 @@ impl<M: StateMachine> Replica<M> {
         EntryId { term: status.hard_state.current_term, index: status.persisted_index }
     }
 
-    /// The number of times that this member has [suspected](Options::suspects_silent_leader) its
+    /// The number of times that this member has [suspected](Options::suspect_silent_leader) its
     /// leader since its start.
     pub fn suspicions(&self) -> u64 {
         self.suspicions

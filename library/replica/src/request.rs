@@ -21,12 +21,12 @@ pub enum Reply<O> {
     /// those guarantees.
     Read(Result<(), Failure>),
     /// The response to [`Replica::change_members`](crate::Replica::change_members).
-    Change(Result<Changed, ChangeFailure>),
+    Change(Result<ChangeApplied, ChangeFailure>),
 }
 
 /// A successful membership change, which this member has applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Changed {
+pub struct ChangeApplied {
     /// This member's Raft term at the time of the response.
     pub raft_term: u64,
 }
@@ -104,7 +104,7 @@ pub enum Failure {
 
 impl Failure {
     /// Whether the request has certainly had no effect, and never will.
-    pub fn is_certainly_not_done(self) -> bool {
+    pub fn is_certainly_not_executed(self) -> bool {
         match self {
             Failure::NoLeader
             | Failure::LeaderChanged

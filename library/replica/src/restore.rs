@@ -68,7 +68,7 @@ impl<M: StateMachine, D: Disk> Restore<M, D> {
     pub fn load(self, snapshot: Snapshot) -> Result<Replay<M, D>, RecoveryError> {
         let Restore { mut checkpoints, mut state, .. } = self;
         let loaded = checkpoints.load_incoming(&mut state);
-        let release = Release::of::<M>(FeatureLevel(M::FEATURE_LEVEL));
+        let release = Release::new::<M>(FeatureLevel(M::FEATURE_LEVEL));
         // Checked first, because an incompatible release best explains why the checkpoint does not
         // load.
         release.check(state.cluster.level, &state.cluster.schema)?;

@@ -93,7 +93,7 @@ mod tests {
             digest: Digest { hash: 100 * data_hash + rest, data_hash, rank: rest },
         };
         let reports = (1..).map(id).zip(reports.iter().map(report)).collect();
-        choose(&reports, &Configuration::of_voters([1, 2, 3].map(id)), id(1), has_waited)
+        choose(&reports, &Configuration::from_voters([1, 2, 3].map(id)), id(1), has_waited)
             .map(|choice| (choice.source.as_u64(), choice.is_confirmed))
     }
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use tenure_raft::{ClusterTime, Entry, EntryId, Index, Snapshot, Term};
 use tenure_replica::identity::InitialState;
-use tenure_replica::{Archived, Failure, Restore, StateMachine};
+use tenure_replica::{BackupProgress, Failure, Restore, StateMachine};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{MutexGuard, mpsc};
 
@@ -130,7 +130,7 @@ impl<M: StateMachine> Member<M> {
     /// Reports the progress of the continuous backup to the replica: see
     /// [`Replica::on_archived`](tenure_replica::Replica::on_archived).
     #[doc(hidden)]
-    pub async fn report_archived(&self, archived: Archived) {
+    pub async fn report_archived(&self, archived: BackupProgress) {
         // Sending fails only if the member has stopped, and then the report does not matter.
         let _ = self.shared.requests.send(Request::Archived(archived)).await;
     }

@@ -45,7 +45,7 @@ impl ProposeError {
 
 impl From<Failure> for ProposeError {
     fn from(failure: Failure) -> ProposeError {
-        if failure.is_certainly_not_done() {
+        if failure.is_certainly_not_executed() {
             ProposeError::NotExecuted(failure)
         } else {
             ProposeError::Unknown(failure)
@@ -201,7 +201,7 @@ pub enum StartError {
     Join(String),
     /// A new cluster cannot be forced, because other members may still be running.
     #[error(
-        "Options::forces_new_cluster is for a cluster whose majority is permanently lost, but \
+        "Options::force_new_cluster is for a cluster whose majority is permanently lost, but \
          others may still be running: {members}. A member that is not to be part of the new \
          cluster must be stopped first, and its data directory emptied"
     )]

@@ -123,7 +123,7 @@ impl InitialCluster {
         });
         Configuration {
             context: context.collect(),
-            ..Configuration::of_voters(self.ids().into_keys())
+            ..Configuration::from_voters(self.ids().into_keys())
         }
     }
 }

@@ -218,7 +218,7 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Adds a member with the given peer URL, and returns its id. Start the new member with
-    /// [`joins_existing`](field@crate::Options::joins_existing). It is a learner until it has
+    /// [`join_existing`](field@crate::Options::join_existing). It is a learner until it has
     /// caught up, and is then promoted to a voter automatically (thesis §4.2.1).
     ///
     /// # Errors

@@ -61,11 +61,11 @@ pub struct Options {
     /// Whether this member joins the existing cluster of the members in `initial_cluster`, instead
     /// of bootstrapping a new cluster with them. The member must have been
     /// [added](crate::Member::add_member) first.
-    pub joins_existing: bool,
+    pub join_existing: bool,
     /// Whether this member becomes the only member of its cluster, keeping its whole log. This is
     /// for disaster recovery after the permanent loss of a quorum. The option takes effect once,
     /// and again only after a start without it.
-    pub forces_new_cluster: bool,
+    pub force_new_cluster: bool,
     /// Certificates for `https` and `unixs`, which need the Cargo feature `tls`. With a trusted CA,
     /// members authenticate each other (mTLS). Without TLS, anybody who can reach the peer port can
     /// read and change the state.
@@ -73,7 +73,7 @@ pub struct Options {
     /// TLS versions and cipher suites.
     pub tls_protocol: TlsProtocol,
     /// Whether `SO_REUSEPORT` is set on the peer listeners.
-    pub reuses_port: bool,
+    pub reuse_port: bool,
     /// The interval between a leader's heartbeats; 100 ms by default.
     pub heartbeat_interval: Duration,
     /// The maximum time that a follower waits for its leader before it starts an election; 1 s by
@@ -84,10 +84,10 @@ pub struct Options {
     /// default.
     pub request_timeout: Duration,
     /// Whether a follower starts an election early when regular heartbeats stop.
-    pub suspects_silent_leader: bool,
+    pub suspect_silent_leader: bool,
     /// Whether a member that has just started campaigns after only one or two heartbeat intervals
     /// without a leader, instead of a full election timeout.
-    pub campaigns_at_start: bool,
+    pub campaign_at_start: bool,
     /// The maximum size of an encoded command, in bytes; 16 MiB by default, and at most 48 MiB.
     pub max_command_bytes: usize,
     /// The maximum number of learners that wait for a manual promotion; 1 by default.
@@ -154,16 +154,16 @@ impl Options {
         initial_advertise_peer_urls: Option<Vec<Url>>,
         listen_peer_urls: Option<Vec<Url>>,
         client_urls: Vec<String>,
-        joins_existing: bool,
-        forces_new_cluster: bool,
+        join_existing: bool,
+        force_new_cluster: bool,
         tls: TlsSettings,
         tls_protocol: TlsProtocol,
-        reuses_port: bool,
+        reuse_port: bool,
         heartbeat_interval: Duration,
         election_timeout: Duration,
         request_timeout: Duration,
-        suspects_silent_leader: bool,
-        campaigns_at_start: bool,
+        suspect_silent_leader: bool,
+        campaign_at_start: bool,
         max_command_bytes: usize,
         max_learners: usize,
         quota_bytes: Option<u64>,
@@ -195,16 +195,16 @@ impl Options {
             initial_advertise_peer_urls: None,
             listen_peer_urls: None,
             client_urls: Vec::new(),
-            joins_existing: false,
-            forces_new_cluster: false,
+            join_existing: false,
+            force_new_cluster: false,
             tls: TlsSettings::default(),
             tls_protocol: TlsProtocol::default(),
-            reuses_port: false,
+            reuse_port: false,
             heartbeat_interval: Duration::from_millis(100),
             election_timeout: Duration::from_secs(1),
             request_timeout: Duration::from_secs(5),
-            suspects_silent_leader: true,
-            campaigns_at_start: true,
+            suspect_silent_leader: true,
+            campaign_at_start: true,
             max_command_bytes: 16 << 20,
             max_learners: 1,
             quota_bytes: None,
@@ -360,10 +360,10 @@ impl Options {
         options.raft.election_spread_us = election_us / 4;
         options.raft.heartbeat_interval_us = self.heartbeat_interval.as_micros() as u64;
         options.raft.first_election_timeout_us =
-            self.campaigns_at_start.then_some(options.raft.heartbeat_interval_us);
+            self.campaign_at_start.then_some(options.raft.heartbeat_interval_us);
         options.raft.disk_stall_timeout_us = election_us * 2;
         options.raft.max_command_bytes = self.max_command_bytes;
-        options.suspects_silent_leader = self.suspects_silent_leader;
+        options.suspect_silent_leader = self.suspect_silent_leader;
         options.bootstrap_timeout_us = 5_000_000;
         options.request_timeout_us = self.request_timeout.as_micros() as u64 + 2 * election_us;
         options.feature_level = FeatureLevel(self.max_feature_level);

@@ -27,7 +27,7 @@ use crate::observer::Observer;
 use crate::options::Options;
 use crate::predecessor::{HttpHandler, Predecessor};
 use crate::transport::acceptor::accept;
-use crate::transport::member_list::{MemberList, Transport};
+use crate::transport::member_list::{MemberList, TransportContext};
 use crate::transport::peers::Peers;
 use crate::view::{ClusterMember, Leadership};
 
@@ -78,10 +78,10 @@ impl<M: StateMachine> Recovered<M> {
         let urls = options.listen_urls()?;
         let tls = Tls::for_urls(&options.tls, &options.tls_protocol, &urls)?;
         // Bind before recovery, so that members that are all started with
-        // `Options::forces_new_cluster` detect each other.
+        // `Options::force_new_cluster` detect each other.
         let mut listeners = Vec::new();
         for url in &urls {
-            let bound = options.host.bind(url, Some(&tls), options.reuses_port).await;
+            let bound = options.host.bind(url, Some(&tls), options.reuse_port).await;
             listeners
                 .push(bound.map_err(|source| StartError::Listen { url: url.to_string(), source })?);
         }
@@ -164,8 +164,8 @@ impl<M: StateMachine> Recovered<M> {
         let runtime = host.executor(Work::EventLoop, EVENT_LOOP_THREAD)?;
         let bulk = host.executor(Work::Bulk, BULK_THREAD)?;
         let (publish_leadership, leadership) = watch::channel(Leadership::default());
-        let (publish_member_list, member_list) = watch::channel(MemberList::of(&replica));
-        let transport = Arc::new(Transport {
+        let (publish_member_list, member_list) = watch::channel(MemberList::from_replica(&replica));
+        let transport = Arc::new(TransportContext {
             host: host.clone(),
             inputs: inputs.clone(),
             member_list,
@@ -198,7 +198,7 @@ impl<M: StateMachine> Recovered<M> {
             metrics: metrics.clone(),
             observer,
             predecessor,
-            checks_invariants: host.is_simulated(),
+            check_invariants: host.is_simulated(),
         };
         let event_loop = runtime.handle().spawn(event_loop::run(replica, context));
         let (report, end) = watch::channel(None);
@@ -234,7 +234,7 @@ fn accept_peers(
     listeners: Vec<Listener>,
     limits: (usize, usize),
     http: Option<&HttpHandler>,
-    transport: &Arc<Transport>,
+    transport: &Arc<TransportContext>,
     event_loop: &Executor,
 ) -> io::Result<JoinSet<()>> {
     let mut tasks = JoinSet::new();

@@ -42,14 +42,14 @@ use crate::error::StartError;
 use crate::host::Host;
 use crate::member::Member;
 use crate::options::Options;
-use crate::simulation::{Machine, Simulation};
+use crate::simulation::{Machine, SimulatedWorld};
 
 /// The simulated machines of a cluster whose members are numbered from 0. This type only provides
 /// the members' options and injects faults, so each start may use a different release, different
 /// options or a restored backup.
 #[derive(Clone)]
 pub struct Cluster {
-    simulation: Simulation,
+    simulation: SimulatedWorld,
     size: u8,
 }
 
@@ -57,7 +57,7 @@ impl Cluster {
     /// Creates a cluster with `size` founding members, none of which is running yet. Numbers from
     /// `size` upwards are for members that join later.
     pub fn new(seed: u64, size: u8) -> Cluster {
-        Cluster { simulation: Simulation::new(seed), size }
+        Cluster { simulation: SimulatedWorld::new(seed), size }
     }
 
     /// Returns the machine of a member, for injecting other faults.
@@ -79,7 +79,7 @@ impl Cluster {
         let options = Options::new(&format!("m{number}"), "/data", &members.join(","));
         Options {
             host: Host::simulated(&self.machine(number)),
-            joins_existing: number >= self.size,
+            join_existing: number >= self.size,
             ..options
         }
     }
@@ -132,7 +132,7 @@ impl Cluster {
     }
 
     /// The underlying simulation, for creating other partitions.
-    pub fn simulation(&self) -> &Simulation {
+    pub fn simulation(&self) -> &SimulatedWorld {
         &self.simulation
     }
 }

@@ -39,7 +39,8 @@ pub struct ClusterMember {
 impl ClusterMember {
     pub(crate) fn all(configuration: &Configuration) -> Vec<ClusterMember> {
         let member = |id| {
-            let MemberInfo { name, peer_urls, client_urls, .. } = MemberInfo::of(configuration, id);
+            let MemberInfo { name, peer_urls, client_urls, .. } =
+                MemberInfo::from_configuration(configuration, id);
             ClusterMember {
                 id,
                 name,

@@ -96,7 +96,7 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
                 // Only clients' commands are recorded. A timer's command, which the leader proposes
                 // itself, has the attempt 0.
                 Payload::Command(bytes)
-                    if ProposalId::of(&bytes).is_some_and(|id| id.attempt > 0) =>
+                    if ProposalId::from_payload(&bytes).is_some_and(|id| id.attempt > 0) =>
                 {
                     let key = command_bytes(&bytes).map(|command| self.key(&command));
                     self.commands.extend(key.map(|key| (index, key)));

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use tenure_disk::{Crash, MemoryDisk};
 use tenure_raft::{Configuration, Index, NodeId, Time};
 use tenure_replica::{
-    ApplyJob, Begun, CheckpointJob, LogJob, MemberInfo, MemberRecord, Options, RequestId, Start,
-    Started, StateMachine, prepare_log, start,
+    ApplyJob, CheckpointJob, LogJob, MemberInfo, MemberRecord, Options, RequestId, Start, Started,
+    StartedJob, StateMachine, prepare_log, start,
 };
 
 use crate::random::Random;
@@ -16,7 +16,7 @@ use crate::random::Random;
 /// A simulated machine, with its disks and its current process.
 pub(crate) struct Host<Old: StateMachine, New: StateMachine> {
     /// The member's initial configuration; empty if the member joins an existing cluster.
-    first: Configuration,
+    initial_configuration: Configuration,
     /// The disks of the member record, the log and the checkpoints, in that order.
     pub(crate) disks: [MemoryDisk; 3],
     pub(crate) process: Option<Either<Process<Old>, Process<New>>>,
@@ -51,7 +51,7 @@ pub(crate) struct Process<M: StateMachine> {
     pub(crate) started: Started<M, MemoryDisk>,
     pub(crate) log_jobs: VecDeque<LogJob>,
     /// The log job that has begun, and is not synced yet.
-    pub(crate) log_running: Option<Begun>,
+    pub(crate) log_running: Option<StartedJob>,
     pub(crate) checkpoint_jobs: VecDeque<CheckpointJob<M>>,
     pub(crate) apply_job: Option<ApplyJob<M>>,
     pub(crate) requests: BTreeMap<RequestId, Pending>,
@@ -68,14 +68,20 @@ pub(crate) struct Pending {
     pub(crate) floor: Index,
     /// The encoded command; empty for a read.
     pub(crate) command: Bytes,
-    pub(crate) is_of_session: bool,
+    pub(crate) has_session: bool,
     /// Whether the old release generated the command.
     pub(crate) is_old: bool,
 }
 
 impl<Old: StateMachine, New: StateMachine> Host<Old, New> {
     pub(crate) fn new(first: Configuration) -> Self {
-        Host { first, disks: Default::default(), process: None, was_old: None, crashes: 0 }
+        Host {
+            initial_configuration: first,
+            disks: Default::default(),
+            process: None,
+            was_old: None,
+            crashes: 0,
+        }
     }
 
     /// Starts a process with the state machine `machine`, and recovers its data from the disks.
@@ -92,8 +98,9 @@ impl<Old: StateMachine, New: StateMachine> Host<Old, New> {
             tenure_wal::Options { segment_bytes: 16 << 10, ..tenure_wal::Options::default() };
         let found = MemberRecord::load(&identity_disk)?;
         prepare_log(found.is_some(), log_disk.clone(), log_options)?;
-        let mut record =
-            found.unwrap_or_else(|| MemberRecord::new(1, id, id.as_u64(), self.first.clone()));
+        let mut record = found.unwrap_or_else(|| {
+            MemberRecord::new(1, id, id.as_u64(), self.initial_configuration.clone())
+        });
         record.count_start(seed);
         record.save(&identity_disk)?;
         let how = Start { record, options, log_options, seed };

@@ -19,7 +19,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let (leaf, intermediates) = chain.split_first().ok_or("there is no certificate")?;
         print!("{file}");
         for is_strict in [false, true] {
-            match Verifier::of_file(trusted.as_ref())?.strict(is_strict).verify_client_cert(
+            match Verifier::from_file(trusted.as_ref())?.strict(is_strict).verify_client_cert(
                 leaf,
                 intermediates,
                 now,

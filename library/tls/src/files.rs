@@ -73,7 +73,7 @@ pub fn read_public_key(file: &Path) -> Result<PublicKey, TlsError> {
         }
         "PUBLIC KEY" | "RSA PUBLIC KEY" => Some(
             PublicKey::parse(&block.contents)
-                .or_else(|why| PublicKey::of_rsa(&block.contents).map_err(|_| why)),
+                .or_else(|why| PublicKey::from_pkcs1(&block.contents).map_err(|_| why)),
         ),
         _ => None,
     };

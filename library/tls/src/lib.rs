@@ -22,7 +22,7 @@ pub use self::certificate::Certificate;
 pub use self::files::{identity, read, read_private_key, read_public_key, revoked_serial_numbers};
 pub use self::pem::to_pem;
 pub use self::public_key::PublicKey;
-pub use self::verifier::{Policy, Verifier, in_words};
+pub use self::verifier::{Policy, Verifier, explain_error};
 
 /// The error for an invalid TLS setting or file. The message names the setting or file.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -35,11 +35,11 @@ pub struct TlsError {
 impl TlsError {
     /// Creates an error about `file`.
     pub fn new(file: &Path, why: &dyn Display) -> TlsError {
-        TlsError::of_setting(&file.display().to_string(), &why.to_string())
+        TlsError::from_setting(&file.display().to_string(), &why.to_string())
     }
 
     /// Creates an error about the setting named `subject`.
-    pub fn of_setting(subject: &str, why: &str) -> TlsError {
+    pub fn from_setting(subject: &str, why: &str) -> TlsError {
         TlsError { subject: subject.to_owned(), why: why.to_owned() }
     }
 }

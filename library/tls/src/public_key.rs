@@ -62,13 +62,13 @@ pub(crate) fn schemes() -> Vec<SignatureScheme> {
 
 impl Algorithm {
     /// The algorithm of a TLS signature scheme, or `None` if the scheme is not supported.
-    pub(crate) fn of_scheme(scheme: SignatureScheme) -> Option<Algorithm> {
+    pub(crate) fn from_scheme(scheme: SignatureScheme) -> Option<Algorithm> {
         SCHEMES.into_iter().find_map(|(known, algorithm, _)| (known == scheme).then_some(algorithm))
     }
 
     /// Parses the algorithm of a certificate's signature (RFC 4055, RFC 5758, RFC 8410). If the
     /// algorithm is not accepted, the error describes it.
-    pub(crate) fn of_certificate(
+    pub(crate) fn from_identifier(
         identifier: &AlgorithmIdentifier<'_>,
     ) -> Result<Algorithm, String> {
         let id = identifier.algorithm.to_id_string();
@@ -112,10 +112,10 @@ impl PublicKey {
     pub fn parse(der: &[u8]) -> Result<PublicKey, String> {
         let (_, info) = SubjectPublicKeyInfo::from_der(der)
             .map_err(|_| "it is not a valid public key".to_owned())?;
-        PublicKey::of_info(&info)
+        PublicKey::from_info(&info)
     }
 
-    pub(crate) fn of_info(info: &SubjectPublicKeyInfo<'_>) -> Result<PublicKey, String> {
+    pub(crate) fn from_info(info: &SubjectPublicKeyInfo<'_>) -> Result<PublicKey, String> {
         let AlgorithmIdentifier { algorithm, parameters } = &info.algorithm;
         let curve = parameters
             .as_ref()
@@ -123,7 +123,7 @@ impl PublicKey {
             .map(|curve| curve.to_id_string());
         let bytes = &info.subject_public_key.data;
         let kind = match (algorithm.to_id_string().as_str(), curve.as_deref()) {
-            ("1.2.840.113549.1.1.1", _) => return PublicKey::of_rsa(bytes),
+            ("1.2.840.113549.1.1.1", _) => return PublicKey::from_pkcs1(bytes),
             ("1.2.840.10045.2.1", Some("1.2.840.10045.3.1.7")) => Kind::P256,
             ("1.2.840.10045.2.1", Some("1.3.132.0.34")) => Kind::P384,
             ("1.2.840.10045.2.1", Some("1.3.132.0.35")) => Kind::P521,
@@ -138,7 +138,7 @@ impl PublicKey {
     }
 
     /// Parses an RSA public key in PKCS #1 format. The key must have 2048 to 8192 bits.
-    pub(crate) fn of_rsa(der: &[u8]) -> Result<PublicKey, String> {
+    pub(crate) fn from_pkcs1(der: &[u8]) -> Result<PublicKey, String> {
         let (_, key) =
             RSAPublicKey::from_der(der).map_err(|_| "it is not a valid RSA key".to_owned())?;
         let bits = 8 * key.modulus.iter().skip_while(|&&digit| digit == 0).count();
@@ -156,7 +156,7 @@ impl PublicKey {
     /// Whether this key [matches](Self::is_for) the scheme, and the signature is valid. ECDSA
     /// signatures are in DER.
     pub fn verifies(&self, scheme: SignatureScheme, message: &[u8], signature: &[u8]) -> bool {
-        let Some(algorithm) = Algorithm::of_scheme(scheme) else { return false };
+        let Some(algorithm) = Algorithm::from_scheme(scheme) else { return false };
         self.is_for(scheme) && self.has_signed(algorithm, message, signature)
     }
 

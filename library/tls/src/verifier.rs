@@ -50,14 +50,14 @@ enum Trust {
 impl Verifier {
     /// Creates a verifier that trusts the certificates in a PEM file, and all certificates that
     /// chain to them.
-    pub fn of_file(file: &Path) -> Result<Verifier, TlsError> {
+    pub fn from_file(file: &Path) -> Result<Verifier, TlsError> {
         let trusted = files::certificates(file)?;
         let hints = trusted.iter().map(|certificate| certificate.subject.clone().into()).collect();
         Ok(Verifier { trust: Trust::These(trusted), is_strict: false, policy: None, hints })
     }
 
     /// Creates a verifier that trusts the CAs of the system.
-    pub fn of_system() -> Verifier {
+    pub fn from_system_roots() -> Verifier {
         Verifier { trust: Trust::System, is_strict: false, policy: None, hints: Vec::new() }
     }
 
@@ -134,7 +134,7 @@ fn rejected(mut why: String) -> Error {
 
 /// Replaces a handshake error with a human-readable message if a certificate was rejected, or the
 /// remote side does not use TLS. Other errors are returned unchanged.
-pub fn in_words(error: io::Error) -> io::Error {
+pub fn explain_error(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(Error::InvalidCertificate(CertificateError::Other(why))) => {
             io::Error::new(error.kind(), why.to_string())
@@ -178,7 +178,7 @@ macro_rules! signature_methods {
             certificate: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let algorithm = Algorithm::of_scheme(signed.scheme);
+            let algorithm = Algorithm::from_scheme(signed.scheme);
             check_signature(certificate, |key| {
                 algorithm
                     .is_some_and(|algorithm| key.has_signed(algorithm, message, signed.signature()))
@@ -194,7 +194,7 @@ macro_rules! signature_methods {
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             let is_allowed =
-                !matches!(Algorithm::of_scheme(signed.scheme), Some(Algorithm::RsaPkcs1(_)));
+                !matches!(Algorithm::from_scheme(signed.scheme), Some(Algorithm::RsaPkcs1(_)));
             check_signature(certificate, |key| {
                 is_allowed && key.verifies(signed.scheme, message, signed.signature())
             })
@@ -260,7 +260,7 @@ mod tests {
     #[test]
     fn a_long_name_is_shortened_and_the_reason_is_kept() {
         let why = format!("the certificate {} has expired", "ü".repeat(10_000));
-        let shown = in_words(io::Error::other(rejected(why))).to_string();
+        let shown = explain_error(io::Error::other(rejected(why))).to_string();
         assert!(shown.len() < 500 && shown.ends_with("ü has expired"), "{shown}");
     }
 }

@@ -27,11 +27,8 @@ pub(crate) struct Found {
 }
 
 /// Reads and verifies all segments, of which there must be at least one. Keeps only the entries
-/// after index `held_behind` in memory.
-pub(crate) fn recover<D: Disk>(
-    segments: &Segments<D>,
-    held_behind: u64,
-) -> Result<Found, WalError> {
+/// after index `keep_after` in memory.
+pub(crate) fn recover<D: Disk>(segments: &Segments<D>, keep_after: u64) -> Result<Found, WalError> {
     let oldest = segments.oldest().expect("there is a segment");
     let newest = segments.newest().expect("there is a segment");
     check_none_missing(segments)?;
@@ -42,7 +39,7 @@ pub(crate) fn recover<D: Disk>(
         .map_err(|why| segments.corrupt(oldest, 0, why))?;
     let salt = header.salt;
     let seed = Seed::new(header.salt);
-    let mut replay = Replay::new(&header, checksum, held_behind);
+    let mut replay = Replay::new(&header, checksum, keep_after);
     for sequence in oldest..newest {
         let segment = segments.segment(sequence);
         let mut reader = SegmentReader::new(&segment.file, segment.len_bytes);

@@ -16,7 +16,7 @@ pub(crate) struct Replay {
     pub(crate) index: LogIndex,
     pub(crate) hard_state: Option<HardState>,
     /// The index after which entries are kept in `entries`. Earlier entries are only verified.
-    held_behind: u64,
+    keep_after: u64,
     entries: Vec<Record>,
     epoch: u64,
     /// The checksum of the last record, or of the segment header if there is none in this segment.
@@ -40,11 +40,11 @@ pub(crate) enum Rejected {
 
 impl Replay {
     /// Starts a replay from the header of the oldest segment, and that header's checksum.
-    pub(crate) fn new(header: &SegmentHeader, checksum: u32, held_behind: u64) -> Self {
+    pub(crate) fn new(header: &SegmentHeader, checksum: u32, keep_after: u64) -> Self {
         Self {
             index: LogIndex::new(header.last),
             hard_state: header.hard_state,
-            held_behind,
+            keep_after,
             entries: Vec::new(),
             epoch: header.epoch,
             chain: checksum,
@@ -164,7 +164,7 @@ impl Replay {
             let kept = (previous.index + 1).saturating_sub(first.index);
             self.entries.truncate(kept as usize);
         }
-        self.entries.extend(entries.into_iter().filter(|entry| entry.index > self.held_behind));
+        self.entries.extend(entries.into_iter().filter(|entry| entry.index > self.keep_after));
         Ok(())
     }
 

@@ -58,7 +58,7 @@ pub struct Recovered {
     /// The position just before the first entry of the log.
     pub start: Position,
     /// The entries of the log, without gaps. They begin at `start.index + 1`, unless
-    /// [`Wal::open_behind`](crate::Wal::open_behind) has skipped the earlier ones.
+    /// [`Wal::open_after`](crate::Wal::open_after) has skipped the earlier ones.
     pub entries: Vec<Record>,
     /// The incomplete write that was truncated at the end of the log, if any.
     pub torn_tail: Option<TornTail>,

@@ -57,7 +57,7 @@ struct Tail {
     /// The offset up to which this segment is synced.
     synced_offset: u64,
     /// The `synced_offset` that the header of the last written record contains.
-    named_offset: u64,
+    recorded_synced_offset: u64,
     /// The `synced_offset` that the header of the last synced record contains. Recovery detects any
     /// corruption before this offset.
     vouched_offset: u64,
@@ -116,12 +116,12 @@ impl<D: Disk> Wal<D> {
     /// used, [`WalError::NoSpace`] if a segment is needed and cannot be allocated, and
     /// [`WalError::Io`] if the disk fails.
     pub fn open(disk: D, options: Options) -> Result<(Self, Recovered), WalError> {
-        Self::open_behind(disk, options, 0)
+        Self::open_after(disk, options, 0)
     }
 
     /// Like [`Self::open`], but returns only the entries after `index`. The earlier entries are
     /// verified without being kept in memory, and remain in the log.
-    pub fn open_behind(
+    pub fn open_after(
         disk: D,
         options: Options,
         index: u64,
@@ -142,7 +142,7 @@ impl<D: Disk> Wal<D> {
             segment: newest,
             offset: end_offset,
             synced_offset: replay.synced_offset.max(SEGMENT_HEADER_BYTES as u64),
-            named_offset: replay.synced_offset,
+            recorded_synced_offset: replay.synced_offset,
             vouched_offset: 0,
             chain: replay.chain,
             began_at: None,
@@ -259,7 +259,7 @@ impl<D: Disk> Wal<D> {
             let synced = self.segments.segment_mut(self.tail.segment).file.sync();
             synced.map_err(|source| self.segments.segment_io("sync", self.tail.segment, source))?;
             self.tail.synced_offset = self.tail.offset;
-            self.tail.vouched_offset = self.tail.named_offset;
+            self.tail.vouched_offset = self.tail.recorded_synced_offset;
             self.synced_bytes = self.appended_bytes;
         }
         Ok(())
@@ -510,7 +510,7 @@ impl<D: Disk> Wal<D> {
         self.epoch = epoch;
         self.hard_state = hard_state;
         self.tail.chain = checksum;
-        self.tail.named_offset = self.tail.synced_offset;
+        self.tail.recorded_synced_offset = self.tail.synced_offset;
         self.tail.offset += u64::from(location.length);
         self.appended_bytes += u64::from(location.length);
         match kind {
@@ -576,7 +576,7 @@ impl<D: Disk> Wal<D> {
             segment: header.sequence,
             offset,
             synced_offset: offset,
-            named_offset: 0,
+            recorded_synced_offset: 0,
             vouched_offset: 0,
             chain: checksum,
             began_at: None,

@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     /// etcd's error table, one line per error: name, code and text, separated by tabs.
-    const OF_ETCD: &str = include_str!("../tests/etcd_3_7_3_errors.tsv");
+    const ETCD_ERRORS: &str = include_str!("../tests/etcd_3_7_3_errors.tsv");
     /// The code and text of errors that etcd sends but does not list in its table
     /// (`server/etcdserver/api/v3rpc`).
     const UNNAMED: [(&str, &str); 3] = [
@@ -178,7 +178,7 @@ mod tests {
     ];
 
     fn rows_of_etcd() -> Vec<(&'static str, &'static str)> {
-        let named = OF_ETCD.lines().map(|line| {
+        let named = ETCD_ERRORS.lines().map(|line| {
             let (_name, rest) = line.split_once('\t').expect("three columns");
             rest.split_once('\t').expect("three columns")
         });

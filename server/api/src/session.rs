@@ -61,7 +61,7 @@ impl SessionError {
     }
 
     /// Returns the session error that `status` represents, or `None` for any other status.
-    pub fn of(status: &Status) -> Option<SessionError> {
+    pub fn from_status(status: &Status) -> Option<SessionError> {
         Self::ALL.into_iter().find(|error| error.to_string() == status.message())
     }
 }

@@ -10,22 +10,22 @@ use prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, ServiceDescriptorProto,
 };
 
-const OF_ETCD: &str = include_str!("etcd_3_7_3_fields.tsv");
+const ETCD_FIELDS: &str = include_str!("etcd_3_7_3_fields.tsv");
 
 /// A map from the name of a message, enum or service to its fields, values or methods, each as a
 /// line of text.
 type Declarations = BTreeMap<String, BTreeSet<String>>;
 
-fn of_etcd() -> Declarations {
+fn etcd_declarations() -> Declarations {
     let mut declarations = Declarations::new();
-    for line in OF_ETCD.lines() {
+    for line in ETCD_FIELDS.lines() {
         let (owner, rest) = line.split_once('\t').expect("columns");
         declarations.entry(owner.to_owned()).or_default().insert(rest.to_owned());
     }
     declarations
 }
 
-fn of_ours() -> Declarations {
+fn our_declarations() -> Declarations {
     let files = prost_types::FileDescriptorSet::decode(tenure_api::DESCRIPTORS)
         .expect("they are generated");
     let mut declarations = Declarations::new();
@@ -84,17 +84,17 @@ fn add_service(declarations: &mut Declarations, service: &ServiceDescriptorProto
 
 #[test]
 fn proto_declarations_match_etcd() {
-    let of_etcd = of_etcd();
-    let of_ours = of_ours();
-    assert!(of_ours.len() > 40, "only {} declarations were found", of_ours.len());
-    for (name, lines) in &of_ours {
+    let of_etcd = etcd_declarations();
+    let our_declarations = our_declarations();
+    assert!(our_declarations.len() > 40, "only {} declarations were found", our_declarations.len());
+    for (name, lines) in &our_declarations {
         assert_eq!(Some(lines), of_etcd.get(name), "{name}");
     }
 }
 
 #[test]
 fn the_services_of_this_release_are_declared() {
-    let ours = of_ours();
+    let ours = our_declarations();
     let services: Vec<_> = ours.keys().filter_map(|name| name.strip_prefix("rpc ")).collect();
     assert_eq!(services, ["Cluster", "KV", "Lease", "Maintenance", "Watch"]);
 }

@@ -27,7 +27,7 @@ pub enum BoltError {
     Page(u64),
     /// The file is shorter than the size that its meta page states, which is given here in bytes.
     #[error("the file is truncated: it should have {0} bytes")]
-    CutOff(u64),
+    Truncated(u64),
 }
 
 /// The bytes of a database, in memory or in a file of any size.
@@ -174,7 +174,7 @@ impl<'a> Pages<'a> {
         });
         let (_, page_bytes, len_bytes, root) = metas.max().ok_or(BoltError::NoMeta)?;
         if len_bytes > file.len_bytes() {
-            return Err(BoltError::CutOff(len_bytes));
+            return Err(BoltError::Truncated(len_bytes));
         }
         Ok(Pages { file, page_bytes, len_bytes, root })
     }

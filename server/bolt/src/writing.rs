@@ -99,7 +99,7 @@ struct Pages<S> {
 
 /// The elements that have been collected for one branch or leaf page.
 #[derive(Default)]
-struct Gathered {
+struct PageBuilder {
     /// The key of the first element.
     first: Bytes,
     count: usize,
@@ -110,7 +110,7 @@ struct Gathered {
     data: Vec<u8>,
 }
 
-impl Gathered {
+impl PageBuilder {
     fn is_full(&self, key: &[u8], value: &[u8]) -> bool {
         let length = HEADER_BYTES
             + (self.count + 1) * ELEMENT_BYTES
@@ -170,7 +170,7 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> Pages<S> {
     /// Writes a tree bottom-up, and returns the id of its root page.
     fn tree(&mut self, pairs: Pairs, flags: u32) -> Result<u64, E> {
         let mut level = Vec::new();
-        let mut gathered = Gathered::default();
+        let mut gathered = PageBuilder::default();
         for (key, value) in pairs {
             if gathered.is_full(&key, &value) {
                 level.push(self.put(LEAF, std::mem::take(&mut gathered))?);
@@ -180,7 +180,7 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> Pages<S> {
         level.push(self.put(LEAF, gathered)?);
         while level.len() > 1 {
             let mut above = Vec::new();
-            let mut gathered = Gathered::default();
+            let mut gathered = PageBuilder::default();
             for (remaining, (key, child)) in (1..=level.len()).rev().zip(level) {
                 // A branch has at least two children, however long their keys are: otherwise the
                 // levels would not shrink, and bbolt could not rebalance the branch.
@@ -196,7 +196,7 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> Pages<S> {
     }
 
     /// Writes a page, and returns its first key and its id.
-    fn put(&mut self, kind: u16, gathered: Gathered) -> Result<(Bytes, u64), E> {
+    fn put(&mut self, kind: u16, gathered: PageBuilder) -> Result<(Bytes, u64), E> {
         let id = self.next;
         let page = page(id, kind, gathered.count, &gathered.contents(kind));
         self.next += (page.len() / PAGE_BYTES) as u64;

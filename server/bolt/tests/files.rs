@@ -67,7 +67,7 @@ proptest! {
         let longer = Bytes::from([&file[..], &[7; 32]].concat());
         prop_assert_eq!(len_bytes(&longer), Ok(file.len() as u64));
         let truncated = file.slice(..file.len() - 1);
-        prop_assert_eq!(len_bytes(&truncated), Err(BoltError::CutOff(file.len() as u64)));
+        prop_assert_eq!(len_bytes(&truncated), Err(BoltError::Truncated(file.len() as u64)));
     }
 
     #[test]

@@ -17,11 +17,11 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
 
-use crate::credentials::{Connection, SignedIn};
+use crate::credentials::{Authenticator, Connection};
 use crate::{ClientError, Credentials};
 
 /// The delay before the next member is tried.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The client endpoints of the cluster that `tenure dev` starts.
 const DEV_ENDPOINTS: &str = "127.0.0.1:22379,127.0.0.1:22381,127.0.0.1:22383";
 /// The HTTP/2 keep-alive interval, which determines how soon a dead connection is detected. Also
@@ -32,7 +32,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub struct Client {
     connections: Arc<[Connection]>,
-    signed_in: SignedIn,
+    signed_in: Authenticator,
     /// The number of failovers so far. Modulo the number of connections, this is the index of the
     /// connection in use.
     current: Arc<AtomicUsize>,
@@ -82,7 +82,7 @@ impl Client {
         credentials: Credentials,
     ) -> Result<Client, ClientError> {
         let tls = credentials.tls();
-        let signed_in = SignedIn::new(credentials);
+        let signed_in = Authenticator::new(credentials);
         let connection = |endpoint: T| {
             let endpoint = endpoint.as_ref();
             let refused = |_| ClientError::Endpoint(endpoint.to_owned());
@@ -287,24 +287,24 @@ impl Client {
                 Ok(Err(status)) => status,
                 Err(_) => Status::deadline_exceeded("no response in time"),
             };
-            let is_signed_out = self.signed_in.has_ended(&status);
-            if !is_signed_out && !may_pass(&status) {
+            let is_signed_out = self.signed_in.needs_new_token(&status);
+            if !is_signed_out && !is_transient(&status) {
                 return Err(ClientError::Refused(status));
             }
             if began.elapsed() >= self.call_timeout {
                 return Err(ClientError::NoResponse(status));
             }
             if !is_signed_out {
-                self.go_on(at);
+                self.fail_over(at);
                 if is_sent && !may_resend(&status) {
                     return Err(ClientError::NoResponse(status));
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Returns the failover count, which is the argument for [`Self::go_on`], and the current
+    /// Returns the failover count, which is the argument for [`Self::fail_over`], and the current
     /// connection.
     pub(crate) fn connection(&self) -> (usize, Connection) {
         let at = self.current.load(Ordering::Relaxed);
@@ -313,7 +313,7 @@ impl Client {
 
     /// Fails over to the next member, unless another call already has. `at` is the failover count
     /// that [`Self::connection`] returned with the connection that failed.
-    pub(crate) fn go_on(&self, at: usize) {
+    pub(crate) fn fail_over(&self, at: usize) {
         let _ = self.current.compare_exchange(at, at + 1, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
@@ -324,7 +324,7 @@ pub(crate) fn kv(connection: Connection) -> KvClient<Connection> {
 }
 
 /// Whether the error is transient: a retry may succeed, on this member or another.
-pub(crate) fn may_pass(status: &Status) -> bool {
+pub(crate) fn is_transient(status: &Status) -> bool {
     let is_overload = ApiError::from_message(status.message()) == Some(ApiError::TooManyRequests);
     // A status with a source is a connection error.
     let is_connection = status.source().is_some();

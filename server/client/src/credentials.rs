@@ -52,12 +52,12 @@ impl Credentials {
 }
 
 /// A connection whose requests carry the user's token.
-pub(crate) type Connection = InterceptedService<Channel, SignedIn>;
+pub(crate) type Connection = InterceptedService<Channel, Authenticator>;
 
 /// The user's authentication state. Shared by all connections, since a token is valid on every
 /// member.
 #[derive(Clone, Debug)]
-pub(crate) struct SignedIn {
+pub(crate) struct Authenticator {
     credentials: Arc<Credentials>,
     state: Arc<RwLock<State>>,
 }
@@ -72,10 +72,10 @@ enum State {
     In(AsciiMetadataValue),
 }
 
-impl SignedIn {
-    pub(crate) fn new(credentials: Credentials) -> SignedIn {
+impl Authenticator {
+    pub(crate) fn new(credentials: Credentials) -> Authenticator {
         let state = if credentials.user.is_empty() { State::NotNeeded } else { State::Out };
-        SignedIn { credentials: Arc::new(credentials), state: Arc::new(RwLock::new(state)) }
+        Authenticator { credentials: Arc::new(credentials), state: Arc::new(RwLock::new(state)) }
     }
 
     fn state(&self) -> State {
@@ -111,14 +111,14 @@ impl SignedIn {
     /// Whether `status` means that the client must authenticate again and retry: its token has
     /// expired or is outdated, or authentication has been enabled meanwhile. If so, discards the
     /// token.
-    pub(crate) fn has_ended(&self, status: &Status) -> bool {
+    pub(crate) fn needs_new_token(&self, status: &Status) -> bool {
         let errors = [ApiError::InvalidAuthToken, ApiError::AuthOldRevision, ApiError::UserEmpty];
-        let has_ended =
+        let needs_new_token =
             !self.credentials.user.is_empty() && errors.into_iter().any(|error| is(status, error));
-        if has_ended {
+        if needs_new_token {
             self.set(State::Out);
         }
-        has_ended
+        needs_new_token
     }
 }
 
@@ -126,7 +126,7 @@ fn is(status: &Status, error: ApiError) -> bool {
     ApiError::from_message(status.message()) == Some(error)
 }
 
-impl Interceptor for SignedIn {
+impl Interceptor for Authenticator {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let State::In(token) = self.state() {
             request.metadata_mut().insert("token", token);

@@ -9,7 +9,7 @@ use crate::{Change, ClientError, Session};
 
 /// The number of values that a consumer reads at a time. Reading several saves a request when other
 /// consumers pop the first values.
-const AT_ONCE: i64 = 16;
+const MAX_VALUES_PER_READ: i64 = 16;
 
 /// A distributed FIFO queue.
 #[derive(Clone, Debug)]
@@ -48,7 +48,8 @@ impl Queue {
 
     async fn take(&self, session: &Session) -> Result<Bytes, ClientError> {
         loop {
-            let (pairs, now) = session.client().get_oldest(self.prefix.clone(), AT_ONCE, 0).await?;
+            let (pairs, now) =
+                session.client().get_oldest(self.prefix.clone(), MAX_VALUES_PER_READ, 0).await?;
             let is_empty = pairs.is_empty();
             for pair in pairs {
                 let is_there = created_at(pair.key.clone(), pair.create_revision);

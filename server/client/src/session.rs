@@ -25,10 +25,10 @@ use crate::client::kv;
 use crate::{Client, ClientError};
 
 /// The number of renewals per TTL.
-const RENEWALS: u32 = 3;
+const RENEWALS_PER_TTL: u32 = 3;
 /// The number of members that can be tried within one renewal interval: the timeout of each attempt
 /// is the interval divided by this number.
-const ATTEMPTS: u32 = 2;
+const ATTEMPTS_PER_RENEWAL: u32 = 2;
 
 /// A session: a lease that this process keeps alive, and exactly-once writes.
 ///
@@ -232,7 +232,7 @@ impl Session {
 /// other errors unchanged.
 fn as_session_error(error: ClientError) -> ClientError {
     let ClientError::Refused(status) = &error else { return error };
-    match SessionError::of(status) {
+    match SessionError::from_status(status) {
         Some(SessionError::NotFound) => ClientError::SessionEnded,
         Some(SessionError::ResponseNotKept) => {
             let revision =
@@ -266,7 +266,7 @@ fn covers_all_attempts(status: &Status) -> bool {
     ];
     KEPT.into_iter().any(|error| is(status, error))
         || matches!(
-            SessionError::of(status),
+            SessionError::from_status(status),
             Some(SessionError::NotFound | SessionError::ResponseNotKept)
         )
 }
@@ -316,17 +316,19 @@ async fn renew(
 ) {
     let mut ends = granted + ttl;
     loop {
-        tokio::time::sleep_until((Instant::now() + ttl / RENEWALS).min(ends)).await;
+        tokio::time::sleep_until((Instant::now() + ttl / RENEWALS_PER_TTL).min(ends)).await;
         let asked = Instant::now();
-        let renewal = client.call_each(ttl / RENEWALS / ATTEMPTS, |channel| async move {
-            let request = tonic::codegen::tokio_stream::once(LeaseKeepAliveRequest { id: lease });
-            let mut responses =
-                LeaseClient::new(channel).lease_keep_alive(request).await?.into_inner();
-            let response = responses.message().await?;
-            response
-                .map(tonic::Response::new)
-                .ok_or_else(|| Status::new(Code::Unavailable, "the stream has ended"))
-        });
+        let renewal =
+            client.call_each(ttl / RENEWALS_PER_TTL / ATTEMPTS_PER_RENEWAL, |channel| async move {
+                let request =
+                    tonic::codegen::tokio_stream::once(LeaseKeepAliveRequest { id: lease });
+                let mut responses =
+                    LeaseClient::new(channel).lease_keep_alive(request).await?.into_inner();
+                let response = responses.message().await?;
+                response
+                    .map(tonic::Response::new)
+                    .ok_or_else(|| Status::new(Code::Unavailable, "the stream has ended"))
+            });
         match tokio::time::timeout_at(ends, renewal).await {
             Ok(Ok(renewed)) if renewed.ttl > 0 => ends = asked + ttl,
             Ok(Err(_)) if Instant::now() < ends => {}

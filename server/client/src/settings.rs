@@ -15,7 +15,7 @@ use crate::session::{changed_at, revision};
 use crate::{Client, ClientError, Session};
 
 /// The maximum number of values that one transaction writes.
-const CHUNK: usize = 64;
+const MAX_VALUES_PER_TXN: usize = 64;
 /// The key prefix, relative to the settings' own prefix, under which the values of all versions are
 /// stored.
 const VALUES: &[u8] = b"values/";
@@ -51,7 +51,7 @@ impl Settings {
         // leaves behind are never read.
         let version = format!("{:x}-{:x}", session.lease(), session.next_name());
         let values: Vec<_> = values.iter().collect();
-        for chunk in values.chunks(CHUNK) {
+        for chunk in values.chunks(MAX_VALUES_PER_TXN) {
             let put = |(name, value): &(&Bytes, &Bytes)| {
                 let key = self.key(&[VALUES, version.as_bytes(), b"/", name]);
                 Operation::RequestPut(PutRequest {

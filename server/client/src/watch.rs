@@ -13,7 +13,7 @@ use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::client::{end_of_prefix, may_pass};
+use crate::client::{end_of_prefix, is_transient};
 use crate::{Client, ClientError, KeyValue};
 
 /// A change of a key.
@@ -38,14 +38,14 @@ pub struct Changes {
     range_end: Bytes,
     /// The first revision that has not been received, at which the watch resumes after a failover.
     next: i64,
-    stream: Option<Open>,
-    told: VecDeque<Change>,
+    stream: Option<OpenStream>,
+    pending: VecDeque<Change>,
 }
 
 /// An open watch stream to one member. The sender of requests is kept because etcd closes the watch
 /// when the request stream ends.
 #[derive(Debug)]
-struct Open {
+struct OpenStream {
     at: usize,
     _requests: mpsc::UnboundedSender<WatchRequest>,
     responses: Streaming<WatchResponse>,
@@ -65,7 +65,14 @@ impl Client {
     }
 
     fn changes(&self, key: Bytes, range_end: Bytes, next: i64) -> Changes {
-        Changes { client: self.clone(), key, range_end, next, stream: None, told: VecDeque::new() }
+        Changes {
+            client: self.clone(),
+            key,
+            range_end,
+            next,
+            stream: None,
+            pending: VecDeque::new(),
+        }
     }
 }
 
@@ -79,7 +86,7 @@ impl Changes {
     /// on any member within the call timeout.
     pub async fn next(&mut self) -> Result<Change, ClientError> {
         loop {
-            if let Some(change) = self.told.pop_front() {
+            if let Some(change) = self.pending.pop_front() {
                 return Ok(change);
             }
             // The stream stays in `self`, for cancel safety: the caller may cancel at any time, and
@@ -96,20 +103,20 @@ impl Changes {
                     return Err(ClientError::Refused(reason(response)));
                 }
                 Ok(Some(response)) => self.take(response),
-                Err(status) if !may_pass(&status) => {
+                Err(status) if !is_transient(&status) => {
                     self.stream = None;
                     return Err(ClientError::Refused(status));
                 }
                 // The watch resumes on the next member.
                 Ok(None) | Err(_) => {
                     self.stream = None;
-                    self.client.go_on(at);
+                    self.client.fail_over(at);
                 }
             }
         }
     }
 
-    async fn open(&self) -> Result<Open, ClientError> {
+    async fn open(&self) -> Result<OpenStream, ClientError> {
         let create = WatchCreateRequest {
             key: self.key.clone(),
             range_end: self.range_end.clone(),
@@ -135,7 +142,7 @@ impl Changes {
             }
         });
         let (requests, responses) = open.await?;
-        Ok(Open { at: self.client.connection().0, _requests: requests, responses })
+        Ok(OpenStream { at: self.client.connection().0, _requests: requests, responses })
     }
 
     fn take(&mut self, response: WatchResponse) {
@@ -152,7 +159,7 @@ impl Changes {
             let is_put = event.r#type() == EventType::Put;
             let Some(pair) = event.kv else { continue };
             self.next = self.next.max(pair.mod_revision + 1);
-            self.told.push_back(if is_put {
+            self.pending.push_back(if is_put {
                 Change::Put(pair.into())
             } else {
                 Change::Delete { key: pair.key, revision: pair.mod_revision }

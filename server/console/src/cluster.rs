@@ -18,7 +18,7 @@ use super::connections::Connections;
 const MAX_READ_BYTES: usize = 4 << 20;
 /// The only request header that is forwarded from the page. It names the voter that a promoted
 /// learner replaces. etcd ignores it.
-const OPTION: &str = "grpc-metadata-tenure-replaces";
+const REPLACES_HEADER: &str = "grpc-metadata-tenure-replaces";
 
 /// A response to the page.
 pub(super) struct GatewayResponse {
@@ -43,7 +43,7 @@ impl From<String> for Refusal {
 }
 
 /// The authentication state.
-enum SignedIn {
+enum AuthState {
     NotYet,
     /// The user is logged in with this token, which is `None` if authentication is disabled.
     As(Option<HeaderValue>),
@@ -62,7 +62,7 @@ pub(super) struct Cluster {
     learned: Mutex<BTreeSet<String>>,
     /// The authentication state. It stays locked during a login, so that concurrent calls share one
     /// login: hashing a password is expensive for the members.
-    signed_in: tokio::sync::Mutex<SignedIn>,
+    signed_in: tokio::sync::Mutex<AuthState>,
     connections: Connections,
 }
 
@@ -76,7 +76,7 @@ impl Cluster {
             endpoints,
             options,
             learned: Mutex::default(),
-            signed_in: tokio::sync::Mutex::new(SignedIn::NotYet),
+            signed_in: tokio::sync::Mutex::new(AuthState::NotYet),
             connections: Connections::default(),
         }
     }
@@ -89,20 +89,20 @@ impl Cluster {
 
     /// Forwards a call to `endpoint`, and returns the response for the page. If the member rejects
     /// the token, logs in again and retries once.
-    pub(super) async fn ask(
+    pub(super) async fn forward(
         &self,
         endpoint: &str,
         call: Call,
         headers: &HeaderMap,
         body: Bytes,
     ) -> GatewayResponse {
-        let option = headers.get(OPTION);
-        let response = match self.ask_once(endpoint, call, option, body.clone()).await {
+        let option = headers.get(REPLACES_HEADER);
+        let response = match self.forward_once(endpoint, call, option, body.clone()).await {
             // The token may have expired while idle. The member has not executed the call, so even
             // a write can be retried.
             Err(Refusal::SignedOut(_, used)) if self.options.credentials().is_some() => {
                 self.forget(used.as_ref()).await;
-                self.ask_once(endpoint, call, option, body).await
+                self.forward_once(endpoint, call, option, body).await
             }
             response => response,
         };
@@ -113,7 +113,7 @@ impl Cluster {
         })
     }
 
-    async fn ask_once(
+    async fn forward_once(
         &self,
         endpoint: &str,
         call: Call,
@@ -145,9 +145,9 @@ impl Cluster {
         let Some((name, password)) = self.options.credentials() else { return Ok(None) };
         let mut signed_in = self.signed_in.lock().await;
         match &*signed_in {
-            SignedIn::NotYet => {}
-            SignedIn::As(token) => return Ok(token.clone()),
-            SignedIn::Refused(why) => return Err(Refusal::WrongUser(why.clone())),
+            AuthState::NotYet => {}
+            AuthState::As(token) => return Ok(token.clone()),
+            AuthState::Refused(why) => return Err(Refusal::WrongUser(why.clone())),
         }
         let body = json!({ "name": name, "password": password }).to_string();
         let response = self.send(endpoint, AUTHENTICATE, None, None, body.into()).await?;
@@ -159,13 +159,13 @@ impl Cluster {
         } else if message == ApiError::AuthNotEnabled.message() {
             None
         } else if message.contains("authentication failed") {
-            *signed_in = SignedIn::Refused(why.clone());
+            *signed_in = AuthState::Refused(why.clone());
             return Err(Refusal::WrongUser(why));
         } else {
             // The failure may be transient, such as a missing leader, so it is not cached.
             return Err(Refusal::NoResponse(why));
         };
-        *signed_in = SignedIn::As(token.clone());
+        *signed_in = AuthState::As(token.clone());
         Ok(token)
     }
 
@@ -173,8 +173,8 @@ impl Cluster {
     /// another call has already replaced the token.
     async fn forget(&self, used: Option<&HeaderValue>) {
         let mut signed_in = self.signed_in.lock().await;
-        if matches!(&*signed_in, SignedIn::As(token) if token.as_ref() == used) {
-            *signed_in = SignedIn::NotYet;
+        if matches!(&*signed_in, AuthState::As(token) if token.as_ref() == used) {
+            *signed_in = AuthState::NotYet;
         }
     }
 
@@ -198,7 +198,9 @@ impl Cluster {
             headers.insert(header::HOST, host.clone());
             headers.extend(token.clone().map(|token| (header::AUTHORIZATION, token)));
             headers.extend(
-                option.cloned().map(|option| (http::HeaderName::from_static(OPTION), option)),
+                option
+                    .cloned()
+                    .map(|option| (http::HeaderName::from_static(REPLACES_HEADER), option)),
             );
             request
         };

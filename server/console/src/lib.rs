@@ -26,20 +26,20 @@ use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use tenure_ctl::options::Options;
-use tenure_ctl::stdout::tell;
+use tenure_ctl::stdout::print_line;
 use tokio::net::TcpListener;
 
 use self::cluster::Cluster;
 pub use self::server::ReadZnode;
 
-const USUAL_PORT: u16 = 22334;
+const DEFAULT_PORT: u16 = 22334;
 const SECRET_BYTES: usize = 16;
 
 /// Arguments of `tenure console`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct ConsoleArguments {
     /// The local port; 0 for any free port
-    #[arg(long, default_value_t = USUAL_PORT)]
+    #[arg(long, default_value_t = DEFAULT_PORT)]
     port: u16,
     #[command(flatten)]
     options: Options,
@@ -61,7 +61,7 @@ pub fn main(arguments: ConsoleArguments, znodes: ReadZnode) -> ExitCode {
     let result = runtime.context("cannot start").and_then(|runtime| {
         runtime.block_on(async {
             let console = Console::open(options, endpoints, port).await?;
-            tell(&format!("The console is at {} (Ctrl-C to stop)", console.address()));
+            print_line(&format!("The console is at {} (Ctrl-C to stop)", console.address()));
             console.serve(znodes).await
         })
     });

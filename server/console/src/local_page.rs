@@ -16,12 +16,12 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
                       frame-ancestors 'none'";
 
 /// The `Host` header values that name a server on localhost: `127.0.0.1:PORT` and `localhost:PORT`.
-pub struct OwnNames([String; 2]);
+pub struct LocalHosts([String; 2]);
 
-impl OwnNames {
+impl LocalHosts {
     /// Returns the names of a server that listens on `port`.
-    pub fn at(port: u16) -> OwnNames {
-        OwnNames(["127.0.0.1", "localhost"].map(|host| format!("{host}:{port}")))
+    pub fn new(port: u16) -> LocalHosts {
+        LocalHosts(["127.0.0.1", "localhost"].map(|host| format!("{host}:{port}")))
     }
 
     /// Whether the `Host` header of a request is one of these names.
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn only_same_origin_requests_are_admitted() {
-        let names = OwnNames::at(7);
+        let names = LocalHosts::new(7);
         for (headers, is_admitted) in [
             (vec![("host", "127.0.0.1:7")], true),
             (vec![("host", "localhost:7"), ("origin", "http://localhost:7")], true),

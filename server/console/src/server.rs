@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 
 use super::calls;
 use super::cluster::Cluster;
-use crate::local_page::{OwnNames, TEXT, refused, respond};
+use crate::local_page::{LocalHosts, TEXT, refused, respond};
 
 const JSON: &str = "application/json";
 /// The size limit for a request from the page. It exceeds a member's default request size limit,
@@ -29,7 +29,7 @@ pub type ReadZnode =
     Box<dyn Fn(String) -> Pin<Box<dyn Future<Output = serde_json::Value> + Send>> + Send + Sync>;
 
 struct Server {
-    names: OwnNames,
+    names: LocalHosts,
     /// The SHA-256 of the secret. Comparing hashes keeps the timing of a comparison from revealing
     /// the secret.
     secret: Digest,
@@ -46,7 +46,7 @@ pub(super) async fn run(
     znodes: ReadZnode,
 ) -> std::io::Result<()> {
     let server = Server {
-        names: OwnNames::at(port),
+        names: LocalHosts::new(port),
         secret: digest(&SHA256, secret.as_bytes()),
         cluster,
         znodes,
@@ -101,7 +101,7 @@ async fn pass_on(
     let endpoint =
         fields.iter().find(|(name, _)| name == "at").map_or("", |(_, endpoint)| endpoint);
     let asked = Instant::now();
-    let given = server.cluster.ask(endpoint, call, &headers, body).await;
+    let given = server.cluster.forward(endpoint, call, &headers, body).await;
     let mut response = respond(given.status, JSON, given.body);
     // The member's latency, excluding the transfer to the browser.
     let took = format!("member;dur={:.3}", asked.elapsed().as_secs_f64() * 1e3);

@@ -35,7 +35,7 @@ const MIN_PING_INTERVAL: Duration = Duration::from_secs(10);
 mod lasting;
 mod preface;
 
-pub(crate) use lasting::Lasting;
+pub(crate) use lasting::RetryingConnection;
 
 /// The kind of a request, which determines whether it may be retried on another endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,14 +129,14 @@ async fn try_endpoints(options: &Options, kind: Kind, call: &Call<'_>) -> Result
             },
         }
     }
-    Err(Failure::new(exit::ERROR, nobody_answers(&failures)))
+    Err(Failure::new(exit::ERROR, unreachable_message(&failures)))
 }
 
 /// Makes a call without a timeout, and retries it on one endpoint after another for as long as they
 /// are unavailable.
 ///
 /// Fails if a server rejects the call, or if no endpoint is reachable in the first round.
-pub(crate) async fn persist<T>(
+pub(crate) async fn retry_while_unavailable<T>(
     options: &Options,
     mut call: impl AsyncFnMut(Connection) -> Result<T, Status>,
 ) -> Result<T, Failure> {
@@ -158,14 +158,14 @@ pub(crate) async fn persist<T>(
             }
         }
         if !was_reached {
-            return Err(Failure::new(exit::ERROR, nobody_answers(&failures)));
+            return Err(Failure::new(exit::ERROR, unreachable_message(&failures)));
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 
 /// Sends a request to `endpoint`, without failover. An error is a message for the user.
-pub(crate) async fn request_of<T>(
+pub(crate) async fn request_at<T>(
     options: &Options,
     endpoint: &str,
     call: impl AsyncFn(Connection) -> Result<T, Status>,
@@ -238,7 +238,7 @@ fn root_cause(error: &dyn Error) -> String {
     cause.to_string()
 }
 
-fn nobody_answers(failures: &[String]) -> String {
+fn unreachable_message(failures: &[String]) -> String {
     let lines = failures.join("\n  ");
     format!(
         "no endpoint answers\n  {lines}\n\

@@ -41,13 +41,13 @@ impl DestinationOptions {
             discovery: DiscoveryOptions::default(),
             user: self.dest_user,
             password: self.dest_password,
-            asked_password: OnceLock::new(),
+            prompted_password: OnceLock::new(),
             tls: TlsOptions {
                 authorities: self.dest_cacert,
                 certificate: self.dest_cert,
                 key: self.dest_key,
-                trusts_anybody: false,
-                allows_plaintext: self.dest_insecure_transport,
+                insecure_skip_tls_verify: false,
+                insecure_transport: self.dest_insecure_transport,
             },
             ..source.clone()
         }

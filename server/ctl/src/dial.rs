@@ -19,7 +19,7 @@ pub type Stream = Either<Socket, TlsStream<Socket>>;
 /// A connector for one endpoint: its address and its TLS settings.
 #[derive(Clone)]
 pub struct Dialer {
-    place: Address,
+    address: Address,
     /// For a TLS connection: the connector, and the name that the server's certificate must have.
     tls: Option<(TlsConnector, ServerName<'static>)>,
 }
@@ -28,7 +28,7 @@ pub struct Dialer {
 enum Address {
     Network(Authority),
     /// The path of a Unix socket.
-    File(String),
+    UnixSocket(String),
 }
 
 impl Dialer {
@@ -41,23 +41,24 @@ impl Dialer {
         let is_first_encrypted = options
             .endpoints
             .first()
-            .is_some_and(|first| matches!(place(first, false), Ok((_, true))));
-        let (place, is_encrypted) = place(endpoint, options.tls.is_wanted() || is_first_encrypted)?;
+            .is_some_and(|first| matches!(parse_endpoint(first, false), Ok((_, true))));
+        let (place, is_encrypted) =
+            parse_endpoint(endpoint, options.tls.is_wanted() || is_first_encrypted)?;
         if !is_encrypted {
-            return Ok(Dialer { place, tls: None });
+            return Ok(Dialer { address: place, tls: None });
         }
         let connector = options.tls.connector(protocol).map_err(|error| error.to_string())?;
         let host = options.discovery.trusted_host().unwrap_or_else(|| place.host());
         let name =
             ServerName::try_from(host.to_owned()).map_err(|error| format!("{host:?}: {error}"))?;
-        Ok(Dialer { place, tls: Some((connector, name)) })
+        Ok(Dialer { address: place, tls: Some((connector, name)) })
     }
 
     /// The HTTP authority of requests.
     pub fn authority(&self) -> &str {
-        match &self.place {
+        match &self.address {
             Address::Network(authority) => authority.as_str(),
-            Address::File(_) => "localhost",
+            Address::UnixSocket(_) => "localhost",
         }
     }
 
@@ -68,14 +69,14 @@ impl Dialer {
 
     /// Connects to the endpoint. With TLS, also performs the handshake.
     pub async fn dial(self) -> io::Result<Stream> {
-        let socket = match &self.place {
+        let socket = match &self.address {
             Address::Network(authority) => {
                 let port = authority.port_u16().unwrap_or_default();
-                let stream = TcpStream::connect((self.place.host(), port)).await?;
+                let stream = TcpStream::connect((self.address.host(), port)).await?;
                 stream.set_nodelay(true)?;
                 Either::Left(stream)
             }
-            Address::File(path) => Either::Right(UnixStream::connect(path).await?),
+            Address::UnixSocket(path) => Either::Right(UnixStream::connect(path).await?),
         };
         match self.tls {
             None => Ok(Either::Left(socket)),
@@ -88,7 +89,7 @@ impl Dialer {
 
 /// Rewords a TLS handshake error for the user, and suggests `--cacert` if the CA is unknown.
 fn explain(error: io::Error) -> io::Error {
-    let error = tenure_tls::in_words(error);
+    let error = tenure_tls::explain_error(error);
     if !error.to_string().ends_with("unknown authority") {
         return error;
     }
@@ -101,7 +102,7 @@ impl Address {
     fn host(&self) -> &str {
         match self {
             Address::Network(authority) => authority.host().trim_matches(['[', ']']),
-            Address::File(path) => {
+            Address::UnixSocket(path) => {
                 let name = path.rsplit('/').next().unwrap_or_default();
                 name.rsplit_once(':').map_or(name, |(host, _)| host)
             }
@@ -113,12 +114,12 @@ impl Address {
 ///
 /// An endpoint is `host:port`, `http://host:port`, `https://host:port`, `unix://path` or
 /// `unixs://path`. `is_tls_wanted` decides for an endpoint without a scheme.
-fn place(endpoint: &str, is_tls_wanted: bool) -> Result<(Address, bool), String> {
+fn parse_endpoint(endpoint: &str, is_tls_wanted: bool) -> Result<(Address, bool), String> {
     let endpoint = endpoint.trim();
     for (scheme, is_encrypted) in [("unix:", false), ("unixs:", true)] {
         if let Some(path) = endpoint.strip_prefix(scheme) {
             let path = path.strip_prefix("//").unwrap_or(path);
-            return Ok((Address::File(path.to_owned()), is_encrypted));
+            return Ok((Address::UnixSocket(path.to_owned()), is_encrypted));
         }
     }
     let (is_encrypted, address) = match endpoint.split_once("://") {
@@ -156,12 +157,18 @@ mod tests {
             ("unix:///run/a.sock", "a.sock", false),
             ("unixs:a/b:1", "b", true),
         ] {
-            let (place, found) = place(endpoint, false).expect(endpoint);
+            let (place, found) = parse_endpoint(endpoint, false).expect(endpoint);
             assert_eq!((place.host(), found), (host, is_encrypted), "{endpoint}");
         }
-        assert_eq!(place("unix://a:1", true), Ok((Address::File("a:1".to_owned()), false)));
-        assert!(place("a:1", true).expect("an address").1, "with certificates, TLS is meant");
-        assert!(place("ftp://a:1", false).is_err());
+        assert_eq!(
+            parse_endpoint("unix://a:1", true),
+            Ok((Address::UnixSocket("a:1".to_owned()), false))
+        );
+        assert!(
+            parse_endpoint("a:1", true).expect("an address").1,
+            "with certificates, TLS is meant"
+        );
+        assert!(parse_endpoint("ftp://a:1", false).is_err());
     }
 
     #[test]

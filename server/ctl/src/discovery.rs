@@ -33,7 +33,7 @@ pub(crate) struct DiscoveryOptions {
     /// Also accept plaintext endpoints, and trust certificates for the hosts in the records instead
     /// of the domain
     #[arg(id = "insecure_discovery", long = "insecure-discovery", go_bool = false)]
-    is_insecure: bool,
+    insecure_discovery: bool,
     /// The cached result of the lookup.
     #[arg(skip)]
     found: OnceLock<Result<Vec<String>, String>>,
@@ -62,7 +62,7 @@ impl DiscoveryOptions {
     /// could direct the client to any host, and only TLS would detect that.
     fn trusted(&self, endpoints: Vec<String>) -> Vec<String> {
         let is_trusted = |endpoint: &String| {
-            let is_trusted = self.is_insecure || endpoint.starts_with("https://");
+            let is_trusted = self.insecure_discovery || endpoint.starts_with("https://");
             if !is_trusted {
                 eprintln!("ignoring discovered insecure endpoint {endpoint:?}");
             }
@@ -74,7 +74,7 @@ impl DiscoveryOptions {
     /// The host name that the servers' certificates must have: the domain itself, not the hosts in
     /// its records. `None` without discovery, or with `--insecure-discovery`.
     pub(super) fn trusted_host(&self) -> Option<&str> {
-        (!self.domain.is_empty() && !self.is_insecure).then_some(&self.domain)
+        (!self.domain.is_empty() && !self.insecure_discovery).then_some(&self.domain)
     }
 }
 
@@ -89,7 +89,7 @@ mod tests {
             DiscoveryOptions { domain: "a.test".to_owned(), ..DiscoveryOptions::default() };
         assert_eq!(options.trusted(endpoints.clone()), ["https://a:1"]);
         assert_eq!(options.trusted_host(), Some("a.test"));
-        options.is_insecure = true;
+        options.insecure_discovery = true;
         assert_eq!(options.trusted(endpoints.clone()), endpoints);
         assert_eq!(options.trusted_host(), None);
     }

@@ -58,7 +58,7 @@ pub struct Options {
     pub(crate) password: String,
     /// The password that was entered at the prompt.
     #[arg(skip)]
-    pub(crate) asked_password: OnceLock<String>,
+    pub(crate) prompted_password: OnceLock<String>,
     #[command(flatten)]
     pub(crate) tls: TlsOptions,
     /// Format of the output (table: for status, members, hash, endpoint health and snapshot status)
@@ -95,7 +95,7 @@ impl Options {
     const DEFAULT_MAX_RECV_BYTES: usize = i32::MAX as usize;
 
     /// The default options, ignoring the environment.
-    pub fn usual() -> Options {
+    pub fn from_defaults() -> Options {
         let matches = Options::augment_args(Command::new("usual")).get_matches_from(["usual"]);
         Options::from_arg_matches(&matches).expect("every option has a default")
     }
@@ -110,7 +110,7 @@ impl Options {
     /// The user name and password to authenticate with; `None` if no user is named. Prompts once
     /// for a missing password.
     pub fn credentials(&self) -> Option<(&str, &str)> {
-        let Options { user, password, asked_password, .. } = self;
+        let Options { user, password, prompted_password, .. } = self;
         if user.is_empty() {
             return None;
         }
@@ -120,7 +120,7 @@ impl Options {
         let asked = || {
             (
                 user.as_str(),
-                asked_password
+                prompted_password
                     .get_or_init(|| prompt::ask("Password: ").unwrap_or_default())
                     .as_str(),
             )

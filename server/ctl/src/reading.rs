@@ -6,7 +6,7 @@ use tenure_api::pb::mvccpb::{Event, KeyValue};
 
 use crate::Failure;
 use crate::commands::kv::client;
-use crate::connection::Lasting;
+use crate::connection::RetryingConnection;
 use crate::options::Options;
 
 /// Reads a range in pages of the request's `limit`, and passes each page to `take`. All pages are
@@ -16,7 +16,7 @@ pub(super) async fn read_pages(
     mut request: RangeRequest,
     mut take: impl AsyncFnMut(Vec<KeyValue>) -> Result<(), Failure>,
 ) -> Result<i64, Failure> {
-    let mut connection = Lasting::begin(source).await?;
+    let mut connection = RetryingConnection::connect(source).await?;
     loop {
         let read = async |connection| client(source, connection).range(request.clone()).await;
         let page = connection.request(read).await?.into_inner();

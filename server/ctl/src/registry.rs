@@ -22,7 +22,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The settings with which a starting server connects to a cluster as a client: to the discovery
 /// service, or to the cluster that it joins. An empty string means that a setting is not used.
-pub struct Service {
+pub struct ClientSettings {
     /// The client endpoints of the cluster.
     pub endpoints: Vec<String>,
     /// The connection timeout.
@@ -36,7 +36,7 @@ pub struct Service {
     /// The files with the client's certificate and key.
     pub identity_files: (String, String),
     /// Whether to skip the verification of the servers' certificates.
-    pub skips_verification: bool,
+    pub insecure_skip_tls_verify: bool,
     /// The user name and password to authenticate with.
     pub credentials: (String, String),
 }
@@ -61,7 +61,11 @@ impl Registration<'_> {
     ///
     /// Fails if the service has no valid size for the token, or if the cluster is complete without
     /// this member.
-    pub async fn join(&self, service: Service, report: &dyn Fn(String)) -> Result<String, String> {
+    pub async fn join(
+        &self,
+        service: ClientSettings,
+        report: &dyn Fn(String),
+    ) -> Result<String, String> {
         let options = service.options();
         let prefix = format!("/_etcd/registry/{}", self.token.trim_matches('/'));
         let own_key = format!("{prefix}/members/{:x}", self.member_id);
@@ -112,7 +116,7 @@ impl Registration<'_> {
     }
 }
 
-impl Service {
+impl ClientSettings {
     pub(crate) fn options(self) -> Options {
         let (certificate, key) = self.identity_files;
         Options {
@@ -120,19 +124,19 @@ impl Service {
             user: self.credentials.0,
             password: self.credentials.1,
             // A server has no terminal, so an empty password must not cause a prompt.
-            asked_password: String::new().into(),
+            prompted_password: String::new().into(),
             tls: TlsOptions {
                 authorities: self.ca_file,
                 certificate,
                 key,
-                trusts_anybody: self.skips_verification,
-                allows_plaintext: true,
+                insecure_skip_tls_verify: self.insecure_skip_tls_verify,
+                insecure_transport: true,
             },
             dial_timeout: self.dial_timeout,
             command_timeout: self.request_timeout,
             keepalive_time: self.keepalive.0,
             keepalive_timeout: self.keepalive.1,
-            ..Options::usual()
+            ..Options::from_defaults()
         }
     }
 }

@@ -11,13 +11,13 @@ use tenure_api::pb::etcdserverpb::{
 use crate::Failure;
 use crate::connection::{self, Kind};
 use crate::options::Options;
-use crate::registry::Service;
+use crate::registry::ClientSettings;
 
 /// The delay before a failed request is retried.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A server with an empty data directory that wants to join a cluster.
-pub struct Applicant<'a> {
+pub struct Joiner<'a> {
     /// The server's member name.
     pub name: &'a str,
     /// The server's peer URLs.
@@ -31,14 +31,14 @@ pub struct Applicant<'a> {
     pub has_lost_data: bool,
 }
 
-impl Applicant<'_> {
+impl Joiner<'_> {
     /// Adds this server to the cluster. If the cluster still lists the member that this server was
     /// before it lost its data, removes that member first.
     ///
     /// Returns the value for `--initial-cluster`, or `None` if the server should bootstrap a new
     /// cluster. Failed requests are retried indefinitely. `report` receives a message for each
     /// failure and for each membership change.
-    pub async fn join(&self, service: Service, report: &dyn Fn(String)) -> Option<String> {
+    pub async fn join(&self, service: ClientSettings, report: &dyn Fn(String)) -> Option<String> {
         let options = service.options();
         let mut may_bootstrap = self.may_bootstrap;
         let mut has_lost_data = self.has_lost_data;
@@ -72,7 +72,7 @@ impl Applicant<'_> {
                     "cannot join the cluster yet: {}",
                     failure.message.unwrap_or_default()
                 ));
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }

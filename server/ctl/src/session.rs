@@ -19,7 +19,7 @@ pub(super) struct Session<'a> {
     ttl_s: i64,
     /// The time at which the grant request was sent. The lease lasts at least its TTL from this
     /// time, because the cluster started counting later.
-    asked: Instant,
+    requested_at: Instant,
 }
 
 /// The outcome of an operation that ran within a session.
@@ -49,7 +49,7 @@ impl Session<'_> {
             Ok((asked, LeaseClient::new(channel).lease_grant(request).await?.into_inner()))
         };
         let (asked, granted) = connection::request(options, Kind::Write, grant).await?;
-        Ok(Session { options, lease: granted.id, ttl_s: granted.ttl, asked })
+        Ok(Session { options, lease: granted.id, ttl_s: granted.ttl, requested_at: asked })
     }
 
     /// Runs `action` while renewing the lease, and then revokes the lease, which deletes all keys
@@ -75,7 +75,7 @@ impl Session<'_> {
     /// Renews the lease periodically. Returns when the lease has expired, or may have expired
     /// because no renewal has succeeded for a whole TTL.
     async fn expired(&self) {
-        let mut ends = self.asked + self.ttl();
+        let mut ends = self.requested_at + self.ttl();
         loop {
             sleep_until((Instant::now() + renewal_interval(self.ttl_s)).min(ends)).await;
             match timeout_at(ends, self.renewed(ends)).await {
@@ -97,7 +97,7 @@ impl Session<'_> {
                 let asked = Instant::now();
                 let share = ends.duration_since(asked) / (others + 1);
                 let renew = async |connection| renew(connection, self.lease).await;
-                let renewal = connection::request_of(self.options, endpoint, renew);
+                let renewal = connection::request_at(self.options, endpoint, renew);
                 if let Ok(Ok(renewed)) = timeout(share, renewal).await {
                     return (renewed.ttl > 0).then(|| asked + self.ttl());
                 }

@@ -13,6 +13,6 @@ pub fn write(bytes: impl AsRef<[u8]>) -> io::Result<()> {
 }
 
 /// Writes a line to standard output, and ignores errors.
-pub fn tell(line: &str) {
+pub fn print_line(line: &str) {
     let _ = write(format!("{line}\n"));
 }

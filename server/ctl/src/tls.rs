@@ -44,10 +44,10 @@ pub(crate) struct TlsOptions {
     /// Skip server certificate verification: the connection is encrypted, but the server is not
     /// authenticated
     #[arg(id = "tls_insecure_skip_tls_verify", long = "insecure-skip-tls-verify", go_bool = false)]
-    pub(crate) trusts_anybody: bool,
+    pub(crate) insecure_skip_tls_verify: bool,
     /// Allow plain text for endpoints without a scheme, if no certificates are given
     #[arg(id = "tls_insecure_transport", long = "insecure-transport", go_bool = true)]
-    pub(crate) allows_plaintext: bool,
+    pub(crate) insecure_transport: bool,
 }
 
 impl TlsOptions {
@@ -57,8 +57,8 @@ impl TlsOptions {
         !self.authorities.is_empty()
             || !self.certificate.is_empty()
             || !self.key.is_empty()
-            || self.trusts_anybody
-            || !self.allows_plaintext
+            || self.insecure_skip_tls_verify
+            || !self.insecure_transport
     }
 
     /// Builds a TLS connector from these options that offers the ALPN protocol `protocol`.
@@ -70,21 +70,21 @@ impl TlsOptions {
 
     fn config(&self) -> Result<ClientConfig, TlsError> {
         let unusable =
-            |error: rustls::Error| TlsError::of_setting(&self.certificate, &error.to_string());
+            |error: rustls::Error| TlsError::from_setting(&self.certificate, &error.to_string());
         let provider = Arc::new(tenure_tls::provider());
         let config = ClientConfig::builder_with_provider(provider);
         let config = config.with_safe_default_protocol_versions().map_err(unusable)?;
-        let verifier = if self.trusts_anybody {
+        let verifier = if self.insecure_skip_tls_verify {
             Verifier::insecure()
         } else if self.authorities.is_empty() {
-            Verifier::of_system()
+            Verifier::from_system_roots()
         } else {
-            Verifier::of_file(Path::new(&self.authorities))?
+            Verifier::from_file(Path::new(&self.authorities))?
         };
         let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         if self.certificate.is_empty() != self.key.is_empty() {
             let given = if self.key.is_empty() { &self.certificate } else { &self.key };
-            return Err(TlsError::of_setting(
+            return Err(TlsError::from_setting(
                 given,
                 "a certificate file and a key file must be set together",
             ));

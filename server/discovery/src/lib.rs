@@ -57,7 +57,7 @@ impl Domain<'_> {
     /// Fails with a message for the user if `/etc/resolv.conf` is unreadable, or if no record is
     /// found.
     pub fn endpoints(&self) -> Result<Vec<String>, String> {
-        self.endpoints_by(&Resolver::of_system()?)
+        self.endpoints_by(&Resolver::from_system()?)
     }
 
     fn endpoints_by(&self, resolver: &Resolver) -> Result<Vec<String>, String> {

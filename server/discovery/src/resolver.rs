@@ -49,7 +49,7 @@ impl From<io::Error> for Failure {
 impl Resolver {
     /// Creates a resolver from `/etc/resolv.conf`. Fails if the file exists but cannot be read or
     /// parsed.
-    pub fn of_system() -> Result<Resolver, String> {
+    pub fn from_system() -> Result<Resolver, String> {
         // Without the file, the default is a DNS server on localhost.
         let text = fs::read(CONFIGURATION).or_else(|error| match error.kind() {
             io::ErrorKind::NotFound => Ok(Vec::new()),

@@ -38,7 +38,7 @@ impl<T> Executed<T> {
 
 impl Handle {
     /// Returns a handle that acts for the caller of a request.
-    pub(crate) fn of<T>(&self, request: &Request<T>) -> Handle {
+    pub(crate) fn for_request<T>(&self, request: &Request<T>) -> Handle {
         let caller = request.extensions().get::<Arc<Caller>>().cloned();
         Handle { service: self.service.with_caller(caller), metrics: self.metrics.clone() }
     }

@@ -18,14 +18,14 @@ pub struct Options {
     pub quota_bytes: Option<u64>,
     /// Whether a client without a token is authenticated as the user that its certificate's common
     /// name names.
-    pub is_certificate_a_user: bool,
+    pub client_cert_auth: bool,
     /// The origins that may read HTTP responses (`--cors`). An empty list allows all origins.
     pub cors: Vec<Url>,
     /// The host names that HTTP requests without TLS may use (`--host-whitelist`). An empty list
     /// allows all names.
     pub host_whitelist: Vec<String>,
     /// Whether the client port serves the JSON gateway.
-    pub is_json_served: bool,
+    pub enable_grpc_gateway: bool,
     /// Maximum number of concurrent HTTP/2 streams on one connection.
     pub max_concurrent_streams: u32,
     /// The idle time after which the server pings a client's connection; 0 disables pings.
@@ -33,7 +33,7 @@ pub struct Options {
     /// The timeout for the response to a ping; 0 disables pings.
     pub grpc_keepalive_timeout: Duration,
     /// Whether the metrics include a latency histogram for each gRPC method.
-    pub are_calls_timed: bool,
+    pub extensive_metrics: bool,
     /// The duration above which a request is logged as slow.
     pub slow_request: Duration,
     /// The Raft election timeout, in milliseconds. The timeout for a leadership transfer and the

@@ -29,7 +29,7 @@ pub fn interval(name: &[u8]) -> (Bytes, Bytes) {
 }
 
 /// Builds the transaction that writes a claim and reads it back. Pass the response to
-/// [`Claim::of`].
+/// [`Claim::from_response`].
 ///
 /// An existing claim keeps its position in the queue.
 pub fn enqueue(name: &[u8], lease: i64, value: Bytes) -> TxnRequest {
@@ -120,7 +120,7 @@ impl Claim {
     /// # Panics
     ///
     /// If `response` is not the response to an [`enqueue`] transaction.
-    pub fn of(response: TxnResponse, revision: i64) -> Claim {
+    pub fn from_response(response: TxnResponse, revision: i64) -> Claim {
         let mut response = response.settled().expect("it sorts by no value");
         let Some(ResponseOp::Range(mut found)) = response.responses.pop() else {
             panic!("the last operation is a range");
@@ -218,7 +218,7 @@ mod tests {
         Some(match (call, is_cancelled) {
             (Call::New, false) => {
                 let (response, revision) = execute(store, enqueue(NAME, 2, Bytes::new()));
-                Call::Reads(Claim::of(response, revision))
+                Call::Reads(Claim::from_response(response, revision))
             }
             (Call::Reads(claim) | Call::Rewrites(claim, _), true) => {
                 if claim.is_unheld() || ahead(&claim).is_some() {

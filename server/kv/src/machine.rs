@@ -307,7 +307,7 @@ impl StateMachine for Kv {
         Some(Proposal(if tree_us.is_some() && tree_us == self.next_timer().map(|time| time.0) {
             Command::Znodes(TreeCommand::Expire)
         } else {
-            Command::Leases(LeaseCommand::Expire { ids: self.store.leases_over(now.0) })
+            Command::Leases(LeaseCommand::Expire { ids: self.store.expired_leases(now.0) })
         }))
     }
 }

@@ -22,7 +22,7 @@ mod peers;
 pub mod translate;
 
 pub use directory::check::{Report, check};
-pub use directory::export::{Exported, export};
+pub use directory::export::{ExportReport, export};
 pub use directory::layout::Layout;
 pub use directory::take_over::{EtcdLock, finish_snapshot};
 pub use error::MigrateError;

@@ -40,7 +40,7 @@ pub struct Config {
     /// The URLs that serve only metrics and health probes.
     pub listen_metrics_urls: Vec<Url>,
     /// Whether other processes may listen on the same TCP ports (`SO_REUSEPORT`).
-    pub reuses_port: bool,
+    pub reuse_port: bool,
     /// The client URLs that this member advertises.
     pub advertise_client_urls: Vec<Url>,
     /// The peer URLs that this member advertises, or `None` for etcd's default.
@@ -55,10 +55,10 @@ pub struct Config {
     pub initial_cluster_token: Option<String>,
     /// Whether the member joins an existing cluster that has already added it, instead of
     /// bootstrapping a new cluster.
-    pub is_cluster_existing: bool,
+    pub join_existing: bool,
     /// Whether to restart as a one-member cluster after a permanent loss of quorum. Takes effect
     /// only once.
-    pub forces_new_cluster: bool,
+    pub force_new_cluster: bool,
     /// Whether existing leases can still be renewed after a forced new cluster.
     pub keep_leases: bool,
     /// The maximum number of learners awaiting manual promotion.
@@ -68,10 +68,10 @@ pub struct Config {
     /// The time without contact to a leader after which a follower campaigns, in milliseconds.
     pub election_timeout_ms: u64,
     /// Whether a follower campaigns early when the leader's heartbeats were regular and then stop.
-    pub suspects_silent_leader: bool,
+    pub suspect_silent_leader: bool,
     /// Whether a member that has just started waits only one or two heartbeat intervals for a
     /// leader.
-    pub campaigns_at_start: bool,
+    pub campaign_at_start: bool,
     /// The maximum size of a request, in bytes.
     pub max_request_bytes: usize,
     /// The maximum number of operations in a transaction.
@@ -91,7 +91,7 @@ pub struct Config {
     pub auth_token_ttl: Duration,
     /// Whether passwords and tokens are accepted. If not, users can authenticate only with
     /// certificates.
-    pub uses_tokens: bool,
+    pub accept_tokens: bool,
     /// The settings for signing tokens as JWTs, or `None` to sign tokens with a secret of the
     /// cluster. They must be the same on all members.
     pub jwt: Option<JwtSettings>,
@@ -102,14 +102,14 @@ pub struct Config {
     /// The TLS protocol settings that the client and peer ports share.
     pub tls_protocol: TlsProtocol,
     /// Whether a client without a token is authenticated by its certificate's common name.
-    pub is_certificate_a_user: bool,
+    pub client_cert_auth: bool,
     /// The origins that CORS allows (`--cors`). An empty list allows all.
     pub cors: Vec<Url>,
     /// The `Host` headers that are accepted in HTTP requests without TLS. An empty list accepts
     /// all.
     pub host_whitelist: Vec<String>,
     /// Whether the client ports also serve the JSON gateway.
-    pub is_json_served: bool,
+    pub enable_grpc_gateway: bool,
     /// The maximum number of requests that a client may have in flight on one connection.
     pub max_concurrent_streams: u32,
     /// The idle time after which the server pings a client's connection. Zero disables pings.
@@ -119,7 +119,7 @@ pub struct Config {
     /// The interval between progress notifications for idle watches that have requested them.
     pub watch_progress_notify_interval: Duration,
     /// Whether the metrics include a latency histogram for each gRPC method.
-    pub are_calls_timed: bool,
+    pub extensive_metrics: bool,
     /// The duration above which a request is logged as slow.
     pub slow_request: Duration,
     /// The number of entries between two checkpoints. Each member varies the number by up to an
@@ -364,8 +364,8 @@ impl Config {
 
     /// Whether the member was started before, by Tenure or by etcd. If so, the flags that describe
     /// a new cluster are ignored and may be invalid, as in etcd.
-    pub fn has_begun(&self) -> bool {
-        self.layout().is_tenures() || self.layout().is_etcds()
+    pub fn is_initialized(&self) -> bool {
+        self.layout().belongs_to_tenure() || self.layout().belongs_to_etcd()
     }
 
     /// Whether the member was bootstrapped by mistake after it had lost its data. A peer knows the
@@ -417,7 +417,7 @@ impl Config {
     /// # Errors
     ///
     /// Returns [`ConfigError::Cluster`] if they are invalid.
-    pub fn check_beginning(&self) -> Result<(), ConfigError> {
+    pub fn check_bootstrap(&self) -> Result<(), ConfigError> {
         Ok(self.member_options().check()?)
     }
 
@@ -446,7 +446,7 @@ impl Config {
             auth_token_ttl: self.auth_token_ttl,
             watch_progress_notify_interval: self.watch_progress_notify_interval,
             election_timeout: Duration::from_millis(self.election_timeout_ms),
-            uses_tokens: self.uses_tokens,
+            accept_tokens: self.accept_tokens,
             jwt,
             predecessor: None,
         }
@@ -457,14 +457,14 @@ impl Config {
         tenure_etcd::Options {
             on_log_level,
             quota_bytes: self.quota_bytes,
-            is_certificate_a_user: self.is_certificate_a_user,
+            client_cert_auth: self.client_cert_auth,
             cors: self.cors.clone(),
             host_whitelist: self.host_whitelist.clone(),
-            is_json_served: self.is_json_served,
+            enable_grpc_gateway: self.enable_grpc_gateway,
             max_concurrent_streams: self.max_concurrent_streams,
             grpc_keepalive_interval: self.grpc_keepalive_interval,
             grpc_keepalive_timeout: self.grpc_keepalive_timeout,
-            are_calls_timed: self.are_calls_timed,
+            extensive_metrics: self.extensive_metrics,
             slow_request: self.slow_request,
             election_timeout_ms: self.election_timeout_ms,
         }
@@ -496,7 +496,7 @@ impl Config {
     pub(crate) fn member_options(&self) -> Options {
         // The default URL applies only at the first start. Later, an omitted flag must not look
         // like a change of the URLs.
-        let default_urls = || (!self.has_begun()).then(|| self.advertised_peer_urls());
+        let default_urls = || (!self.is_initialized()).then(|| self.advertised_peer_urls());
         let defaults = Options::new(&self.name, &self.data_dir, "");
         let unsaved_bytes = defaults.max_unsaved_bytes;
         let scrub_interval = defaults.scrub_interval;
@@ -515,15 +515,15 @@ impl Config {
             )
             .listen_peer_urls(Some(self.listen_peer_urls.clone()))
             .client_urls(self.advertise_client_urls.iter().map(Url::to_string).collect())
-            .joins_existing(self.is_cluster_existing)
-            .forces_new_cluster(self.forces_new_cluster)
+            .join_existing(self.join_existing)
+            .force_new_cluster(self.force_new_cluster)
             .tls(self.peer_tls.clone())
             .tls_protocol(self.tls_protocol.clone())
-            .reuses_port(self.reuses_port)
+            .reuse_port(self.reuse_port)
             .heartbeat_interval(Duration::from_millis(self.heartbeat_interval_ms))
             .election_timeout(Duration::from_millis(self.election_timeout_ms))
-            .suspects_silent_leader(self.suspects_silent_leader)
-            .campaigns_at_start(self.campaigns_at_start)
+            .suspect_silent_leader(self.suspect_silent_leader)
+            .campaign_at_start(self.campaign_at_start)
             .max_command_bytes(MAX_COMMAND_BYTES)
             .max_learners(self.max_learners)
             .quota_bytes(self.quota_bytes)

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 /// The library's option names, each with the server's flag. A name must come before any name that
 /// is a prefix of it.
 const FLAGS: [(&str, &str); 11] = [
-    ("Options::forces_new_cluster", "--force-new-cluster"),
-    ("Options::joins_existing", "--initial-cluster-state existing"),
+    ("Options::force_new_cluster", "--force-new-cluster"),
+    ("Options::join_existing", "--initial-cluster-state existing"),
     ("Options::initial_cluster_token", "--initial-cluster-token"),
     ("Options::initial_cluster", "--initial-cluster"),
     ("Options::initial_advertise_peer_urls", "--initial-advertise-peer-urls"),
@@ -14,7 +14,7 @@ const FLAGS: [(&str, &str); 11] = [
     ("Options::name", "--name"),
     ("Options::data_dir", "--data-dir"),
     ("Options::log_dir", "--wal-dir"),
-    ("TlsSettings::checks_address = false", "--peer-skip-client-san-verification"),
+    ("TlsSettings::check_address = false", "--peer-skip-client-san-verification"),
     ("TlsProtocol::cipher_suites", "--cipher-suites"),
 ];
 

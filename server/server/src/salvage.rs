@@ -27,7 +27,7 @@ pub fn salvage(
     let failed = |op, path: &Path, source| StartError::File { op, path: path.to_owned(), source };
     let layout = Layout::new(data_dir, wal_dir);
     layout.check_access()?;
-    if !layout.is_tenures() {
+    if !layout.belongs_to_tenure() {
         return Err(failed(
             "read",
             data_dir,

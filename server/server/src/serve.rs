@@ -82,13 +82,16 @@ async fn run_once(
     let layout = (!config.host.is_simulated()).then(|| config.layout());
     // The lock is taken before the ports are bound: a running etcd holds both, and the lock gives
     // the clearer error.
-    let etcd_lock =
-        layout.as_ref().filter(|layout| layout.is_etcds()).map(EtcdLock::take).transpose()?;
+    let etcd_lock = layout
+        .as_ref()
+        .filter(|layout| layout.belongs_to_etcd())
+        .map(EtcdLock::take)
+        .transpose()?;
     if etcd_lock.is_none() {
         options.check().map_err(ConfigError::from)?;
     }
     let descriptors = if config.host.is_simulated() {
-        FdBudget::share(SIMULATED_DESCRIPTORS)
+        FdBudget::from_limit(SIMULATED_DESCRIPTORS)
     } else {
         FdBudget::raise()
     }?;
@@ -102,7 +105,7 @@ async fn run_once(
     if let Some(lock) = etcd_lock {
         tenure_migrate::take_over(&options, config.memory_budget_bytes, lock).await?;
     } else if let Some(layout) = &layout {
-        if !layout.is_tenures() {
+        if !layout.belongs_to_tenure() {
             tenure_migrate::join(&options).await?;
         } else if let Some(path) = layout.stray_segment() {
             return Err(ServeError::EtcdData { path });
@@ -304,12 +307,12 @@ pub fn check_restorable(config: &Config) -> Result<(), ServeError> {
             return Err(StartError::NotEmpty { data_dir: config.data_dir.clone() }.into());
         }
         if let Some(wal_dir) = config.wal_dir.clone()
-            && config.layout().is_etcds()
+            && config.layout().belongs_to_etcd()
         {
             return Err(StartError::NotEmpty { data_dir: wal_dir }.into());
         }
     }
-    Ok(config.check_beginning()?)
+    Ok(config.check_bootstrap()?)
 }
 
 async fn all(tasks: &mut JoinSet<()>) {

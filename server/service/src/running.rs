@@ -71,7 +71,7 @@ pub struct Options {
     pub jwt: Option<Jwt>,
     /// Whether passwords and tokens are accepted. If not, users can authenticate only with client
     /// certificates.
-    pub uses_tokens: bool,
+    pub accept_tokens: bool,
     /// Interval between progress notifications to idle watches that have requested them.
     pub watch_progress_notify_interval: Duration,
     /// The etcd cluster that the member follows during a migration.
@@ -91,7 +91,7 @@ impl Default for Options {
             bcrypt_cost: 10,
             auth_token_ttl: Duration::from_mins(5),
             jwt: None,
-            uses_tokens: true,
+            accept_tokens: true,
             watch_progress_notify_interval: Duration::from_mins(10),
             predecessor: None,
         }
@@ -128,7 +128,7 @@ impl Running {
         let gauges = metrics.watches.clone();
         let (dispatcher, watches, slot) =
             Dispatcher::new(store.changes(), interval, stopping.subscribe(), gauges);
-        let pool = BlockingPool::on(&host).map_err(thread_error)?;
+        let pool = BlockingPool::start_on(&host).map_err(thread_error)?;
         let compaction_hashes = Arc::new(CompactionHashes::new(pool.clone()));
         let (publish_users, users) = watch::channel(store.users().clone());
         let (publish_readiness, auth_readiness) = watch::channel(AuthReadiness::NotYet);
@@ -151,7 +151,7 @@ impl Running {
             .memory_budget_bytes
             .and_then(|bytes| usize::try_from(bytes).ok())
             .unwrap_or(usize::MAX);
-        let memory = Arc::new(MemoryBudget::within(budget_bytes / 8));
+        let memory = Arc::new(MemoryBudget::new(budget_bytes / 8));
         let service = Service::new(Shared {
             connections: Connections::new(
                 options.max_connections,
@@ -181,7 +181,7 @@ impl Running {
             tokens: AcceptedTokens::new(options.auth_token_ttl),
             jwt: options.jwt,
             predecessor: options.predecessor,
-            uses_tokens: options.uses_tokens,
+            accept_tokens: options.accept_tokens,
             users,
             auth_readiness,
             pool,

@@ -74,7 +74,7 @@ pub(crate) struct Shared {
     /// Signs and verifies JWTs, if they are configured instead of tokens that are signed with the
     /// cluster's secret.
     pub(crate) jwt: Option<Jwt>,
-    pub(crate) uses_tokens: bool,
+    pub(crate) accept_tokens: bool,
     pub(crate) predecessor: Option<Arc<dyn Predecessor>>,
     pub(crate) passwords: Passwords,
     pub(crate) lease_ids: LeaseIds,

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use tenure_kv::{Kv, lock};
 use tenure_replica::Failure;
 use tenure_runtime::Host;
-use tenure_runtime::simulation::Simulation;
+use tenure_runtime::simulation::SimulatedWorld;
 use tenure_runtime::unstable::Recovered;
 use tenure_service::{
-    AuthError, AutoCompaction, Error, Held, Limit, Options, Running, Serial, Service,
+    AuthError, AutoCompaction, Error, HeldLock, Limit, Options, Running, Serial, Service,
 };
 use tenure_store::watch::{WatchBody, WatchRequest};
 use tenure_store::{
@@ -27,7 +27,7 @@ fn run(options: Options, test: impl AsyncFnOnce(&Service)) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.unwrap().block_on(async {
-        let host = Host::simulated(&Simulation::new(1).machine([10, 0, 0, 1]));
+        let host = Host::simulated(&SimulatedWorld::new(1).machine([10, 0, 0, 1]));
         let member = tenure_runtime::Options::new("a", "/data", "a=http://10.0.0.1:2380");
         let recovered = Recovered::open(member.host(host), Kv::default()).await.unwrap();
         let running = Running::start(Options { bcrypt_cost: 4, ..options }, recovered).unwrap();
@@ -51,7 +51,7 @@ async fn grant(service: &Service, ttl_s: i64) -> i64 {
 }
 
 /// Spawns a call of `lock` with this lease, and waits until its claim is queued.
-async fn contend(service: &Service, lease: i64) -> JoinHandle<Result<Held, Error>> {
+async fn contend(service: &Service, lease: i64) -> JoinHandle<Result<HeldLock, Error>> {
     let service = service.clone();
     let call = tokio::spawn(async move { service.lock(LOCK, lease, Bytes::new()).await });
     sleep(SECOND / 10).await;

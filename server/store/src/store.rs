@@ -170,9 +170,9 @@ impl Store {
     }
 
     fn run(&mut self, index: u64, command: &Command, responses: Responses) -> Applied {
-        self.values_mut().forbids_reads = true;
+        self.values_mut().forbid_reads = true;
         let applied = self.execute(index, command, responses);
-        self.values_mut().forbids_reads = false;
+        self.values_mut().forbid_reads = false;
         applied
     }
 
@@ -266,7 +266,7 @@ impl Store {
 
     /// Returns the ids of the leases that have expired at the cluster time `now_us`, earliest
     /// first, and at most [`MAX_LEASES_IN_ENTRY`].
-    pub fn leases_over(&self, now_us: u64) -> Vec<i64> {
+    pub fn expired_leases(&self, now_us: u64) -> Vec<i64> {
         let over = self.state.leases().by_end().take_while(|lease| lease.end_us <= now_us);
         over.take(MAX_LEASES_IN_ENTRY).map(|lease| lease.id).collect()
     }

@@ -40,7 +40,7 @@ pub struct ValueRef {
 
 impl ValueRef {
     /// Computes the reference to a value that was put at `revision`.
-    pub fn of(revision: Revision, value: &[u8]) -> ValueRef {
+    pub fn new(revision: Revision, value: &[u8]) -> ValueRef {
         let len =
             u32::try_from(value.len()).expect("no message is long enough for a value of 4 GiB");
         ValueRef { revision, len, crc: crc32c::crc32c(value) }
@@ -239,7 +239,7 @@ impl<'a> ValueView<'a> {
     /// Returns the reference to this value, given the `revision` of its put.
     pub fn reference(self, revision: Revision) -> ValueRef {
         match self {
-            ValueView::Loaded(bytes) => ValueRef::of(revision, bytes),
+            ValueView::Loaded(bytes) => ValueRef::new(revision, bytes),
             ValueView::Stored { len, crc } => ValueRef { revision, len, crc },
         }
     }

@@ -56,7 +56,7 @@ pub struct Options {
     /// Maximum size of a request without its length prefix, like ZooKeeper's `jute.maxbuffer`.
     pub max_request_bytes: usize,
     /// Whether reads are linearizable, as if each followed a `sync`.
-    pub are_reads_linearizable: bool,
+    pub linearizable_reads: bool,
     /// The hash algorithm of the digest scheme. It must be the same on all members.
     pub digest_algorithm: DigestAlgorithm,
     /// The passwords of the SASL DIGEST-MD5 users, by user name.
@@ -82,7 +82,7 @@ impl Default for Options {
             min_session_timeout_ms: 4_000,
             max_session_timeout_ms: 40_000,
             max_request_bytes: 0xf_ffff,
-            are_reads_linearizable: false,
+            linearizable_reads: false,
             digest_algorithm: DigestAlgorithm::default(),
             sasl_users: BTreeMap::new(),
             super_digest: None,

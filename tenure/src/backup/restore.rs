@@ -11,7 +11,7 @@ use clap::{ArgGroup, Args};
 use tenure_api::pb::mvccpb::KeyValue;
 use tenure_backup::Target;
 use tenure_ctl::options::Options;
-use tenure_ctl::{MemberArguments, PutBack};
+use tenure_ctl::{KeyRestore, MemberArguments};
 use tenure_server::{Recovered, RestoreOptions};
 use tenure_store::{RangeRequest, Snapshot};
 
@@ -57,7 +57,7 @@ pub(crate) struct RestoreArguments {
     #[arg(long, value_name = "PREFIX", help_heading = "Restore into a live cluster")]
     prefix: Option<OsString>,
     #[command(flatten, next_help_heading = "Restore into a live cluster")]
-    put_back: PutBack,
+    put_back: KeyRestore,
     #[command(flatten)]
     connection: Options,
 }
@@ -122,7 +122,7 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     }
     let config = config.expect("there is one destination");
     let options = RestoreOptions {
-        keeps_revisions: member.keep_revisions,
+        keep_revisions: member.keep_revisions,
         keep_leases: member.keep_leases,
         ..RestoreOptions::default()
     };

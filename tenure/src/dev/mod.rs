@@ -18,7 +18,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use members::Members;
 use plan::Plan;
-use status::{Display, Watcher};
+use status::{StatusPoller, StatusPrinter};
 use tenure_console::Console;
 use tenure_ctl::options::Options;
 use tokio::signal::unix::{SignalKind, signal};
@@ -66,18 +66,18 @@ async fn run(arguments: &DevArguments) -> anyhow::Result<()> {
     let mut members = Members::new(&plan)?;
     let started = members.start_missing()?;
     let console = Console::open(
-        Options::usual(),
+        Options::from_defaults(),
         plan.endpoints().split(',').map(str::to_owned).collect(),
         0,
     );
     let console = console.await?;
-    let mut display = Display::new();
+    let mut display = StatusPrinter::new();
     display.note(&greeting(&plan, &started.join("\n"), &console.address(), arguments.restart));
     let zookeeper =
         plan.connect_string().split(',').filter_map(|address| address.parse().ok()).collect();
     tokio::spawn(console.serve(crate::zk::for_console(zookeeper)));
 
-    let mut watcher = Watcher::new(&plan)?;
+    let mut watcher = StatusPoller::new(&plan)?;
     let mut tick = interval(FIRST_TICK);
     loop {
         tokio::select! {
@@ -91,7 +91,7 @@ async fn run(arguments: &DevArguments) -> anyhow::Result<()> {
             }
             _ = tick.tick() => {
                 let had_leader = watcher.has_leader();
-                display.show(&watcher.look().await);
+                display.show(&watcher.poll().await);
                 if watcher.has_leader() != had_leader {
                     tick = interval(if had_leader { FIRST_TICK } else { TICK });
                     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);

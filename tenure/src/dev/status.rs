@@ -20,7 +20,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Polls the members' status.
-pub(crate) struct Watcher {
+pub(crate) struct StatusPoller {
     members: Vec<(&'static str, MaintenanceClient<Channel>)>,
     last: Option<(Instant, i64)>,
     has_leader: bool,
@@ -28,7 +28,7 @@ pub(crate) struct Watcher {
 
 /// The status of the cluster, combined from the members' responses to one poll.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct ClusterStatus {
     leader: Option<&'static str>,
     raft_term: u64,
     commit_index: u64,
@@ -37,8 +37,8 @@ pub(crate) struct Seen {
     silent: Vec<&'static str>,
 }
 
-impl Watcher {
-    pub(crate) fn new(plan: &Plan) -> anyhow::Result<Watcher> {
+impl StatusPoller {
+    pub(crate) fn new(plan: &Plan) -> anyhow::Result<StatusPoller> {
         let client = |url: String| -> anyhow::Result<_> {
             let endpoint = Endpoint::from_shared(url).context("the member's own URL")?;
             let endpoint = endpoint.connect_timeout(RESPONSE_TIMEOUT).timeout(RESPONSE_TIMEOUT);
@@ -46,7 +46,7 @@ impl Watcher {
         };
         let members =
             plan.members.iter().map(|member| Ok((member.name, client(member.client_url())?)));
-        Ok(Watcher {
+        Ok(StatusPoller {
             members: members.collect::<anyhow::Result<_>>()?,
             last: None,
             has_leader: false,
@@ -59,7 +59,7 @@ impl Watcher {
     }
 
     /// Polls all members concurrently, and returns the combined status.
-    pub(crate) async fn look(&mut self) -> Seen {
+    pub(crate) async fn poll(&mut self) -> ClusterStatus {
         let mut asking = JoinSet::new();
         for (position, (_, client)) in self.members.iter().enumerate() {
             let mut client = client.clone();
@@ -92,7 +92,7 @@ impl Watcher {
 }
 
 /// Combines the responses; the leader is taken from the member with the highest term.
-fn summarize(names: &[&'static str], responses: &[Option<StatusResponse>]) -> Seen {
+fn summarize(names: &[&'static str], responses: &[Option<StatusResponse>]) -> ClusterStatus {
     let answered = || {
         names.iter().zip(responses).filter_map(|(name, response)| Some((*name, response.as_ref()?)))
     };
@@ -104,7 +104,7 @@ fn summarize(names: &[&'static str], responses: &[Option<StatusResponse>]) -> Se
         .next();
     let leader = answered().find(|(_, response)| Some(header(response).member_id) == leader_id);
     let silent = names.iter().zip(responses).filter(|(_, response)| response.is_none());
-    Seen {
+    ClusterStatus {
         leader: leader.map(|(name, _)| name),
         raft_term,
         commit_index: answered().map(|(_, response)| response.raft_index).max().unwrap_or(0),
@@ -114,9 +114,9 @@ fn summarize(names: &[&'static str], responses: &[Option<StatusResponse>]) -> Se
     }
 }
 
-impl fmt::Display for Seen {
+impl fmt::Display for ClusterStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Seen { raft_term, commit_index, revision, writes_per_second, .. } = self;
+        let ClusterStatus { raft_term, commit_index, revision, writes_per_second, .. } = self;
         match self.leader {
             Some(leader) => write!(f, "{leader} leads term {raft_term}")?,
             None => write!(f, "no leader, term {raft_term}")?,
@@ -133,18 +133,18 @@ impl fmt::Display for Seen {
 }
 
 /// Prints the status. On a terminal it updates one line in place; elsewhere it appends lines.
-pub(crate) struct Display {
+pub(crate) struct StatusPrinter {
     is_terminal: bool,
-    shown: Option<(Instant, Seen)>,
+    shown: Option<(Instant, ClusterStatus)>,
 }
 
-impl Display {
-    pub(crate) fn new() -> Display {
-        Display { is_terminal: io::stdout().is_terminal(), shown: None }
+impl StatusPrinter {
+    pub(crate) fn new() -> StatusPrinter {
+        StatusPrinter { is_terminal: io::stdout().is_terminal(), shown: None }
     }
 
     /// Prints the status. If the output is not a terminal, does so only after a significant change.
-    pub(crate) fn show(&mut self, seen: &Seen) {
+    pub(crate) fn show(&mut self, seen: &ClusterStatus) {
         if self.is_terminal {
             write(&format!("\r\x1b[K{seen}"));
         } else if self.is_news(seen) {
@@ -153,9 +153,9 @@ impl Display {
         }
     }
 
-    fn is_news(&self, seen: &Seen) -> bool {
+    fn is_news(&self, seen: &ClusterStatus) -> bool {
         let Some((when, shown)) = &self.shown else { return seen.leader.is_some() };
-        let outline = |seen: &Seen| (seen.leader, seen.raft_term, seen.silent.clone());
+        let outline = |seen: &ClusterStatus| (seen.leader, seen.raft_term, seen.silent.clone());
         outline(shown) != outline(seen)
             || (shown.revision != seen.revision && when.elapsed() >= LINE_INTERVAL)
     }
@@ -188,7 +188,7 @@ mod tests {
         StatusResponse { header, leader, raft_term, raft_index, ..StatusResponse::default() }
     }
 
-    fn seen_in(responses: &[Option<StatusResponse>]) -> Seen {
+    fn seen_in(responses: &[Option<StatusResponse>]) -> ClusterStatus {
         summarize(&NAMES, responses)
     }
 
@@ -223,15 +223,21 @@ mod tests {
 
     #[test]
     fn without_a_terminal_only_status_changes_are_printed() {
-        let mut display = Display { is_terminal: false, shown: None };
+        let mut display = StatusPrinter { is_terminal: false, shown: None };
         let seen =
             summarize(&NAMES, &[Some(respond(1, 2, 5, 10)), Some(respond(2, 2, 5, 10)), None]);
         assert!(display.is_news(&seen));
-        assert!(!display.is_news(&Seen::default()), "nothing to tell before there is a leader");
+        assert!(
+            !display.is_news(&ClusterStatus::default()),
+            "nothing to tell before there is a leader"
+        );
         display.shown = Some((Instant::now(), seen.clone()));
         assert!(!display.is_news(&seen));
-        assert!(!display.is_news(&Seen { revision: 11, ..seen.clone() }), "numbers can wait");
-        assert!(display.is_news(&Seen { raft_term: 6, ..seen.clone() }));
-        assert!(display.is_news(&Seen { silent: Vec::new(), ..seen }));
+        assert!(
+            !display.is_news(&ClusterStatus { revision: 11, ..seen.clone() }),
+            "numbers can wait"
+        );
+        assert!(display.is_news(&ClusterStatus { raft_term: 6, ..seen.clone() }));
+        assert!(display.is_news(&ClusterStatus { silent: Vec::new(), ..seen }));
     }
 }

@@ -12,15 +12,15 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use tenure_lab::{Order, OrderError, decide, exported, page_with, play, scenes};
+use tenure_lab::{RunSpec, RunSpecError, decide, exported, page_with, play, scenes};
 use tokio::net::TcpListener;
 
-use crate::stdout::{tell, write};
+use crate::stdout::{print_line, write};
 
 const DEFAULT_PORT: u16 = 22333;
 
 /// Returns the URL of the laboratory's page on the default port.
-pub(crate) fn usual_address() -> String {
+pub(crate) fn default_url() -> String {
     format!("http://{}:{DEFAULT_PORT}/", Ipv4Addr::LOCALHOST)
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct LabArguments {
 pub(crate) fn main(arguments: &LabArguments) -> ExitCode {
     let result = if arguments.list {
         for scene in scenes() {
-            tell(&format!("{:<20} {}: {}", scene.name, scene.title, scene.claim));
+            print_line(&format!("{:<20} {}: {}", scene.name, scene.title, scene.claim));
         }
         Ok(())
     } else if let Some(run) = &arguments.tell {
@@ -92,13 +92,13 @@ pub(crate) fn main(arguments: &LabArguments) -> ExitCode {
 impl LabArguments {
     /// Builds the description of the run to play from `run`, which is a scene name or a seed, and
     /// from `--do` and `--set`.
-    fn order(&self, run: &str) -> Result<Order, OrderError> {
+    fn order(&self, run: &str) -> Result<RunSpec, RunSpecError> {
         let source = if run.bytes().all(|byte| byte.is_ascii_digit()) { "seed" } else { "scene" };
-        Order::parse([(source, run), ("do", &self.added), ("set", &self.set)])
+        RunSpec::parse([(source, run), ("do", &self.added), ("set", &self.set)])
     }
 }
 
-fn tell_run(order: &Order) -> anyhow::Result<()> {
+fn tell_run(order: &RunSpec) -> anyhow::Result<()> {
     let recording = play(order);
     let moments = recording.moments.iter().map(|moment| {
         format!("{:>6}.{:03} ms  {}\n", moment.at_us / 1_000, moment.at_us % 1_000, moment.text)
@@ -115,7 +115,7 @@ fn tell_run(order: &Order) -> anyhow::Result<()> {
 
 /// Implements `--decide`: branches a failing run at many points in time, and prints for each point
 /// the percentage of branches that fail. The curve shows when the failure became inevitable.
-fn print_curve(order: &Order) -> anyhow::Result<()> {
+fn print_curve(order: &RunSpec) -> anyhow::Result<()> {
     const ROUNDS: u64 = 20;
     let mut shares: BTreeMap<u64, (usize, usize)> = BTreeMap::new();
     for round in 0..ROUNDS {
@@ -138,7 +138,7 @@ fn print_curve(order: &Order) -> anyhow::Result<()> {
     write(shares.iter().map(line).collect::<String>()).context("cannot print")
 }
 
-fn record(order: &Order, output: &Path) -> anyhow::Result<()> {
+fn record(order: &RunSpec, output: &Path) -> anyhow::Result<()> {
     std::fs::write(output, page_with(order))
         .with_context(|| format!("cannot write {}", output.display()))
 }
@@ -158,7 +158,7 @@ fn export(directory: &Path, engine: Option<&Path>) -> anyhow::Result<()> {
         std::fs::write(&path, content)
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
-    tell(&format!("Open {}", directory.join("index.html").display()));
+    print_line(&format!("Open {}", directory.join("index.html").display()));
     Ok(())
 }
 
@@ -172,7 +172,7 @@ fn serve(port: u16) -> anyhow::Result<()> {
             .await
             .with_context(|| format!("cannot listen on {address}"))?;
         let address = listener.local_addr().context("the socket has no address")?;
-        tell(&format!("The laboratory is at http://{address}/ (Ctrl-C to stop)"));
+        print_line(&format!("The laboratory is at http://{address}/ (Ctrl-C to stop)"));
         server::run(listener, address.port()).await.context("the server failed")
     })
 }

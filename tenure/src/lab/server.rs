@@ -11,8 +11,8 @@ use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use axum::routing::get;
-use tenure_console::local_page::{OwnNames, TEXT, refused, respond};
-use tenure_lab::{Question, catalogue, page_file};
+use tenure_console::local_page::{LocalHosts, TEXT, refused, respond};
+use tenure_lab::{PageQuery, catalogue, page_file};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 const MAX_RUNS: usize = 2;
 
 struct Lab {
-    names: OwnNames,
+    names: LocalHosts,
     runs: Semaphore,
     catalogue: OnceLock<String>,
 }
@@ -28,7 +28,7 @@ struct Lab {
 /// Serves the page and its data on `listener` until the process exits.
 pub(super) async fn run(listener: TcpListener, port: u16) -> std::io::Result<()> {
     let lab = Lab {
-        names: OwnNames::at(port),
+        names: LocalHosts::new(port),
         runs: Semaphore::new(MAX_RUNS),
         catalogue: OnceLock::new(),
     };
@@ -57,7 +57,7 @@ async fn list(State(lab): State<Arc<Lab>>, headers: HeaderMap) -> Response {
 
 async fn ask(
     State(lab): State<Arc<Lab>>,
-    Path(question): Path<Question>,
+    Path(question): Path<PageQuery>,
     Query(fields): Query<Vec<(String, String)>>,
     headers: HeaderMap,
 ) -> Response {

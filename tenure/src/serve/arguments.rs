@@ -293,7 +293,7 @@ impl Parser<'_> {
     }
 
     fn support(&self, name: &str) -> FlagSupport {
-        let etcds = EtcdFlag::named(name);
+        let etcds = EtcdFlag::from_name(name);
         let named = self.serve.get_arguments().find(|argument| argument.get_long() == Some(name));
         let is_switch = named.and_then(|argument| match argument.get_action() {
             ArgAction::SetTrue => Some(true),
@@ -329,7 +329,7 @@ fn has_data(values: &BTreeMap<String, String>) -> bool {
     let data_dir = value("data-dir")
         .map_or_else(|| format!("{}.etcd", value("name").unwrap_or("default")), str::to_owned);
     let layout = Layout::new(Path::new(&data_dir), value("wal-dir").map(Path::new));
-    layout.is_etcds() || layout.is_tenures()
+    layout.belongs_to_etcd() || layout.belongs_to_tenure()
 }
 
 /// Converts a variable name without its prefix to a flag name: `INITIAL_CLUSTER` becomes

@@ -61,7 +61,7 @@ impl FromStr for AuthToken {
 }
 
 fn method(name: &str) -> Result<SignMethod, String> {
-    SignMethod::named(name).ok_or_else(|| {
+    SignMethod::from_name(name).ok_or_else(|| {
         format!(
             "sign-method={name}: expected one of HS, RS, PS with 256, 384 or 512, \
             ES256, ES384, EdDSA"

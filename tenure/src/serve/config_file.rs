@@ -155,7 +155,7 @@ fn flag_of(path: &str) -> Option<&str> {
     let is_elsewhere = NESTED.iter().any(|(_, flag)| *flag == path) || ONLY_FLAGS.contains(&path);
     let is_obsolete = path.starts_with("experimental-")
         || DROPPED.iter().any(|flag| flag.name == path)
-        || EtcdFlag::named(path).is_some_and(|flag| matches!(flag.kind, Kind::Anything));
+        || EtcdFlag::from_name(path).is_some_and(|flag| matches!(flag.kind, Kind::Anything));
     (!is_elsewhere && !is_obsolete).then_some(path)
 }
 
@@ -173,7 +173,7 @@ fn is_default(flag: &str, value: &str) -> bool {
 /// Formats a YAML value as the command-line value of `flag`. Returns `None` for a mapping, or for a
 /// list with nested collections.
 fn text_of(flag: &str, value: &Value) -> Option<String> {
-    let kind = EtcdFlag::named(flag).map(|flag| flag.kind);
+    let kind = EtcdFlag::from_name(flag).map(|flag| flag.kind);
     // In the file, a duration is a number of nanoseconds.
     let unit = if matches!(kind, Some(Kind::Duration)) { "ns" } else { "" };
     match value {
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     fn settings(text: &str) -> Result<Settings, String> {
-        read(text, &|flag| EtcdFlag::named(flag).is_some())
+        read(text, &|flag| EtcdFlag::from_name(flag).is_some())
     }
 
     #[test]

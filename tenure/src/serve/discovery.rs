@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 use tenure_ctl::boolean::GoBool;
-use tenure_ctl::registry::{Registration, Service};
-use tenure_ctl::rejoin::Applicant;
+use tenure_ctl::registry::{ClientSettings, Registration};
+use tenure_ctl::rejoin::Joiner;
 use tenure_discovery::{Domain, Resolver, initial_cluster};
 use tenure_server::{Config, ConfigError};
 
@@ -111,22 +111,22 @@ impl DiscoveryArguments {
     /// Sets the initial cluster of a new member, if discovery is used.
     pub(super) async fn discover(&self, config: &mut Config) -> anyhow::Result<()> {
         let is_joining = !self.discovery_join_endpoints.is_empty();
-        let has_lost_data = is_joining && !config.forces_new_cluster && config.has_lost_data();
-        if config.has_begun() && !has_lost_data {
+        let has_lost_data = is_joining && !config.force_new_cluster && config.has_lost_data();
+        if config.is_initialized() && !has_lost_data {
             return Ok(());
         }
         let urls: Vec<String> =
             config.advertised_peer_urls().iter().map(ToString::to_string).collect();
         if is_joining {
-            let may_bootstrap = !config.is_cluster_existing && !has_lost_data;
+            let may_bootstrap = !config.join_existing && !has_lost_data;
             let applicant =
-                Applicant { name: &config.name, peer_urls: &urls, may_bootstrap, has_lost_data };
+                Joiner { name: &config.name, peer_urls: &urls, may_bootstrap, has_lost_data };
             let service = self.service(&self.discovery_join_endpoints);
             if let Some(members) = applicant.join(service, &|note| tracing::info!("{note}")).await {
                 if has_lost_data {
                     config.set_data_aside().context("cannot move the data directory aside")?;
                 }
-                (config.initial_cluster, config.is_cluster_existing) = (Some(members), true);
+                (config.initial_cluster, config.join_existing) = (Some(members), true);
                 return Ok(());
             }
         }
@@ -150,7 +150,7 @@ impl DiscoveryArguments {
                 Some(members.map_err(anyhow::Error::msg).context("--discovery-endpoints")?);
         } else if !self.discovery_srv.is_empty() {
             let domain = Domain { name: &self.discovery_srv, service: &self.discovery_srv_name };
-            let found = Resolver::of_system()
+            let found = Resolver::from_system()
                 .and_then(|resolver| initial_cluster(&resolver, domain, &config.name, &urls));
             let members = found.map_err(anyhow::Error::msg).context("--discovery-srv")?;
             tracing::info!(
@@ -169,7 +169,7 @@ impl DiscoveryArguments {
         Ok(())
     }
 
-    fn service(&self, endpoints: &str) -> Service {
+    fn service(&self, endpoints: &str) -> ClientSettings {
         let with_scheme = |endpoint: &str| {
             let has_scheme = endpoint.contains("://") || endpoint.starts_with("unix");
             if has_scheme || self.discovery_insecure_transport {
@@ -178,14 +178,14 @@ impl DiscoveryArguments {
                 format!("https://{endpoint}")
             }
         };
-        Service {
+        ClientSettings {
             endpoints: endpoints.split(',').map(with_scheme).collect(),
             dial_timeout: self.discovery_dial_timeout,
             request_timeout: self.discovery_request_timeout,
             keepalive: (self.discovery_keepalive_time, self.discovery_keepalive_timeout),
             ca_file: self.discovery_cacert.clone(),
             identity_files: (self.discovery_cert.clone(), self.discovery_key.clone()),
-            skips_verification: self.discovery_insecure_skip_tls_verify,
+            insecure_skip_tls_verify: self.discovery_insecure_skip_tls_verify,
             credentials: (self.discovery_user.clone(), self.discovery_password.clone()),
         }
     }

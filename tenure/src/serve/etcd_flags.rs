@@ -285,7 +285,7 @@ const LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
 
 impl EtcdFlag {
     /// Looks up an etcd flag by its current or former name.
-    pub(crate) fn named(name: &str) -> Option<&'static EtcdFlag> {
+    pub(crate) fn from_name(name: &str) -> Option<&'static EtcdFlag> {
         FLAGS.iter().chain(DROPPED).find(|flag| flag.name == current_name(name))
     }
 
@@ -397,7 +397,7 @@ mod tests {
         assert_eq!(document.matches("| `--").count(), FLAGS.len() + DROPPED.len());
         for name in GRADUATED {
             assert!(
-                EtcdFlag::named(name).is_some() && document.contains(&format!("`{name}`")),
+                EtcdFlag::from_name(name).is_some() && document.contains(&format!("`{name}`")),
                 "{name}"
             );
         }

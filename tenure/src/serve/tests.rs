@@ -49,7 +49,7 @@ fn parse(all: Vec<OsString>, environment: Vec<(OsString, OsString)>) -> Result<(
     let arguments =
         ServeArguments::from_arg_matches(&matches).map_err(|error| error.to_string())?;
     let config = arguments.config().map_err(|error| error.to_string())?;
-    config.check().and_then(|()| config.check_beginning()).map_err(|error| error.to_string())
+    config.check().and_then(|()| config.check_bootstrap()).map_err(|error| error.to_string())
 }
 
 #[test]

@@ -118,11 +118,11 @@ impl TlsArguments {
         settings.client_cert_file = file(&self.client_cert_file);
         settings.client_key_file = file(&self.client_key_file);
         settings.trusted_ca_file = file(&self.trusted_ca_file);
-        settings.requires_certificate = self.client_cert_auth;
+        settings.client_cert_auth = self.client_cert_auth;
         settings.crl_file = file(&self.client_crl_file);
         settings.allowed_cns = names(&self.client_cert_allowed_cn);
         settings.allowed_hostnames = names(&self.client_cert_allowed_hostname);
-        settings.offers_http2 = true;
+        settings.offer_http2 = true;
         settings.auto_tls = self.auto_tls;
         settings
     }
@@ -135,12 +135,12 @@ impl TlsArguments {
         settings.client_cert_file = file(&self.peer_client_cert_file);
         settings.client_key_file = file(&self.peer_client_key_file);
         settings.trusted_ca_file = file(&self.peer_trusted_ca_file);
-        settings.requires_certificate = self.peer_client_cert_auth;
+        settings.client_cert_auth = self.peer_client_cert_auth;
         settings.crl_file = file(&self.peer_crl_file);
         settings.allowed_cns = names(&self.peer_cert_allowed_cn);
         settings.allowed_hostnames = names(&self.peer_cert_allowed_hostname);
         settings.server_name = Some(self.peer_server_name.clone()).filter(|name| !name.is_empty());
-        settings.checks_address = !self.peer_skip_client_san_verification;
+        settings.check_address = !self.peer_skip_client_san_verification;
         settings.auto_tls = self.peer_auto_tls;
         settings
     }
@@ -151,8 +151,8 @@ impl TlsArguments {
         let oldest = self.tls_min_version.as_str();
         let newest = self.tls_max_version.as_str();
         let mut protocol = TlsProtocol::default();
-        protocol.speaks_tls12 = oldest != "TLS1.3";
-        protocol.speaks_tls13 = newest != "TLS1.2";
+        protocol.tls12 = oldest != "TLS1.3";
+        protocol.tls13 = newest != "TLS1.2";
         protocol.cipher_suites = names(&self.cipher_suites);
         protocol.strict_certificates = self.strict_certificates;
         protocol

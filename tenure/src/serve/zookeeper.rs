@@ -110,7 +110,7 @@ fn request_bytes(text: &str) -> Result<u32, &'static str> {
 }
 
 fn scheme(name: &str) -> Result<Scheme, &'static str> {
-    let scheme = Scheme::named(name.trim().as_bytes())
+    let scheme = Scheme::from_name(name.trim().as_bytes())
         .filter(|it| ![Scheme::World, Scheme::Super].contains(it));
     scheme.ok_or("expected sasl, x509, digest or ip")
 }
@@ -126,7 +126,7 @@ impl ZooKeeperArguments {
             min_session_timeout_ms: self.zookeeper_min_session_timeout as u32,
             max_session_timeout_ms: self.zookeeper_max_session_timeout as u32,
             max_request_bytes: self.zookeeper_max_request_bytes as usize,
-            are_reads_linearizable: self.zookeeper_linearizable_reads,
+            linearizable_reads: self.zookeeper_linearizable_reads,
             digest_algorithm: self.zookeeper_digest_algorithm,
             sasl_users: self.zookeeper_jaas_file.clone().map(|users| users.0).unwrap_or_default(),
             super_digest: self.zookeeper_super_digest.clone(),

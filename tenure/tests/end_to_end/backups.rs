@@ -75,7 +75,7 @@ async fn a_restored_cluster_has_the_snapshots_keys_history_and_users() {
     // Seven keys: users are not counted as keys.
     let status = run(&["snapshot", "status", file, "-w", "json"]).await.expect("a status");
     assert!(status.contains("\"revision\":21,\"totalKey\":7,"), "{status}");
-    let mut cluster = Cluster::of(3, &["--bcrypt-cost", "4"]);
+    let mut cluster = Cluster::new(3, &["--bcrypt-cost", "4"]);
     restore_with(&cluster, &[file; 3], &["--keep-revisions"]).await;
     for position in 0..3 {
         cluster.launch(position);
@@ -117,7 +117,7 @@ async fn a_member_restored_from_a_different_snapshot_stops_before_serving() {
         let endpoint = format!("127.0.0.1:{}", cluster.members[0].client_port);
         run(&["snapshot", "save", file, "--endpoints", &endpoint]).await.expect("a snapshot");
     }
-    let mut cluster = Cluster::of(3, &[]);
+    let mut cluster = Cluster::new(3, &[]);
     restore(&cluster, &[&one, &one, &other]).await;
     (0..3).for_each(|position| cluster.launch(position));
     let mut differing = cluster.members.pop().expect("three members");
@@ -141,7 +141,7 @@ async fn empty_members_do_not_outvote_the_one_that_was_restored() {
     let directory = TempDir::new().expect("a directory");
     let file = directory.path().join("saved.db");
     save(&file).await;
-    let mut cluster = Cluster::of(3, &[]);
+    let mut cluster = Cluster::new(3, &[]);
     restore(&cluster, &[file.to_str().expect("text")]).await;
     (0..3).for_each(|position| cluster.launch(position));
     for member in &mut cluster.members[1..] {
@@ -183,7 +183,7 @@ async fn a_restore_that_was_interrupted_does_not_start_empty() {
     // Simulates a kill before the log was written, and then a checkpoint that was never written or
     // was lost.
     for missing in [&["snap", "wal"][..], &["snap"]] {
-        let mut cluster = Cluster::of(1, &[]);
+        let mut cluster = Cluster::new(1, &[]);
         restore(&cluster, &[file.to_str().expect("text")]).await;
         for path in missing.iter().map(|name| cluster.members[0].data_dir.join("member").join(name))
         {
@@ -217,7 +217,7 @@ async fn a_joined_member_rejects_a_founder_restored_from_a_different_snapshot() 
             .await
             .expect("a snapshot");
     }
-    let mut cluster = Cluster::of(5, &[crate::cluster::DEFAULT_TIMEOUT]);
+    let mut cluster = Cluster::new(5, &[crate::cluster::DEFAULT_TIMEOUT]);
     restore(&cluster, &[&files[1], &files[1], &files[1], &files[0]]).await;
     (0..3).for_each(|position| cluster.launch(position));
     cluster.healthy().await;
@@ -238,7 +238,7 @@ async fn force_new_cluster_after_a_restore_keeps_revisions_below_later_restores(
         .expect("a snapshot");
     let mut revisions = Vec::new();
     for flags in [&["--force-new-cluster"][..], &[]] {
-        let mut cluster = Cluster::of(1, flags);
+        let mut cluster = Cluster::new(1, flags);
         restore(&cluster, &[file.to_str().expect("text")]).await;
         cluster.start().await;
         revisions.push(cluster.members[0].client().put("key", "value").await.expect("a put"));
@@ -266,7 +266,7 @@ async fn a_lease_from_before_a_recovery_keeps_its_key_and_is_renewed_only_with_t
         (&["--keep-leases"], &["--force-new-cluster"], false),
         (&["--keep-leases"], &["--force-new-cluster", "--keep-leases"], true),
     ] {
-        let mut cluster = Cluster::of(1, serve_flags);
+        let mut cluster = Cluster::new(1, serve_flags);
         restore_with(&cluster, &[file], restore_flags).await;
         cluster.start().await;
         let renewal = ask(&cluster, &["lease", "keep-alive", "--once", lease]).await;

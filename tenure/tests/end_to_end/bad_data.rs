@@ -81,7 +81,7 @@ async fn damage_in_the_log_is_refused_by_file_and_offset() {
 
 #[tokio::test]
 async fn a_member_that_lost_its_log_does_not_start() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     cluster.members[0].kill();
     empty(&cluster.members[0].data_dir.join("member/wal"));
     let said = refused(&mut cluster, 0).await;

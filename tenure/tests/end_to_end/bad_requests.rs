@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 
 use crate::client::Client;
 use crate::cluster::Cluster;
-use crate::process::resident_bytes;
+use crate::process::peak_resident_bytes;
 
 const MAX_REQUEST_BYTES: usize = 1_572_864;
 
@@ -105,10 +105,10 @@ async fn a_request_that_expands_in_memory_is_refused_by_its_length() {
     // An empty operation takes two bytes on the wire, but far more once decoded.
     let request =
         TxnRequest { success: vec![RequestOp::default(); 8 << 20], ..TxnRequest::default() };
-    let before = resident_bytes(id);
+    let before = peak_resident_bytes(id);
     let status = client.kv.clone().txn(request).await.expect_err("16 MiB");
     assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
-    let grown = resident_bytes(id).saturating_sub(before);
+    let grown = peak_resident_bytes(id).saturating_sub(before);
     assert!(grown < 256 << 20, "memory grew by {grown} bytes");
     assert_unharmed(&client).await;
 }

@@ -201,7 +201,7 @@ async fn a_second_process_on_the_same_data_is_refused() {
 
 #[tokio::test]
 async fn the_environment_configures_a_member() {
-    let mut cluster = Cluster::of(1, &["--max-wals", "5", "--auto-tls=false"]);
+    let mut cluster = Cluster::new(1, &["--max-wals", "5", "--auto-tls=false"]);
     let mut command = cluster.command(0);
     command
         .env("ETCD_MAX_TXN_OPS", "1")

@@ -55,7 +55,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Starts three members, and waits until they are ready.
-    pub(crate) async fn of_three() -> Cluster {
+    pub(crate) async fn start_three() -> Cluster {
         Cluster::with_flags(3, &[]).await
     }
 
@@ -66,7 +66,7 @@ impl Cluster {
 
     /// Starts `count` members, each with `flags`, and waits until they are ready.
     pub(crate) async fn with_flags(count: u16, flags: &[&str]) -> Cluster {
-        let mut cluster = Cluster::of(count, flags);
+        let mut cluster = Cluster::new(count, flags);
         cluster.start().await;
         cluster
     }
@@ -74,13 +74,13 @@ impl Cluster {
     /// Starts `count` in-process members, and waits until they are ready. `configure` adjusts each
     /// member's configuration, in place of flags.
     pub(crate) async fn in_process(count: u16, configure: fn(&mut Config)) -> Cluster {
-        let mut cluster = Cluster::of_tasks(count, configure);
+        let mut cluster = Cluster::new_in_process(count, configure);
         cluster.start().await;
         cluster
     }
 
     /// Creates a cluster of `count` in-process members, without starting them.
-    pub(crate) fn of_tasks(count: u16, configure: fn(&mut Config)) -> Cluster {
+    pub(crate) fn new_in_process(count: u16, configure: fn(&mut Config)) -> Cluster {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let member = |number| {
             let (simulated, port) = Simulated::new(number, configure);
@@ -93,7 +93,7 @@ impl Cluster {
 
     /// Creates a cluster of `count` members that run as processes with `flags`, without starting
     /// them.
-    pub(crate) fn of(count: u16, flags: &[&str]) -> Cluster {
+    pub(crate) fn new(count: u16, flags: &[&str]) -> Cluster {
         settle();
         let directory = tempfile::tempdir().expect("a temporary directory");
         let ports = free_ports(2 * count);
@@ -378,7 +378,7 @@ impl Member {
     /// Scrapes the member, and returns the sum of the samples of metric `name` whose labels contain
     /// the string `labels`.
     pub(crate) async fn metric(&self, name: &str, labels: &str) -> u64 {
-        Scrape::of(self.client_port).await.sum(name, labels)
+        Scrape::from_port(self.client_port).await.sum(name, labels)
     }
 
     pub(crate) fn client(&self) -> Client {
@@ -424,7 +424,7 @@ impl Member {
 #[tokio::test]
 #[should_panic(expected = "n2 has exited")]
 async fn a_test_fails_at_once_when_its_member_exits() {
-    let mut cluster = Cluster::of(2, &[]);
+    let mut cluster = Cluster::new(2, &[]);
     let _taken = std::net::TcpListener::bind(("127.0.0.1", cluster.members[1].client_port))
         .expect("a free port");
     cluster.start().await;

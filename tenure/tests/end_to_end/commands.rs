@@ -52,7 +52,7 @@ fn a_closed_output_is_not_an_error() {
 
 #[tokio::test]
 async fn every_member_serves_every_request() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let endpoints: Vec<_> =
         cluster.members.iter().map(|member| format!("127.0.0.1:{}", member.client_port)).collect();
     for (number, at) in endpoints.iter().enumerate() {
@@ -149,7 +149,7 @@ async fn a_single_member_forms_a_cluster() {
 
 #[tokio::test]
 async fn every_member_reports_a_downgrade_until_it_is_cancelled() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let endpoints: Vec<_> =
         cluster.members.iter().map(|member| format!("127.0.0.1:{}", member.client_port)).collect();
     let done = |what: &str| format!("Downgrade {what} success, cluster version 3.7\n");
@@ -195,7 +195,7 @@ async fn the_keys_of_a_lease_may_exceed_the_default_message_size() {
 async fn commands_under_a_lock_run_one_after_the_other() {
     const COMMANDS: usize = 6;
     const ADD_ONE: &str = r#"n=$("$TENURE" get n --print-value-only); "$TENURE" put n $((n + 1))"#;
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let endpoints: Vec<_> =
         cluster.members.iter().map(|member| format!("127.0.0.1:{}", member.client_port)).collect();
     let commands: Vec<_> = (0..COMMANDS)
@@ -280,7 +280,7 @@ async fn a_watch_continues_when_its_member_is_killed() {
 
 #[tokio::test]
 async fn an_interactive_watch_takes_one_line_after_the_other() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let client = cluster.members[0].client();
     eventually("a put", async || client.put("a b", "1").await.ok()).await;
     let mut command = tenure();

@@ -52,7 +52,7 @@ async fn endless_headers_are_refused_early() {
 
 #[tokio::test]
 async fn too_low_descriptor_limit_is_reported_at_startup() {
-    let mut cluster = Cluster::of(1, &[]);
+    let mut cluster = Cluster::new(1, &[]);
     let command = with_limit(100, &cluster.command(0));
     cluster.members[0].launch(command);
     assert_eq!(cluster.members[0].ended().await.code(), Some(1));
@@ -67,7 +67,7 @@ async fn too_low_descriptor_limit_is_reported_at_startup() {
 
 #[tokio::test]
 async fn port_probes_are_not_logged_and_repeated_rejections_only_once() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     let port = cluster.members[0].peer_port;
     for _ in 0..10 {
         drop(TcpStream::connect(("127.0.0.1", port)).await.expect("it listens"));

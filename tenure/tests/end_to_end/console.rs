@@ -53,7 +53,7 @@ impl Console {
 #[tokio::test]
 async fn the_console_uses_tls_and_credentials_only_with_its_secret() {
     let directory = TempDir::new().expect("a directory");
-    let mut cluster = Cluster::of(1, &[]);
+    let mut cluster = Cluster::new(1, &[]);
     let command = encrypted(
         &cluster,
         0,

@@ -29,7 +29,7 @@ impl Backup {
     }
 
     fn cluster(&self, count: u16) -> Cluster {
-        Cluster::of(
+        Cluster::new(
             count,
             &[
                 &self.flags[0],

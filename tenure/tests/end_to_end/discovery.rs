@@ -131,7 +131,7 @@ async fn a_domain_lists_the_members_and_the_endpoints() {
 async fn the_first_members_that_register_at_a_discovery_service_are_the_cluster() {
     let service = Cluster::with_flags(1, &[]).await;
     let endpoints = format!("--discovery-endpoints=127.0.0.1:1,{}", service.endpoints());
-    let mut cluster = Cluster::of(4, &["--initial-cluster=", &endpoints, "--discovery-token=t"]);
+    let mut cluster = Cluster::new(4, &["--initial-cluster=", &endpoints, "--discovery-token=t"]);
     cluster.launch(0);
     assert!(!cluster.members[0].ended().await.success());
     assert!(cluster.members[0].log().contains("size key not found"));

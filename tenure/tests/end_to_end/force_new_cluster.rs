@@ -113,7 +113,7 @@ async fn a_survivor_continues_with_everything_and_others_join_it() {
 
 #[tokio::test]
 async fn force_new_cluster_is_refused_while_other_members_run() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     let position = (cluster.leader().await + 1) % 3;
     cluster.members[position].kill();
     launch_forced(&mut cluster, position);
@@ -193,7 +193,7 @@ async fn an_empty_cluster_of_wiped_members_stops_when_the_survivor_returns() {
         .await
         .expect("a snapshot");
     // Restored, so that the wiped members also differ in their initial state.
-    let mut cluster = Cluster::of(3, &[DEFAULT_TIMEOUT]);
+    let mut cluster = Cluster::new(3, &[DEFAULT_TIMEOUT]);
     restore(&cluster, &[file; 3]).await;
     cluster.start().await;
     cluster.members.iter_mut().for_each(Member::kill);

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 
 use crate::TIME_LIMIT;
 use crate::cluster::Cluster;
-use crate::process::resident_bytes;
+use crate::process::peak_resident_bytes;
 use crate::unknown_peers::{handshake, node};
 
 /// The HTTP/2 connection preface.
@@ -80,7 +80,7 @@ async fn term(cluster: &Cluster) -> u64 {
 
 #[tokio::test]
 async fn garbage_at_the_client_port_does_no_harm() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let term = term(&cluster).await;
     let port = cluster.members[0].client_port;
     let http = |head: &str| head.replace('\n', "\r\n").into_bytes();
@@ -110,7 +110,7 @@ async fn garbage_at_the_client_port_does_no_harm() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn garbage_at_the_peer_port_does_no_harm() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let term = term(&cluster).await;
     let leader = cluster.leader().await;
     let port = cluster.members[leader].peer_port;
@@ -131,13 +131,13 @@ async fn garbage_at_the_peer_port_does_no_harm() {
 
 #[tokio::test]
 async fn a_frame_that_claims_four_gibibytes_is_refused_before_it_is_read() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     let term = term(&cluster).await;
-    let before = resident_bytes(cluster.members[0].process().id());
+    let before = peak_resident_bytes(cluster.members[0].process().id());
     for _ in 0..20 {
         assert_eq!(send(cluster.members[0].peer_port, &[0xff; 4]).await, b"");
     }
-    let after = resident_bytes(cluster.members[0].process().id());
+    let after = peak_resident_bytes(cluster.members[0].process().id());
     assert!(after < before + (64 << 20), "memory grew from {before} to {after} bytes");
     // The log contains the claimed length.
     cluster.members[0].await_log("4294967295").await;
@@ -146,7 +146,7 @@ async fn a_frame_that_claims_four_gibibytes_is_refused_before_it_is_read() {
 
 #[tokio::test]
 async fn unknown_peers_at_the_peer_port_are_told_why_they_are_refused() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let term = term(&cluster).await;
     let member_id =
         |status: tenure_api::pb::etcdserverpb::StatusResponse| status.header.expect("a header");
@@ -189,7 +189,7 @@ async fn unknown_peers_at_the_peer_port_are_told_why_they_are_refused() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_silent_connection_is_closed() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let started = std::time::Instant::now();
     assert_eq!(send(cluster.members[0].peer_port, b"").await, b"");
     assert!(started.elapsed() > Duration::from_secs(1), "members need time to say who they are");
@@ -199,7 +199,7 @@ async fn a_silent_connection_is_closed() {
 async fn silent_unknown_peers_do_not_block_members() {
     /// The number of silent connections: more than twice the limit on concurrent handshakes.
     const UNKNOWN_PEERS: usize = 600;
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let term = term(&cluster).await;
     let port = cluster.members[0].peer_port;
     let mut unknown_peers = Vec::new();

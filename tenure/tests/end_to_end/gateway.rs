@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use crate::cluster::Cluster;
 use crate::http::get;
 use crate::ports::free_ports;
-use crate::process::resident_bytes;
+use crate::process::peak_resident_bytes;
 
 async fn begin(port: u16, method: &str, path: &str, headers: &str, body: &str) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("the member listens");
@@ -253,7 +253,7 @@ async fn a_range_of_any_size_is_converted_in_bounded_memory() {
     for number in 0..VALUES {
         member.client().put(&format!("k{number}"), &"v".repeat(999_999)).await.expect("a put");
     }
-    let before_bytes = resident_bytes(member.process().id());
+    let before_bytes = peak_resident_bytes(member.process().id());
     let (status, range) =
         post(member.client_port, "/v3/kv/range", &json!({ "key": "aw==", "range_end": "bA==" }))
             .await;
@@ -261,7 +261,7 @@ async fn a_range_of_any_size_is_converted_in_bounded_memory() {
     let pairs = range["kvs"].as_array().expect("pairs");
     let value = "dnZ2".repeat(333_333);
     assert_eq!(pairs.iter().filter(|pair| pair["value"] == value).count(), VALUES);
-    assert!(resident_bytes(member.process().id()) - before_bytes < 40 << 20);
+    assert!(peak_resident_bytes(member.process().id()) - before_bytes < 40 << 20);
 }
 
 /// The member must not reset a stream whose request is still open when the response is complete:

@@ -166,7 +166,7 @@ async fn a_compressed_request_gets_a_compressed_response() {
 
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn a_request_ends_at_the_clients_deadline() {
-    let mut cluster = Cluster::of_tasks(3, |_| ());
+    let mut cluster = Cluster::new_in_process(3, |_| ());
     // Without a quorum the member cannot serve linearizable reads, so the request waits.
     cluster.launch(0);
     let port = cluster.members[0].client_port;

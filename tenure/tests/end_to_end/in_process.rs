@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
 use tenure_net::socket::Socket;
-use tenure_runtime::simulation::{Crash, Machine, Simulation};
+use tenure_runtime::simulation::{Crash, Machine, SimulatedWorld};
 use tenure_server::{Config, Host, ServeError, Url};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_local};
@@ -27,7 +27,7 @@ const PORTS_PER_MACHINE: u16 = 10;
 
 /// The simulated network of one test.
 struct World {
-    simulation: Simulation,
+    simulation: SimulatedWorld,
     /// The simulated host from which the test's clients connect.
     clients: Host,
     /// The guard of the subscriber that sends the servers' logs to the test's output.
@@ -39,7 +39,7 @@ struct World {
 fn with_world<T>(work: impl FnOnce(&World) -> T) -> T {
     thread_local!(static WORLD: OnceCell<World> = const { OnceCell::new() });
     let new = || {
-        let simulation = Simulation::new(1);
+        let simulation = SimulatedWorld::new(1);
         let log =
             tracing::subscriber::set_default(tracing_subscriber::fmt().with_test_writer().finish());
         World {
@@ -125,7 +125,7 @@ impl Simulated {
             listen_peer_urls: peers.clone(),
             initial_advertise_peer_urls: Some(peers),
             initial_cluster: Some(initial_cluster),
-            is_cluster_existing: joins,
+            join_existing: joins,
             ..tenure_server_sim::base_config(&self.machine, name.to_owned())
         };
         (self.configure)(&mut config);

@@ -108,7 +108,7 @@ async fn changed_initial_flags_are_ignored_with_a_warning() {
 
 #[tokio::test]
 async fn members_that_never_met_use_the_peer_urls_of_their_first_start() {
-    let mut cluster = Cluster::of(3, &[]);
+    let mut cluster = Cluster::new(3, &[]);
     for position in 0..3 {
         cluster.launch(position);
         let port = cluster.members[position].client_port;

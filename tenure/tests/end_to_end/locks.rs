@@ -138,7 +138,7 @@ async fn a_counter_under_a_lock_loses_nothing_while_leaders_are_killed() {
 
 #[tokio::test]
 async fn a_lock_is_answered_as_by_etcd_or_sooner() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
     let client = cluster.members[0].client();
     let refused = |status: Status| (status.code(), status.message().to_owned());
@@ -231,7 +231,7 @@ async fn cancelled_lock_requests_do_not_break_mutual_exclusion() {
 
 #[tokio::test]
 async fn when_a_leaders_lease_expires_the_next_candidate_leads() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
     let client = cluster.members[0].client();
     let campaign = async |position: usize, lease: i64, value: &'static str| {

@@ -50,7 +50,7 @@ async fn await_alarms(client: &Client, expected: &[AlarmType]) {
 }
 
 async fn restored(file: &str) -> Cluster {
-    let mut cluster = Cluster::of(1, SMALL_BUDGET);
+    let mut cluster = Cluster::new(1, SMALL_BUDGET);
     restore(&cluster, &[file]).await;
     cluster.start().await;
     cluster

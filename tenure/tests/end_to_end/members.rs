@@ -92,7 +92,7 @@ async fn a_fourth_member_joins_and_catches_up_under_load() {
 
 #[tokio::test]
 async fn the_leader_is_removed_under_load_and_stops() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     let leader = cluster.leader().await;
     let id = id_of(&cluster, leader).await;
     let others: Vec<_> = (0..3).filter(|&position| position != leader).collect();
@@ -128,7 +128,7 @@ async fn a_follower_that_is_asked_to_remove_itself_answers_and_stops() {
 
 #[tokio::test]
 async fn a_member_that_missed_its_removal_is_told_and_stops() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     let leader = cluster.leader().await;
     let gone = (leader + 1) % 3;
     let id = id_of(&cluster, gone).await;
@@ -147,7 +147,7 @@ async fn a_member_that_missed_its_removal_is_told_and_stops() {
 
 #[tokio::test]
 async fn a_wiped_member_is_removed_and_added_again() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     let leader = cluster.leader().await;
     let wiped = (leader + 1) % 3;
     let id = id_of(&cluster, wiped).await;
@@ -204,7 +204,7 @@ async fn a_replacement_does_not_dial_its_own_address_for_its_predecessor() {
 
 #[tokio::test]
 async fn a_learner_waits_to_be_promoted_and_takes_the_place_of_a_voter() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     let leader = cluster.leader().await;
     let old = (leader + 1) % 3;
     let at = endpoint(&cluster, leader);

@@ -12,12 +12,12 @@ use crate::http::get;
 pub(crate) struct Scrape(String);
 
 impl Scrape {
-    pub(crate) async fn of(port: u16) -> Scrape {
+    pub(crate) async fn from_port(port: u16) -> Scrape {
         Scrape(get(port, "/metrics").await.1)
     }
 
     /// Scrapes over an existing connection, for a member that has reached its connection limit.
-    pub(crate) async fn over(connection: &SendRequest<Bytes>) -> Scrape {
+    pub(crate) async fn from_connection(connection: &SendRequest<Bytes>) -> Scrape {
         let request = http::Request::get("http://localhost/metrics").body(()).expect("a request");
         let mut sender = connection.clone().ready().await.expect("the connection is open");
         let (response, _) = sender.send_request(request, true).expect("the connection is open");
@@ -58,6 +58,8 @@ impl Scrape {
 /// Waits until the `Scrape::sum` of `name` and `labels` on the member at `port` is at least
 /// `least`.
 pub(crate) async fn reaches(port: u16, name: &str, labels: &str, least: u64) {
-    eventually(name, async || (Scrape::of(port).await.sum(name, labels) >= least).then_some(()))
-        .await;
+    eventually(name, async || {
+        (Scrape::from_port(port).await.sum(name, labels) >= least).then_some(())
+    })
+    .await;
 }

@@ -17,7 +17,7 @@ use crate::process::Process;
 use crate::users::{enable, sign_in};
 use crate::watches::{Watcher, prefix};
 
-const OF_ETCD: &str = include_str!("../etcd_3_7_3_metrics.tsv");
+const ETCD_METRICS: &str = include_str!("../etcd_3_7_3_metrics.tsv");
 const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");
 const TABLE_HEAD: &str = "| metric | type | labels | |\n|---|---|---|---|\n";
 
@@ -26,7 +26,7 @@ async fn at_leader(cluster: &Cluster, what: &str, is_expected: impl Fn(&Scrape) 
     eventually(what, async || {
         let leader = &cluster.members[cluster.leader().await];
         leader.client().get("k").await.ok()?;
-        Some(Scrape::of(leader.client_port).await).filter(&is_expected)
+        Some(Scrape::from_port(leader.client_port).await).filter(&is_expected)
     })
     .await
 }
@@ -45,7 +45,7 @@ async fn every_etcd_metric_is_exported_or_omitted_with_a_reason() {
         writeln!(table, "| `{name}` | {kind} | {} | {help} |", labels.replace(',', ", "))
             .expect("a String");
     }
-    for line in OF_ETCD.lines().filter(|line| !line.starts_with('#')) {
+    for line in ETCD_METRICS.lines().filter(|line| !line.starts_with('#')) {
         let [name, kind, labels, here] = line.split('\t').collect::<Vec<_>>()[..] else {
             panic!("{line}")
         };
@@ -81,7 +81,7 @@ async fn grpc_metrics_count_a_call_as_handled_only_when_it_ends() {
     let handled = "grpc_server_handled_total";
     reaches(port, handled, r#""OK",grpc_method="Put""#, 1).await;
     reaches(port, handled, r#""InvalidArgument",grpc_method="Put""#, 1).await;
-    let scrape = Scrape::of(port).await;
+    let scrape = Scrape::from_port(port).await;
     let of_watch = ["started", "handled", "msg_received", "msg_sent"]
         .map(|what| scrape.sum(&format!("grpc_server_{what}_total"), "etcdserverpb.Watch"));
     assert_eq!(of_watch, [1, 0, 1, 2]);
@@ -179,7 +179,7 @@ async fn debug_vars_show_the_command_line_and_member_status() {
 /// The expected counts are those of etcd 3.7.3 after the same requests.
 #[tokio::test]
 async fn every_member_counts_the_operations_that_it_applies() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let put = serde_json::json!({ "key": "aw==" });
     let delete = serde_json::json!({ "key": "bA==" });
     let txn = serde_json::json!({
@@ -190,7 +190,7 @@ async fn every_member_counts_the_operations_that_it_applies() {
         ],
     });
     let counts = async |position: usize| {
-        let scrape = Scrape::of(cluster.members[position].client_port).await;
+        let scrape = Scrape::from_port(cluster.members[position].client_port).await;
         ["put", "delete", "txn", "range"]
             .map(|name| scrape.sum(&format!("etcd_mvcc_{name}_total"), ""))
     };
@@ -211,7 +211,7 @@ async fn every_member_counts_the_operations_that_it_applies() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_blocked_log_delays_neither_requests_nor_the_exit_and_dropped_lines_are_counted() {
-    let cluster = Cluster::of(1, &["--log-level=debug"]);
+    let cluster = Cluster::new(1, &["--log-level=debug"]);
     let (mut process, pipe) = Process::start_piped(cluster.command(0));
     let member = &cluster.members[0];
     let overflow = async || {

@@ -66,7 +66,7 @@ impl Process {
 
 /// Returns the peak resident memory of the process `id` in bytes, or 0 if the system does not
 /// report it.
-pub(crate) fn resident_bytes(id: u32) -> u64 {
+pub(crate) fn peak_resident_bytes(id: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{id}/status")).unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap_or("0 kB");
     let kib: u64 = line.trim().trim_end_matches(" kB").parse().expect("a number");

@@ -76,7 +76,7 @@ async fn the_leader_compacts_what_is_older_than_the_retention() {
 
 #[tokio::test]
 async fn an_alarm_that_an_operator_raises_holds_on_all_members_until_it_is_disarmed() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let [one, two, three] = [0, 1, 2].map(|position: usize| cluster.members[position].client());
     let request = |action: AlarmAction, alarm: AlarmType, member_id| AlarmRequest {
         action: action.into(),

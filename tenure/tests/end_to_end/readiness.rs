@@ -34,7 +34,7 @@ async fn systemd_is_told_of_the_start_and_of_the_stop() {
     ] {
         let socket = socket.expect("a socket");
         socket.set_nonblocking(true).expect("a socket's flag");
-        let mut cluster = Cluster::of(1, &[]);
+        let mut cluster = Cluster::new(1, &[]);
         let mut command = cluster.command(0);
         command.env("NOTIFY_SOCKET", &name);
         cluster.members[0].launch(command);
@@ -49,7 +49,7 @@ async fn systemd_is_told_of_the_start_and_of_the_stop() {
 
 #[tokio::test]
 async fn a_learner_reports_ready_when_it_has_caught_up_and_fails_readyz_until_it_is_promoted() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     cluster.members[0].client().put("k", "v").await.expect("a put");
     let position = cluster.push_member();
     let name = cluster.members[position].name.clone();

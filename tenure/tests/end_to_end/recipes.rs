@@ -72,7 +72,7 @@ async fn l2_z2_concurrent_counter_increments_each_count_once() {
 
 #[tokio::test]
 async fn z1_exactly_one_concurrent_test_and_set_succeeds() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let register = Register::new("first");
     let mut work = JoinSet::new();
     for number in 0..8 {
@@ -121,7 +121,7 @@ async fn z3_a1_a3_a_lock_has_one_holder_while_leaders_are_killed() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn z4_a2_a4_a_leader_that_is_gone_is_replaced_and_fenced_off() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let election = Election::new("election");
     let old = session(&cluster).await;
     let new = session(&cluster).await;
@@ -149,7 +149,7 @@ async fn z4_a2_a4_a_leader_that_is_gone_is_replaced_and_fenced_off() {
 #[tokio::test]
 async fn z5_readers_see_all_settings_of_one_publication() {
     const COUNT: usize = 150;
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let settings = Settings::new("settings");
     let writer = session(&cluster).await;
     let publish = {
@@ -177,7 +177,7 @@ async fn z5_readers_see_all_settings_of_one_publication() {
 
 #[tokio::test]
 async fn z6_after_a_sync_a_member_shows_what_was_written_before() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let session = session(&cluster).await;
     for round in 0..50 {
         session.put("k", round.to_string()).await.expect("a put");
@@ -192,7 +192,7 @@ async fn z6_after_a_sync_a_member_shows_what_was_written_before() {
 
 #[tokio::test]
 async fn z7_all_agree_on_the_chain_of_replicas() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let chain = Chain::new("chain");
     let watcher = client(&cluster);
     let mut sessions = Vec::new();
@@ -247,7 +247,7 @@ async fn each_value_of_a_queue_is_taken_once() {
 
 #[tokio::test]
 async fn a_barrier_opens_for_all_at_once() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let entered = Arc::new(AtomicUsize::new(0));
     let mut work = JoinSet::new();
     for _ in 0..3 {
@@ -370,7 +370,8 @@ async fn an_invalid_session_is_reported_and_nothing_is_executed() {
     let session = session(&cluster).await;
     let client = cluster.members[0].client();
     let put = || PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };
-    let refused = |status: tonic::Status| SessionError::of(&status).expect("an error of sessions");
+    let refused =
+        |status: tonic::Status| SessionError::from_status(&status).expect("an error of sessions");
     let first =
         client.kv.clone().put(repeatable(put(), &session, "7")).await.expect("a put").into_inner();
     let again =

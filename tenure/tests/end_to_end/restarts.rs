@@ -80,7 +80,7 @@ async fn transfers(cluster: &Cluster, leader: usize) -> u64 {
 
 #[tokio::test]
 async fn sigterm_transfers_leadership() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     let load = Load::start(&cluster.clients());
     for _ in 0..3 {
         load.progress(50).await;

@@ -59,7 +59,7 @@ async fn put_back(cluster: &mut Cluster, position: usize, older: &Path) -> Strin
 /// made.
 #[tokio::test]
 async fn rolled_back_data_directory_is_refused_with_advice() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
     let older = cluster.members[follower].data_dir.with_extension("older");
@@ -83,7 +83,7 @@ async fn rolled_back_data_directory_is_refused_with_advice() {
 /// is detected because the leader knows which entries the member had acknowledged.
 #[tokio::test]
 async fn a_member_rolled_back_to_a_live_disk_snapshot_is_refused() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
     let older = cluster.members[follower].data_dir.with_extension("older");
@@ -108,7 +108,7 @@ async fn a_member_rolled_back_to_a_live_disk_snapshot_is_refused() {
 /// write, and must not form a quorum with the rolled-back member.
 #[tokio::test]
 async fn a_copy_stays_refused_however_often_it_is_started() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     let older = cluster.members[0].data_dir.with_extension("older");
     cluster.members[0].kill();
     copy(&cluster.members[0].data_dir, &older);
@@ -141,7 +141,7 @@ async fn a_copy_stays_refused_however_often_it_is_started() {
 
 #[tokio::test]
 async fn a_copy_of_another_members_data_is_refused_without_harm() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     cluster.members.iter_mut().for_each(Member::kill);
     fs::remove_dir_all(&cluster.members[2].data_dir).expect("its data");
     copy(&cluster.members[1].data_dir, &cluster.members[2].data_dir);

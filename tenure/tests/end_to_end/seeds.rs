@@ -7,12 +7,12 @@ use tenure_server_sim::{Plan, play};
 
 #[test]
 fn runs_are_deterministic_per_seed_and_differ_between_seeds() {
-    let [first, second] = [1, 2].map(|seed| play(&Plan::of(seed)));
+    let [first, second] = [1, 2].map(|seed| play(&Plan::from_seed(seed)));
     assert_eq!(first.violation, None);
     assert_eq!(second.violation, None);
     assert_ne!(first.trace_hash, second.trace_hash);
     #[cfg(tokio_unstable)]
-    assert_eq!(play(&Plan::of(1)), first);
+    assert_eq!(play(&Plan::from_seed(1)), first);
 }
 
 #[test]
@@ -21,7 +21,7 @@ fn a_hundred_seeds_pass() {
     let next = AtomicU64::new(1);
     let play_seeds = || {
         while let seed @ ..=100 = next.fetch_add(1, Ordering::Relaxed) {
-            assert_eq!(play(&Plan::of(seed)).violation, None, "seed {seed}");
+            assert_eq!(play(&Plan::from_seed(seed)).violation, None, "seed {seed}");
         }
     };
     thread::scope(|scope| {

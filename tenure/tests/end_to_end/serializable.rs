@@ -14,7 +14,7 @@ async fn revision(client: &Client) -> i64 {
 
 #[tokio::test]
 async fn serializable_reads_are_monotonic_and_see_the_members_acknowledged_writes() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     for client in cluster.clients() {
         let write = async {
             for _ in 0..100 {

@@ -24,7 +24,7 @@ fn migrate(command: &str, directory: &Path, more: &[&Path]) -> Result<String, St
 }
 
 /// Returns a stopped cluster with one key, whose members have data directories in etcd's format.
-async fn of_etcd(count: u16) -> Cluster {
+async fn etcd_cluster(count: u16) -> Cluster {
     let mut cluster = Cluster::with_flags(count, &[]).await;
     cluster.members[0].client().put("k", &"v".repeat(20_000)).await.expect("a put");
     cluster.assert_equal().await;
@@ -76,7 +76,7 @@ fn append(segment: &mut Vec<u8>, kind: i32, data: &'static [u8]) {
 
 #[tokio::test]
 async fn a_cluster_keeps_its_ids_and_etcds_files_until_they_are_removed() {
-    let mut cluster = of_etcd(3).await;
+    let mut cluster = etcd_cluster(3).await;
     let data_dir = cluster.members[0].data_dir.clone();
     let before = contents(&data_dir);
     let report = migrate("check", &data_dir, &[]).expect("it can be taken over");
@@ -133,7 +133,7 @@ async fn refuses(cluster: &mut Cluster, expected: &str) {
 #[tokio::test]
 async fn an_unmigratable_directory_is_reported_and_left_unchanged() {
     type Damage = fn(&mut Vec<u8>);
-    let mut cluster = of_etcd(1).await;
+    let mut cluster = etcd_cluster(1).await;
     let data_dir = cluster.members[0].data_dir.clone();
     let cases: [(&str, Option<Damage>, &str); 7] = [
         (SEGMENT, Some(|bytes| bytes[30] ^= 1), "is damaged"),
@@ -188,7 +188,7 @@ async fn an_unmigratable_directory_is_reported_and_left_unchanged() {
 #[tokio::test]
 async fn a_separate_wal_dir_is_required_at_every_start() {
     let wal_dir = tempfile::TempDir::new().expect("a directory");
-    let mut cluster = Cluster::of(1, &[]);
+    let mut cluster = Cluster::new(1, &[]);
     for is_first in [true, false] {
         let mut command = cluster.command(0);
         command.arg("--wal-dir").arg(wal_dir.path());
@@ -207,7 +207,7 @@ async fn a_log_of_another_data_directory_or_an_old_copy_is_refused() {
     let scratch = tempfile::TempDir::new().expect("a directory");
     let wal_dir = scratch.path().join("wal");
     let snapshot = scratch.path().join("snapshot");
-    let mut cluster = Cluster::of(1, &[]);
+    let mut cluster = Cluster::new(1, &[]);
     let data_dir = cluster.members[0].data_dir.clone();
     let launch = |cluster: &mut Cluster| {
         let mut command = cluster.command(0);

@@ -142,7 +142,7 @@ async fn mutual_tls_requires_trusted_certificates_and_maps_common_names_to_users
         ["--client-cert-auth", "--peer-client-cert-auth", "--peer-cert-allowed-cn=member"]
             .map(Into::into),
     );
-    let mut cluster = Cluster::of(3, &[]);
+    let mut cluster = Cluster::new(3, &[]);
     for position in 0..3 {
         let command = encrypted(&cluster, position, &flags);
         cluster.members[position].launch(command);
@@ -227,7 +227,7 @@ async fn certificates_and_revocations_are_read_again_when_their_files_change() {
             ("client-crl-file", "revoked.crl"),
         ],
     );
-    let mut cluster = Cluster::of(1, &[]);
+    let mut cluster = Cluster::new(1, &[]);
     let command = encrypted(&cluster, 0, &[flags, vec!["--peer-auto-tls".into()]].concat());
     cluster.members[0].launch(command);
     let port = cluster.members[0].client_port;
@@ -262,7 +262,7 @@ async fn certificates_and_revocations_are_read_again_when_their_files_change() {
 
 #[tokio::test]
 async fn auto_tls_works_and_plaintext_gets_no_response() {
-    let mut cluster = Cluster::of(3, &[]);
+    let mut cluster = Cluster::new(3, &[]);
     let suites =
         "--cipher-suites=TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305,TLS_AES_128_GCM_SHA256,typo";
     let flags = ["--auto-tls", "--peer-auto-tls", suites].map(str::to_owned);
@@ -346,7 +346,7 @@ async fn an_invalid_certificate_is_reported_at_startup() {
 
 #[tokio::test]
 async fn one_port_serves_with_and_without_tls_and_may_be_shared_with_another_process() {
-    let mut cluster = Cluster::of(1, &["--auto-tls", "--socket-reuse-port"]);
+    let mut cluster = Cluster::new(1, &["--auto-tls", "--socket-reuse-port"]);
     let port = cluster.members[0].client_port;
     let other = tokio::net::TcpSocket::new_v4().expect("a socket");
     other
@@ -377,7 +377,7 @@ async fn pair(
         &[("peer-cert-file", "member.pem"), ("peer-key-file", "member.key")],
     ));
     flags.extend(files(directory, peer_files).into_iter().chain(["--auto-tls".to_owned()]));
-    let mut cluster = Cluster::of(2, &[]);
+    let mut cluster = Cluster::new(2, &[]);
     for position in 0..2 {
         let mut command = encrypted(&cluster, position, &flags);
         command.env("SSL_CERT_FILE", directory.join(roots)).env_remove("SSL_CERT_DIR");
@@ -432,7 +432,7 @@ async fn a_member_whose_certificate_the_others_refuse_cannot_force_a_new_cluster
         ];
         [files(directory, &peers), vec!["--auto-tls".to_owned()]].concat()
     };
-    let mut cluster = Cluster::of(3, &[]);
+    let mut cluster = Cluster::new(3, &[]);
     for position in 0..3 {
         let command = encrypted(&cluster, position, &flags("member", "peers.pem"));
         cluster.members[position].launch(command);

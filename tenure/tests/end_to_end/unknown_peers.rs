@@ -88,7 +88,7 @@ fn put(member: NodeId, attempt: u64, key: &'static str) -> Bytes {
 
 #[tokio::test]
 async fn an_unknown_peer_cannot_change_the_term_or_write() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     cluster.leader().await;
     let headers = headers(&cluster).await;
     let unknown_peer = node(0x5715_11a7);

@@ -26,7 +26,7 @@ fn launch_older(cluster: &mut Cluster, position: usize) {
 
 #[tokio::test]
 async fn new_features_wait_until_all_members_are_upgraded() {
-    let mut cluster = Cluster::of(3, &[]);
+    let mut cluster = Cluster::new(3, &[]);
     for position in 0..3 {
         launch_older(&mut cluster, position);
     }
@@ -53,7 +53,7 @@ async fn new_features_wait_until_all_members_are_upgraded() {
 
 #[tokio::test]
 async fn an_older_version_refuses_a_log_with_newer_commands() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     eventually("leases are granted", async || {
         grant(&cluster.members[0].client(), 0, 60).await.ok()
     })
@@ -73,7 +73,7 @@ async fn an_older_version_refuses_a_log_with_newer_commands() {
 async fn assert_recorded_state(files: &Path, data_dir: &str) {
     let zookeeper = format!("127.0.0.1:{}", free_ports(1));
     let flags = ["--data-dir", data_dir, "--listen-zookeeper-urls", &format!("tcp://{zookeeper}")];
-    let mut cluster = Cluster::of(1, &flags);
+    let mut cluster = Cluster::new(1, &flags);
     cluster.launch(0);
     let endpoints = cluster.endpoints();
     let ctl = async |user: &str, words: &[&str]| {

@@ -149,7 +149,7 @@ async fn jwt_tokens_are_valid_on_every_member_until_users_change() {
     let flag = |key: &str| {
         format!("--auth-token=jwt,sign-method=ES384,{key}={}", directory.path().join(key).display())
     };
-    let mut cluster = Cluster::of(3, &[&FLAGS[..], &[&flag("priv-key")]].concat());
+    let mut cluster = Cluster::new(3, &[&FLAGS[..], &[&flag("priv-key")]].concat());
     let mut checker = cluster.command(2);
     checker.arg(flag("pub-key"));
     cluster.members[2].launch(checker);

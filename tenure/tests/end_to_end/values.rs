@@ -279,7 +279,7 @@ async fn values_reach_a_restored_cluster_and_its_new_member() {
     run(&["snapshot", "save", file, "--endpoints", &cluster.endpoints()])
         .await
         .expect("a snapshot");
-    let mut restored = Cluster::of(1, SMALL_BUDGET);
+    let mut restored = Cluster::new(1, SMALL_BUDGET);
     restore(&restored, &[file]).await;
     restored.start().await;
     let (position, _) = add(&mut restored, 0, &[]).await;
@@ -294,7 +294,7 @@ async fn values_reach_a_restored_cluster_and_its_new_member() {
 
 #[tokio::test]
 async fn the_smallest_memory_budget_limits_the_index_on_all_members() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     assert!(cluster.members[2].terminate().await.success());
     let mut command = cluster.command(2);
     command.args(SMALL_BUDGET);

@@ -22,7 +22,7 @@ async fn assert_stops(member: &mut Member) {
 
 /// Returns a cluster of three with one key, whose second and third members are stopped and wiped.
 async fn with_two_wiped() -> Cluster {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     cluster.members[0].client().put("k", "v").await.expect("a put");
     cluster.members[1..].iter_mut().for_each(wipe);
     cluster
@@ -86,7 +86,7 @@ async fn a_wiped_sole_founder_is_stopped_by_a_member_that_was_added_later() {
 /// Returns a cluster that was formed by its first and third founders, without the second. Only the
 /// third is running, after a restart.
 async fn with_one_of_two_founders() -> Cluster {
-    let mut cluster = Cluster::of_tasks(3, |_| ());
+    let mut cluster = Cluster::new_in_process(3, |_| ());
     for position in [0, 2] {
         cluster.launch(position);
     }

@@ -94,7 +94,7 @@ async fn start(cluster: &mut Cluster, port: u16) {
 
 #[tokio::test]
 async fn writes_in_flight_complete_once_and_in_order_when_the_leader_is_killed() {
-    let mut cluster = Cluster::of(3, &[DEFAULT_TIMEOUT]);
+    let mut cluster = Cluster::new(3, &[DEFAULT_TIMEOUT]);
     let port = free_ports(3);
     start(&mut cluster, port).await;
     let leader = cluster.leader().await;
@@ -116,7 +116,7 @@ async fn writes_in_flight_complete_once_and_in_order_when_the_leader_is_killed()
 
 #[tokio::test]
 async fn the_operator_is_told_that_snapshots_have_the_znodes_and_exports_do_not() {
-    let mut cluster = Cluster::of(1, &[]);
+    let mut cluster = Cluster::new(1, &[]);
     let port = free_ports(1);
     start(&mut cluster, port).await;
     cluster.members[0].await_log("any client of the etcd port can save a snapshot").await;
@@ -131,7 +131,7 @@ async fn the_operator_is_told_that_snapshots_have_the_znodes_and_exports_do_not(
 #[tokio::test]
 async fn a_session_survives_a_restart_of_all_members_and_then_expires_with_its_znode() {
     let flags = ["--snapshot-count=8", "--zookeeper-min-session-timeout=100", DEFAULT_TIMEOUT];
-    let mut cluster = Cluster::of(3, &flags);
+    let mut cluster = Cluster::new(3, &flags);
     let port = free_ports(3);
     start(&mut cluster, port).await;
     let mut first = Session::open(port, 99_000, None).await;
@@ -153,7 +153,7 @@ async fn a_session_survives_a_restart_of_all_members_and_then_expires_with_its_z
 
 #[tokio::test]
 async fn bad_frames_get_an_error_or_a_closed_connection_and_the_session_continues() {
-    let mut cluster = Cluster::of(1, &[]);
+    let mut cluster = Cluster::new(1, &[]);
     let port = free_ports(1);
     start(&mut cluster, port).await;
     let mut session = Session::open(port, 40_000, None).await;
@@ -195,7 +195,7 @@ async fn bad_frames_get_an_error_or_a_closed_connection_and_the_session_continue
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_client_that_reads_nothing_is_closed_or_waits_and_others_are_served() {
-    let mut cluster = Cluster::of(1, &["--memory-budget-bytes=268435456"]);
+    let mut cluster = Cluster::new(1, &["--memory-budget-bytes=268435456"]);
     let port = free_ports(1);
     start(&mut cluster, port).await;
     let mut writer = Session::open(port, 40_000, None).await;
@@ -237,5 +237,5 @@ async fn a_client_that_reads_nothing_is_closed_or_waits_and_others_are_served() 
         (member.metric("tenure_zookeeper_watches", "").await == 0).then_some(())
     })
     .await;
-    assert!(crate::process::resident_bytes(member.process().id()) < 500 << 20);
+    assert!(crate::process::peak_resident_bytes(member.process().id()) < 500 << 20);
 }

@@ -17,7 +17,7 @@ pub(crate) async fn connect(port: u16, timeout: Duration) -> Option<Client> {
     let stream =
         tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(at(port))).await.ok()?.ok()?;
     stream.set_nodelay(true).ok()?;
-    Client::over(stream, timeout, None).await
+    Client::from_stream(stream, timeout, None).await
 }
 
 /// Returns the handle through which the workload connects to the members at these client ports.

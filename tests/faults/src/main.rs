@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tenure_workload::{
-    GENERATION, Intensity, LONGEST_TIMEOUT, Load, Operation, Random, Recorder, Violation,
+    GENERATION, Intensity, Load, MAX_TIMEOUT, Operation, Random, Recorder, Violation,
     generation_at, groups_of, verdict_of,
 };
 use tokio::signal::unix::{SignalKind, signal};
@@ -245,7 +245,7 @@ async fn play(
 async fn assess_as_it_goes(recorder: Arc<Recorder>, reports: mpsc::UnboundedSender<Violation>) {
     for generation in 0.. {
         let over_us =
-            (GENERATION * (generation + 1) + LONGEST_TIMEOUT + GENERATION / 2).as_micros() as u64;
+            (GENERATION * (generation + 1) + MAX_TIMEOUT + GENERATION / 2).as_micros() as u64;
         let wait_us = over_us.saturating_sub(recorder.now_us());
         tokio::time::sleep(Duration::from_micros(wait_us)).await;
         assert!(generation_at(recorder.now_us()) > generation, "its time is over");

@@ -4,9 +4,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::figures::{Book, Figures};
-use super::gap::{self, Blow, Noticed};
-use super::members::{Cluster, Origin, System};
+use super::figures::{Figures, RoundRecorder};
+use super::gap::{self, FaultImpact, LeaderFault};
+use super::members::{Cluster, ClusterConfig, System};
 
 pub(crate) const GAP: &str = "longest time without a write, ms";
 
@@ -38,23 +38,27 @@ pub(crate) async fn run(
             eprintln!("round {} of {}: {}", round + 1, plan.rounds, system.name());
             let directory = directory.join(format!("{}-{round}", system.name()));
             let Plan { base_port, sync_delay, .. } = *plan;
-            let mut cluster = Cluster::start(Origin {
+            let mut cluster = Cluster::start(ClusterConfig {
                 system: system.clone(),
                 directory,
                 base_port,
                 sync_delay,
             })?;
             cluster.ready().await?;
-            run_gaps(plan.gaps, &mut cluster, &mut figures.book(number, round)).await?;
+            run_gaps(plan.gaps, &mut cluster, &mut figures.recorder(number, round)).await?;
         }
     }
     Ok(())
 }
 
-async fn run_gaps(gaps: u32, cluster: &mut Cluster, book: &mut Book<'_>) -> Result<(), String> {
+async fn run_gaps(
+    gaps: u32,
+    cluster: &mut Cluster,
+    book: &mut RoundRecorder<'_>,
+) -> Result<(), String> {
     for _ in 0..gaps {
-        for blow in Blow::ALL {
-            let Noticed { gap, longest_wait } = gap::measure(cluster, blow).await?;
+        for blow in LeaderFault::ALL {
+            let FaultImpact { gap, longest_wait } = gap::measure(cluster, blow).await?;
             let [gap_ms, wait_ms] = [gap, longest_wait].map(|time| time.as_secs_f64() * 1e3);
             eprintln!(
                 "  {}: {gap_ms:.0} ms without a write; longest wait: {wait_ms:.0} ms",

@@ -14,7 +14,7 @@ pub(crate) struct Figures {
 #[derive(Debug)]
 pub(crate) struct Row {
     /// The name of the scenario, such as `SIGKILL to the leader`.
-    pub(crate) work: String,
+    pub(crate) scenario: String,
     /// The name and unit of the metric, such as `longest time without a write, ms`.
     pub(crate) figure: &'static str,
     /// The measured values, by system and then by round.
@@ -31,20 +31,20 @@ pub(crate) struct Ratio {
 }
 
 impl Figures {
-    pub(crate) fn of(systems: Vec<&'static str>) -> Figures {
+    pub(crate) fn new(systems: Vec<&'static str>) -> Figures {
         Figures { systems, rows: Vec::new() }
     }
 
     /// Returns a recorder for the results of one system in one round.
-    pub(crate) fn book(&mut self, system: usize, round: u32) -> Book<'_> {
-        Book { figures: self, system, round }
+    pub(crate) fn recorder(&mut self, system: usize, round: u32) -> RoundRecorder<'_> {
+        RoundRecorder { figures: self, system, round }
     }
 
     fn row(&mut self, work: &str, figure: &'static str) -> &mut Row {
-        let known = self.rows.iter().position(|row| row.work == work && row.figure == figure);
+        let known = self.rows.iter().position(|row| row.scenario == work && row.figure == figure);
         let position = known.unwrap_or_else(|| {
             let values = vec![BTreeMap::new(); self.systems.len()];
-            self.rows.push(Row { work: work.to_owned(), figure, values });
+            self.rows.push(Row { scenario: work.to_owned(), figure, values });
             self.rows.len() - 1
         });
         &mut self.rows[position]
@@ -52,13 +52,13 @@ impl Figures {
 }
 
 /// A recorder for the results of one system in one round.
-pub(crate) struct Book<'a> {
+pub(crate) struct RoundRecorder<'a> {
     figures: &'a mut Figures,
     system: usize,
     round: u32,
 }
 
-impl Book<'_> {
+impl RoundRecorder<'_> {
     pub(crate) fn add(&mut self, work: &str, figure: &'static str, value: f64) {
         let values = &mut self.figures.row(work, figure).values[self.system];
         values.entry(self.round).or_default().push(value);
@@ -118,14 +118,14 @@ mod tests {
 
     #[test]
     fn systems_are_compared_round_by_round() {
-        let mut figures = Figures::of(vec!["a", "b"]);
+        let mut figures = Figures::new(vec!["a", "b"]);
         // The machine was ten times as fast in the second round.
         for (round, ours, theirs) in [(0, 20.0, 10.0), (1, 300.0, 100.0), (2, 40.0, 10.0)] {
-            figures.book(0, round).add("puts", "throughput, /s", ours);
-            figures.book(1, round).add("puts", "throughput, /s", theirs);
+            figures.recorder(0, round).add("puts", "throughput, /s", ours);
+            figures.recorder(1, round).add("puts", "throughput, /s", theirs);
         }
         // An unfinished round has no value to compare with, and is ignored.
-        figures.book(0, 3).add("puts", "throughput, /s", 1.0);
+        figures.recorder(0, 3).add("puts", "throughput, /s", 1.0);
         let [row] = &figures.rows[..] else { panic!("{figures:?}") };
         assert_eq!(row.median(1), Some(10.0));
         assert_eq!(row.ratio(), Some(Ratio { median: 3.0, spread: (2.0, 4.0) }));
@@ -133,10 +133,10 @@ mod tests {
 
     #[test]
     fn ratio_is_none_without_a_nonzero_baseline() {
-        let mut figures = Figures::of(vec!["a", "b"]);
-        figures.book(0, 0).add("puts", "errors", 0.0);
+        let mut figures = Figures::new(vec!["a", "b"]);
+        figures.recorder(0, 0).add("puts", "errors", 0.0);
         assert_eq!(figures.rows[0].ratio(), None);
-        figures.book(1, 0).add("puts", "errors", 0.0);
+        figures.recorder(1, 0).add("puts", "errors", 0.0);
         assert_eq!(figures.rows[0].ratio(), None);
     }
 }

@@ -35,7 +35,7 @@ const LIMIT: Duration = Duration::from_secs(20);
 
 /// A fault that is applied to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Blow {
+pub(crate) enum LeaderFault {
     /// No fault. This is the baseline: the longest gap that the machine and its disk cause by
     /// themselves.
     None,
@@ -47,38 +47,42 @@ pub(crate) enum Blow {
     Terminate,
 }
 
-impl Blow {
-    pub(crate) const ALL: [Blow; 4] = [Blow::None, Blow::Kill, Blow::Stop, Blow::Terminate];
+impl LeaderFault {
+    pub(crate) const ALL: [LeaderFault; 4] =
+        [LeaderFault::None, LeaderFault::Kill, LeaderFault::Stop, LeaderFault::Terminate];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Blow::None => "no fault",
-            Blow::Kill => "SIGKILL to the leader",
-            Blow::Stop => "SIGSTOP to the leader",
-            Blow::Terminate => "SIGTERM to the leader",
+            LeaderFault::None => "no fault",
+            LeaderFault::Kill => "SIGKILL to the leader",
+            LeaderFault::Stop => "SIGSTOP to the leader",
+            LeaderFault::Terminate => "SIGTERM to the leader",
         }
     }
 
     fn signal(self) -> Option<Signal> {
         match self {
-            Blow::None => None,
-            Blow::Kill => Some(Signal::KILL),
-            Blow::Stop => Some(Signal::STOP),
-            Blow::Terminate => Some(Signal::TERM),
+            LeaderFault::None => None,
+            LeaderFault::Kill => Some(Signal::KILL),
+            LeaderFault::Stop => Some(Signal::STOP),
+            LeaderFault::Terminate => Some(Signal::TERM),
         }
     }
 }
 
 /// The effect of a leader's fault on the clients of the other members.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Noticed {
+pub(crate) struct FaultImpact {
     pub(crate) gap: Duration,
     pub(crate) longest_wait: Duration,
 }
 
 /// Applies a fault to the leader, and measures its effect on writes. Then restarts or resumes the
 /// member.
-pub(crate) async fn measure(cluster: &mut Cluster, blow: Blow) -> Result<Noticed, String> {
+pub(crate) async fn measure(
+    cluster: &mut Cluster,
+    blow: LeaderFault,
+) -> Result<FaultImpact, String> {
     cluster.ready().await?;
     let leader = cluster.leader().await?;
     let record = Rc::new(Record::default());
@@ -92,12 +96,12 @@ pub(crate) async fn measure(cluster: &mut Cluster, blow: Blow) -> Result<Noticed
     let longest_wait = record.longest_wait();
     probes.shutdown().await;
     match blow {
-        Blow::None => {}
-        Blow::Kill | Blow::Terminate => cluster.restart(leader).await?,
-        Blow::Stop => cluster.signal(leader, Signal::CONT)?,
+        LeaderFault::None => {}
+        LeaderFault::Kill | LeaderFault::Terminate => cluster.restart(leader).await?,
+        LeaderFault::Stop => cluster.signal(leader, Signal::CONT)?,
     }
     cluster.ready().await?;
-    Ok(Noticed { gap: gap?, longest_wait })
+    Ok(FaultImpact { gap: gap?, longest_wait })
 }
 
 /// The measurements that all clients share: the times of acknowledgements, and the requests in

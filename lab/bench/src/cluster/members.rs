@@ -51,7 +51,7 @@ impl System {
 
 /// The settings with which the members of a cluster are started.
 #[derive(Clone, Debug)]
-pub(crate) struct Origin {
+pub(crate) struct ClusterConfig {
     pub(crate) system: System,
     /// The directory for the members' data and logs. It is initially empty.
     pub(crate) directory: PathBuf,
@@ -61,7 +61,7 @@ pub(crate) struct Origin {
     pub(crate) sync_delay: Duration,
 }
 
-impl Origin {
+impl ClusterConfig {
     /// Builds the server's command, without the member's flags. If `sync_delay` is not zero, the
     /// server runs under strace, which delays its fsyncs. strace detaches (`-D`), so that the child
     /// process is the server itself.
@@ -83,13 +83,13 @@ impl Origin {
 
 /// A running cluster. Dropping it kills its processes.
 pub(crate) struct Cluster {
-    origin: Origin,
+    origin: ClusterConfig,
     members: Vec<Option<Process>>,
 }
 
 impl Cluster {
     /// Starts a cluster in an empty directory.
-    pub(crate) fn start(origin: Origin) -> Result<Cluster, String> {
+    pub(crate) fn start(origin: ClusterConfig) -> Result<Cluster, String> {
         let directory = &origin.directory;
         fs::create_dir_all(directory)
             .map_err(|error| format!("cannot create {}: {error}", directory.display()))?;
@@ -115,7 +115,7 @@ impl Cluster {
 
     /// Starts a member. Both systems take etcd's flags.
     fn spawn(&self, number: usize) -> Result<Process, String> {
-        let Origin { system, directory, base_port, .. } = &self.origin;
+        let ClusterConfig { system, directory, base_port, .. } = &self.origin;
         let url = |offset: usize| format!("http://127.0.0.1:{}", base_port + offset as u16);
         let member = |number: usize| (format!("m{number}"), url(MEMBERS + number));
         let (name, peer_url) = member(number);

@@ -20,7 +20,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::compare::Plan;
 use self::figures::Figures;
 use self::members::System;
-use tenure_ctl::stdout::tell;
+use tenure_ctl::stdout::print_line;
 
 /// How the result is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -116,7 +116,7 @@ pub(crate) async fn failover(arguments: &FailoverArguments) -> Result<(), String
     let directory = arguments.data.join(format!("run-{}", std::process::id()));
     fs::create_dir_all(&directory)
         .map_err(|error| format!("cannot create {}: {error}", directory.display()))?;
-    let mut figures = Figures::of(plan.systems.iter().map(System::name).collect());
+    let mut figures = Figures::new(plan.systems.iter().map(System::name).collect());
     let done = tokio::select! {
         done = compare::run(plan, &directory, &mut figures) => done,
         interrupted = interrupted() => Err(interrupted),
@@ -126,9 +126,9 @@ pub(crate) async fn failover(arguments: &FailoverArguments) -> Result<(), String
         Err(_) => eprintln!("the members' logs are in {}", directory.display()),
     }
     match arguments.write_out {
-        Output::Table => tell(table::text(&figures).trim_end()),
-        Output::Markdown => tell(table::markdown(&figures).trim_end()),
-        Output::Json => tell(&table::json(&figures).to_string()),
+        Output::Table => print_line(table::text(&figures).trim_end()),
+        Output::Markdown => print_line(table::markdown(&figures).trim_end()),
+        Output::Json => print_line(&table::json(&figures).to_string()),
     }
     done
 }

@@ -21,8 +21,8 @@ pub(crate) fn text(figures: &Figures) -> String {
     });
     let mut work = "";
     for row in &figures.rows {
-        if row.work != work {
-            work = &row.work;
+        if row.scenario != work {
+            work = &row.scenario;
             writeln!(out, "{work}").expect("a string takes everything");
         }
         write!(out, "  {:<42}", row.figure).expect("a string takes everything");
@@ -47,7 +47,7 @@ pub(crate) fn markdown(figures: &Figures) -> String {
         "---:|".repeat(figures.systems.len())
     );
     for row in &figures.rows {
-        write!(out, "| {}: {} |", row.work, row.figure).expect("a string takes everything");
+        write!(out, "| {}: {} |", row.scenario, row.figure).expect("a string takes everything");
         for system in 0..figures.systems.len() {
             write!(out, " {} |", number(row.median(system))).expect("a string takes everything");
         }
@@ -83,7 +83,7 @@ fn number(value: Option<f64>) -> String {
 pub(crate) fn json(figures: &Figures) -> Value {
     let mut json = json!({});
     for row in &figures.rows {
-        json[&row.work][row.figure] = values(figures, row);
+        json[&row.scenario][row.figure] = values(figures, row);
     }
     json
 }
@@ -101,17 +101,21 @@ mod tests {
     use super::*;
 
     fn example(systems: Vec<&'static str>) -> Figures {
-        let mut figures = Figures::of(systems);
+        let mut figures = Figures::new(systems);
         for system in 0..figures.systems.len() {
             for round in 0..2 {
                 let throughput = 20_000.0 / (1.0 + system as f64) / (1.0 + f64::from(round));
-                figures.book(system, round).add("puts, 64 clients", "throughput, /s", throughput);
-                figures.book(system, round).add(
+                figures.recorder(system, round).add(
+                    "puts, 64 clients",
+                    "throughput, /s",
+                    throughput,
+                );
+                figures.recorder(system, round).add(
                     "SIGSTOP to the leader",
                     GAP,
                     500.0 + 500.0 * system as f64,
                 );
-                figures.book(system, round).add("SIGSTOP to the leader", "errors", 0.0);
+                figures.recorder(system, round).add("SIGSTOP to the leader", "errors", 0.0);
             }
         }
         figures

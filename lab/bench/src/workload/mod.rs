@@ -67,7 +67,7 @@ enum Expected {
 
 impl Request {
     /// Checks the response to this request. Returns the error message if it is incorrect.
-    pub(crate) fn complaint(&self, reply: &Skimmed) -> Option<&'static str> {
+    pub(crate) fn response_error(&self, reply: &Skimmed) -> Option<&'static str> {
         match self.expected {
             Expected::Values(bytes) if reply.bytes < bytes => {
                 Some("keys were not found, or their values are too short")
@@ -133,7 +133,7 @@ impl Requests {
             serializable,
             ..pb::RangeRequest::default()
         };
-        let expected = Expected::Values(keys as usize * self.values.sizes.least);
+        let expected = Expected::Values(keys as usize * self.values.sizes.min);
         Request { rpc: Rpc::Range, frame: frame(&range), expected }
     }
 
@@ -205,8 +205,8 @@ mod tests {
     #[test]
     fn get_of_a_missing_key_is_an_error() {
         let get = requests(Operation::Get { serializable: false }, 1).next();
-        assert!(get.complaint(&respond(20)).is_some());
-        assert!(get.complaint(&respond(300)).is_none());
+        assert!(get.response_error(&respond(20)).is_some());
+        assert!(get.response_error(&respond(300)).is_none());
     }
 
     #[test]
@@ -220,8 +220,8 @@ mod tests {
                 (0..12).map(key).filter(|key| range.key <= key && *key < range.range_end).count();
             assert!(keys == 10 && range.serializable);
             assert!(
-                request.complaint(&respond(2559)).is_some()
-                    && request.complaint(&respond(2560)).is_none()
+                request.response_error(&respond(2559)).is_some()
+                    && request.response_error(&respond(2560)).is_none()
             );
             firsts.insert(range.key);
         }
@@ -243,7 +243,7 @@ mod tests {
         for succeeded in [true, false] {
             let start = pb::TxnResponse { succeeded, ..pb::TxnResponse::default() }.encode_to_vec();
             let response = Skimmed { bytes: start.len(), start: start.into() };
-            assert_eq!(request.complaint(&response).is_none(), succeeded);
+            assert_eq!(request.response_error(&response).is_none(), succeeded);
         }
     }
 }

@@ -13,13 +13,13 @@ const MAX_BYTES: usize = 1_572_000;
 /// (`256`) or a range (`64-4096`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sizes {
-    pub(crate) least: usize,
-    pub(crate) most: usize,
+    pub(crate) min: usize,
+    pub(crate) max: usize,
 }
 
 impl From<usize> for Sizes {
     fn from(bytes: usize) -> Sizes {
-        Sizes { least: bytes, most: bytes }
+        Sizes { min: bytes, max: bytes }
     }
 }
 
@@ -38,16 +38,16 @@ impl FromStr for Sizes {
         if most > MAX_BYTES {
             return Err(format!("a value has at most {MAX_BYTES} bytes"));
         }
-        Ok(Sizes { least, most })
+        Ok(Sizes { min: least, max: most })
     }
 }
 
 impl fmt::Display for Sizes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.least == self.most {
-            write!(f, "{}", self.least)
+        if self.min == self.max {
+            write!(f, "{}", self.min)
         } else {
-            write!(f, "{}-{}", self.least, self.most)
+            write!(f, "{}-{}", self.min, self.max)
         }
     }
 }
@@ -64,13 +64,13 @@ impl Values {
     pub(crate) fn new(sizes: Sizes) -> Values {
         // Slices of a large random buffer are incompressible, even with a dictionary of other
         // values.
-        let mut buffer = vec![0; (1024 * sizes.most).min(16 << 20)];
+        let mut buffer = vec![0; (1024 * sizes.max).min(16 << 20)];
         Rng::with_seed(0).fill(&mut buffer);
         Values { sizes, buffer: buffer.into() }
     }
 
     pub(crate) fn next(&self, random: &mut Rng) -> Bytes {
-        let len = random.usize(self.sizes.least..=self.sizes.most);
+        let len = random.usize(self.sizes.min..=self.sizes.max);
         let start = random.usize(..=self.buffer.len() - len);
         self.buffer.slice(start..start + len)
     }
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn sizes_parse_as_a_number_or_a_range() {
         assert_eq!("256".parse(), Ok(Sizes::from(256)));
-        assert_eq!("64-4096".parse(), Ok(Sizes { least: 64, most: 4096 }));
+        assert_eq!("64-4096".parse(), Ok(Sizes { min: 64, max: 4096 }));
         for (text, error) in [
             ("", "'' is not a valid size"),
             ("1-x", "'x' is not a valid size"),
@@ -94,14 +94,14 @@ mod tests {
         ] {
             assert_eq!(text.parse::<Sizes>(), Err(error.to_owned()));
         }
-        assert_eq!(Sizes { least: 1, most: 2 }.to_string(), "1-2");
+        assert_eq!(Sizes { min: 1, max: 2 }.to_string(), "1-2");
         assert_eq!(Sizes::from(7).to_string(), "7");
     }
 
     #[test]
     fn values_have_all_sizes_of_the_range_and_no_others() {
         let mut random = Rng::with_seed(0);
-        let values = Values::new(Sizes { least: 3, most: 6 });
+        let values = Values::new(Sizes { min: 3, max: 6 });
         let sizes: BTreeSet<usize> = (0..200).map(|_| values.next(&mut random).len()).collect();
         assert_eq!(sizes, BTreeSet::from([3, 4, 5, 6]));
     }

@@ -1,13 +1,13 @@
 //! Tests that the user's interventions on links, disks, clocks and members take effect, and violate
 //! no rule.
 
-use tenure_lab::{Order, Recording, play};
+use tenure_lab::{Recording, RunSpec, play};
 
 /// Plays `steps` on three members and a spare machine, with n1 as the first leader. Asserts that no
 /// rule is violated.
 fn after(steps: &str) -> Recording {
     let steps = format!("20 timeout n1, {steps}");
-    let order = Order::parse([
+    let order = RunSpec::parse([
         ("scene", "bench"),
         ("set", "members:3,spares:1,length:3000"),
         ("do", &steps),

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use tenure_lab::{Order, catalogue, page_file, page_with, play, scenes, shown};
+use tenure_lab::{RunSpec, catalogue, page_file, page_with, play, scenes, shown};
 
-fn order(fields: &[(&str, &str)]) -> Order {
-    Order::parse(fields.iter().copied()).expect("it can be played")
+fn order(fields: &[(&str, &str)]) -> RunSpec {
+    RunSpec::parse(fields.iter().copied()).expect("it can be played")
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn recording_of_a_minute_under_load_is_below_5_mib() {
 #[test]
 fn seed_gives_the_same_trace_as_in_the_simulator() {
     let run = play(&order(&[("seed", "1")]));
-    let plan = tenure_sim::Plan::of_seed(1);
+    let plan = tenure_sim::Plan::from_seed(1);
     let report = tenure_sim::run(plan).expect("the seed passes");
     assert_eq!(run.hash, format!("{:016x}", report.trace_hash));
 }

@@ -9,7 +9,7 @@
 
 use std::cell::RefCell;
 
-use tenure_lab::Question;
+use tenure_lab::PageQuery;
 
 thread_local! {
     static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
@@ -28,7 +28,7 @@ pub extern "C" fn tenure_buffer(bytes: usize) -> *mut u8 {
 /// response's length in bytes.
 #[unsafe(no_mangle)]
 pub extern "C" fn tenure_ask() -> usize {
-    let question = serde_json::from_slice::<(Question, Vec<(String, String)>)>(&BUFFER.take());
+    let question = serde_json::from_slice::<(PageQuery, Vec<(String, String)>)>(&BUFFER.take());
     let (question, fields) = question.expect("the page asks as described above");
     let response = match question.respond(&fields) {
         Ok(json) => format!(r#"{{"Ok":{json}}}"#),

@@ -18,7 +18,7 @@ use tenure_store::{RangeRequest, Snapshot};
 use tenure_workload::Client;
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, RETRY, list, put};
+use crate::cluster::{Cluster, RETRY_DELAY, list, put};
 
 const DIRECTORY: &str = "archived";
 const HEAD: &str = "archived/head";
@@ -74,7 +74,7 @@ impl History {
             {
                 cluster.pause(if cluster.percent(2) { 8000 } else { 600 }).await;
             }
-            sleep(RETRY).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -85,7 +85,7 @@ impl History {
             while !self.write(cluster, &client, &mut head).await? {}
             head
         };
-        cluster.insist(attempt).await
+        cluster.retry(attempt).await
     }
 
     /// Sends one write that expects `head`, and sets `head` to the value in the response. Returns
@@ -94,7 +94,7 @@ impl History {
         let number = self.0.borrow().len();
         self.0.borrow_mut().push(Write { parent: *head, sent_at: cluster.now(), result: None });
         let request = transaction(cluster, *head, number);
-        let mut response = client.in_time(client.kv().txn(request)).await.ok()?;
+        let mut response = client.with_timeout(client.kv().txn(request)).await.ok()?;
         let Response::ResponseRange(range) = response.responses.pop()?.response? else {
             return None;
         };

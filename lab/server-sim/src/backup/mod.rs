@@ -21,7 +21,7 @@ pub(crate) use self::view::Restored;
 use self::view::View;
 use crate::bucket::{FaultyBucket, OTHER_KEY, SAVED_KEY};
 use crate::clients::scrape;
-use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY};
+use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY};
 use crate::coverage::Event;
 use crate::plan::{Bootstrap, Fault, Feature};
 
@@ -143,7 +143,7 @@ impl Backup {
         let write = self.history.write_once(&self.cluster).await;
         let deadline = Instant::now() + 2 * LIVENESS_BOUND;
         while Instant::now() < deadline {
-            sleep(10 * RETRY).await;
+            sleep(10 * RETRY_DELAY).await;
             if self.find(write).await.is_some() {
                 return true;
             }
@@ -212,7 +212,7 @@ impl Backup {
         let write = self.history.write_once(&self.cluster).await;
         let reported = async {
             loop {
-                sleep(10 * RETRY).await;
+                sleep(10 * RETRY_DELAY).await;
                 let Some(restored) = self.find(write).await else { continue };
                 let has_gap = self.view().await.has_gap(restored.moment.point.timeline);
                 if !has_gap || self.is_raised("tenure_backup_has_gap").await {

@@ -166,21 +166,24 @@ async fn send(client: &Client, change: Change<'_>) -> Result<(), Status> {
             Change::Disable => auth.auth_disable(pb::AuthDisableRequest {}).await.map(drop),
         }
     };
-    client.in_time(async { call.await.map(tonic::Response::new) }).await
+    client.with_timeout(async { call.await.map(tonic::Response::new) }).await
 }
 
 /// Sends a request of the given kind for `key`. Succeeds if the server allows the request.
 async fn probe(client: &Client, probe: Probe, key: &'static str) -> Result<(), Status> {
     match probe {
-        Probe::Put => client.in_time(client.kv().put(put(key, ""))).await.map(drop),
+        Probe::Put => client.with_timeout(client.kv().put(put(key, ""))).await.map(drop),
         Probe::Get | Probe::SerializableGet => {
             let request =
                 RangeRequest { serializable: probe == Probe::SerializableGet, ..get(key) };
-            client.in_time(client.kv().range(request)).await.map(drop)
+            client.with_timeout(client.kv().range(request)).await.map(drop)
         }
         Probe::MemberList => {
             let mut members = ClusterClient::new(client.grpc());
-            client.in_time(members.member_list(pb::MemberListRequest::default())).await.map(drop)
+            client
+                .with_timeout(members.member_list(pb::MemberListRequest::default()))
+                .await
+                .map(drop)
         }
         Probe::Watch => {
             let request = WatchCreateRequest { key: key.into(), ..WatchCreateRequest::default() };
@@ -213,7 +216,7 @@ impl Administrator {
             )
             .then_some(())
         };
-        self.cluster.insist(attempt).await;
+        self.cluster.retry(attempt).await;
         tracing::info!("administrator: {change:?}");
         is_certain
     }
@@ -298,7 +301,7 @@ impl Administrator {
         let server = &cluster.servers[cluster.any_member()];
         let count = self.denied.len();
         if self.shown[server.index] < count && self.random.percent(50) {
-            cluster.dialer.root(server.index, TIMEOUT / 4).await?.reads().await.then_some(())?;
+            cluster.dialer.root(server.index, TIMEOUT / 4).await?.can_read().await.then_some(())?;
             self.shown[server.index] = count;
         }
         let any = self.random.below(count as u64) as usize;

@@ -9,7 +9,7 @@ use tenure_workload::Client;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{Cluster, Dialer, LIVENESS_BOUND, RETRY, TIMEOUT, list, put};
+use crate::cluster::{Cluster, Dialer, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, list, put};
 use crate::server::{CLIENT_PORT, METRICS_PORT};
 
 const CHECKER: &str = "budgets";
@@ -59,8 +59,8 @@ pub(super) async fn be_greedy(cluster: Rc<Cluster>) {
     for number in 0..LARGE_VALUES {
         let request = put(&format!("large/{number}"), &"x".repeat(LARGE_VALUE_BYTES));
         cluster
-            .insist(async |client: Client| {
-                client.in_time(client.kv().put(request.clone())).await.ok()
+            .retry(async |client: Client| {
+                client.with_timeout(client.kv().put(request.clone())).await.ok()
             })
             .await;
     }
@@ -112,7 +112,7 @@ pub(crate) async fn check_released(cluster: &Cluster) {
     let give_up = Instant::now() + LIVENESS_BOUND;
     for server in &cluster.servers {
         loop {
-            sleep(RETRY).await;
+            sleep(RETRY_DELAY).await;
             let samples = scrape(cluster, server.index).await;
             let held = samples.map(|samples| HELD.into_iter().find(|name| samples[*name] > 0.0));
             if held == Some(None) {

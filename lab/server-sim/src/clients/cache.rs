@@ -16,7 +16,7 @@ use tenure_workload::Client;
 use tokio::time::{sleep, timeout};
 
 use super::watches;
-use crate::cluster::{Cluster, RETRY, list, put};
+use crate::cluster::{Cluster, RETRY_DELAY, list, put};
 use crate::plan::Feature;
 
 const DIRECTORY: &str = "cached";
@@ -44,12 +44,12 @@ enum End {
 pub(crate) async fn run(cluster: Rc<Cluster>) {
     loop {
         let mut cache =
-            cluster.insist(async |client: Client| Cache::list(&cluster, &client).await).await;
+            cluster.retry(async |client: Client| Cache::list(&cluster, &client).await).await;
         loop {
             match cache.follow(&cluster, &cluster.connect().await).await {
                 Some(End::Done) => return,
                 Some(End::Invalid) => break,
-                None => sleep(RETRY).await,
+                None => sleep(RETRY_DELAY).await,
             }
         }
     }
@@ -69,7 +69,7 @@ fn undetectable_losses(cluster: &Cluster) -> u32 {
 impl Cache {
     async fn list(cluster: &Cluster, client: &Client) -> Option<Cache> {
         let losses = undetectable_losses(cluster);
-        let response = client.in_time(client.kv().range(list(DIRECTORY))).await.ok()?;
+        let response = client.with_timeout(client.kv().range(list(DIRECTORY))).await.ok()?;
         let pairs = response.kvs.into_iter().map(|pair| (pair.key.clone(), pair)).collect();
         Some(Cache { pairs, revision: response.header?.revision, losses })
     }
@@ -120,7 +120,7 @@ impl Cache {
         // During a disaster, the client may alternate between two clusters.
         let Some(recovered_at) = cluster.recovered_at.get() else { return };
         let request = RangeRequest { revision: self.revision, ..list(DIRECTORY) };
-        let Ok(response) = client.in_time(client.kv().range(request)).await else { return };
+        let Ok(response) = client.with_timeout(client.kv().range(request)).await else { return };
         let is_judged = cluster.recovered_at.get() == Some(recovered_at);
         let holds = !is_judged || self.pairs.values().eq(&response.kvs);
         cluster.report.require(holds, "cache-equals-state", || {
@@ -134,10 +134,14 @@ impl Cache {
 async fn write(cluster: &Cluster, client: &Client, must_put: bool) -> Option<i64> {
     let key = format!("{DIRECTORY}/{}", cluster.split_random().below(KEYS));
     let header = if must_put || cluster.percent(70) {
-        client.in_time(client.kv().put(put(&key, &cluster.now().to_string()))).await.ok()?.header
+        client
+            .with_timeout(client.kv().put(put(&key, &cluster.now().to_string())))
+            .await
+            .ok()?
+            .header
     } else {
         let request = DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() };
-        client.in_time(client.kv().delete_range(request)).await.ok()?.header
+        client.with_timeout(client.kv().delete_range(request)).await.ok()?.header
     };
     Some(header?.revision)
 }

@@ -16,7 +16,7 @@ use tenure_workload::Client;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request};
 
-use crate::cluster::{Cluster, RETRY, TIMEOUT, error_of, get, list, put};
+use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT, error_of, get, list, put};
 
 const TTL: Duration = Duration::from_secs(3);
 
@@ -34,7 +34,8 @@ pub(super) struct Lease {
 pub(super) async fn grant(client: &Client, ttl: Duration) -> Option<Lease> {
     let request = LeaseGrantRequest { ttl: ttl.as_secs() as i64, id: 0 };
     let promised_until = Instant::now() + ttl;
-    let id = client.in_time(LeaseClient::new(client.grpc()).lease_grant(request)).await.ok()?.id;
+    let id =
+        client.with_timeout(LeaseClient::new(client.grpc()).lease_grant(request)).await.ok()?.id;
     Some(Lease { id, promised_until })
 }
 
@@ -53,16 +54,25 @@ pub(super) async fn run(cluster: Rc<Cluster>, holder: Rc<Holder>) {
         cluster.pause(800).await;
     }
     let is_empty = async |client: Client| {
-        client.in_time(client.kv().range(list("leased"))).await.ok()?.kvs.is_empty().then_some(())
+        client
+            .with_timeout(client.kv().range(list("leased")))
+            .await
+            .ok()?
+            .kvs
+            .is_empty()
+            .then_some(())
     };
-    cluster.insist(is_empty).await;
+    cluster.retry(is_empty).await;
 }
 
 /// Attaches a key to the lease, and renews the lease for a while, on any member. Checks that the
 /// key and the lease exist until the lease may expire.
 async fn keep_alive(cluster: &Cluster, mut client: Client, lease: &mut Lease) -> Option<()> {
     let key = format!("leased/{:x}", lease.id);
-    client.in_time(client.kv().put(PutRequest { lease: lease.id, ..put(&key, "") })).await.ok()?;
+    client
+        .with_timeout(client.kv().put(PutRequest { lease: lease.id, ..put(&key, "") }))
+        .await
+        .ok()?;
     let renews_until = Instant::now() + cluster.time_up_to(8000);
     while Instant::now() < lease.promised_until {
         cluster.pause(1000).await;
@@ -72,7 +82,7 @@ async fn keep_alive(cluster: &Cluster, mut client: Client, lease: &mut Lease) ->
             renew(&client, lease.id).await
         } else {
             client
-                .in_time(client.kv().range(get(&key)))
+                .with_timeout(client.kv().range(get(&key)))
                 .await
                 .ok()
                 .map(|response| response.count > 0)
@@ -95,14 +105,16 @@ async fn keep_alive(cluster: &Cluster, mut client: Client, lease: &mut Lease) ->
 /// Sends one keep-alive. Returns whether the lease still exists, or `None` if the request fails.
 pub(super) async fn renew(client: &Client, id: i64) -> Option<bool> {
     let requests = tokio_stream::iter([LeaseKeepAliveRequest { id }]);
-    let mut responses =
-        client.in_time(LeaseClient::new(client.grpc()).lease_keep_alive(requests)).await.ok()?;
+    let mut responses = client
+        .with_timeout(LeaseClient::new(client.grpc()).lease_keep_alive(requests))
+        .await
+        .ok()?;
     Some(timeout(TIMEOUT, responses.message()).await.ok()?.ok()??.ttl > 0)
 }
 
 async fn lock(cluster: &Cluster, client: &Client, lease: &Lease, holder: &Holder) {
     let request = LockRequest { name: "leased/lock".into(), lease: lease.id };
-    let is_locked = client.in_time(LockClient::new(client.grpc()).lock(request)).await.is_ok();
+    let is_locked = client.with_timeout(LockClient::new(client.grpc()).lock(request)).await.is_ok();
     if is_locked && Instant::now() < lease.promised_until {
         let other =
             holder.replace(Some(lease.promised_until)).filter(|&until| Instant::now() < until);
@@ -114,7 +126,9 @@ async fn lock(cluster: &Cluster, client: &Client, lease: &Lease, holder: &Holder
     }
     // If the revocation fails, the lease expires.
     let _ = client
-        .in_time(LeaseClient::new(client.grpc()).lease_revoke(LeaseRevokeRequest { id: lease.id }))
+        .with_timeout(
+            LeaseClient::new(client.grpc()).lease_revoke(LeaseRevokeRequest { id: lease.id }),
+        )
         .await;
 }
 
@@ -122,7 +136,7 @@ async fn lock(cluster: &Cluster, client: &Client, lease: &Lease, holder: &Holder
 /// response. The key's version shows how many puts were executed.
 pub(super) async fn write_once(cluster: Rc<Cluster>) {
     let session = cluster
-        .insist(async |client: Client| grant(&client, Duration::from_hours(1)).await)
+        .retry(async |client: Client| grant(&client, Duration::from_hours(1)).await)
         .await
         .id;
     let key = format!("once/{}", cluster.epoch.get());
@@ -135,7 +149,7 @@ pub(super) async fn write_once(cluster: Rc<Cluster>) {
         {
             request.metadata_mut().insert(name, value.parse().expect("digits"));
         }
-        match client.in_time(client.kv().put(request)).await {
+        match client.with_timeout(client.kv().put(request)).await {
             Ok(response) => {
                 let version = response.prev_kv.map_or(0, |pair| pair.version) + 1;
                 let what = || format!("after {serial} writes the key has version {version}");
@@ -152,6 +166,6 @@ pub(super) async fn write_once(cluster: Rc<Cluster>) {
             }
             Err(_) => client = cluster.connect().await,
         }
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
     }
 }

@@ -17,7 +17,7 @@ use tenure_workload::Client;
 use tokio::time::{Instant, sleep};
 
 use super::leases;
-use crate::cluster::{Cluster, RETRY, TIMEOUT, get, put};
+use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT, get, put};
 
 /// The TTL of a lease, and the timeout of a session. It is longer than a cluster takes to start.
 pub(super) const TTL: Duration = Duration::from_secs(5);
@@ -50,7 +50,7 @@ pub(super) async fn run<S: Session>(cluster: Rc<Cluster>) {
         while !cluster.is_over.get() {
             use_session::<S>(&cluster, client, &holders).await;
             holders.borrow_mut().remove(&client);
-            sleep(5 * RETRY).await;
+            sleep(5 * RETRY_DELAY).await;
         }
     };
     tokio::join!(compete(0), compete(1));
@@ -130,7 +130,7 @@ impl EtcdSession {
         };
         let success = vec![RequestOp { request: Some(request) }];
         let txn = TxnRequest { compare: vec![compare], success, failure: Vec::new() };
-        Some(self.client.in_time(self.client.kv().txn(txn)).await.ok()?.succeeded)
+        Some(self.client.with_timeout(self.client.kv().txn(txn)).await.ok()?.succeeded)
     }
 }
 

@@ -36,7 +36,7 @@ pub(super) async fn run(
         }
         let key = format!("patient/{}/{member}/{number}", cluster.epoch.get());
         match client
-            .in_time(client.kv().put(put(&key, "")))
+            .with_timeout(client.kv().put(put(&key, "")))
             .await
             .map_err(|status| error_of(&status))
         {
@@ -46,7 +46,7 @@ pub(super) async fn run(
         }
     }
     for key in refused {
-        let is_written = cluster.insist(async |client: Client| exists(&client, &key).await).await;
+        let is_written = cluster.retry(async |client: Client| exists(&client, &key).await).await;
         cluster.report.require(!is_written, "refused-means-not-executed", || {
             format!("{key} was refused, and is there")
         });
@@ -54,5 +54,5 @@ pub(super) async fn run(
 }
 
 async fn exists(client: &Client, key: &str) -> Option<bool> {
-    Some(client.in_time(client.kv().range(get(key))).await.ok()?.count > 0)
+    Some(client.with_timeout(client.kv().range(get(key))).await.ok()?.count > 0)
 }

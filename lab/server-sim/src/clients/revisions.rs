@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use crate::cluster::{Cluster, RETRY, TIMEOUT, get};
+use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT, get};
 use crate::server::Server;
 
 /// Checks until the epoch ends that a member never serves an older revision than it has served
@@ -10,14 +10,14 @@ use crate::server::Server;
 pub(super) async fn run(cluster: Rc<Cluster>, server: Rc<Server>) {
     let mut shown = (0, 0);
     while !cluster.is_epoch_over.get() {
-        tokio::time::sleep(RETRY).await;
-        let directory = server.directory.get();
+        tokio::time::sleep(RETRY_DELAY).await;
+        let directory = server.directory_replacements.get();
         let Some(client) = cluster.dialer.root(server.index, TIMEOUT).await else { continue };
         let mut request = get("any");
         request.serializable = true;
         while !cluster.is_epoch_over.get()
-            && let Ok(response) = client.in_time(client.kv().range(request.clone())).await
-            && directory == server.directory.get()
+            && let Ok(response) = client.with_timeout(client.kv().range(request.clone())).await
+            && directory == server.directory_replacements.get()
         {
             let now = (directory, response.header.map_or(0, |header| header.revision));
             let what = || format!("{} serves revision {} after {}", server.name(), now.1, shown.1);

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::cluster::{Cluster, RETRY, put};
+use crate::cluster::{Cluster, RETRY_DELAY, put};
 use crate::report::Report;
 
 /// The events and progress notifications that all watchers have received.
@@ -76,8 +76,9 @@ pub(super) async fn open(
     let (requests, queue) = mpsc::channel(4);
     let _ = requests
         .try_send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) });
-    let responses =
-        client.in_time(WatchClient::new(client.grpc()).watch(ReceiverStream::new(queue))).await?;
+    let responses = client
+        .with_timeout(WatchClient::new(client.grpc()).watch(ReceiverStream::new(queue)))
+        .await?;
     Ok((requests, responses))
 }
 
@@ -99,7 +100,7 @@ pub(super) async fn run(cluster: Rc<Cluster>, events: Rc<Events>, prefix: &'stat
     while !watcher.is_done() {
         let client = watcher.cluster.connect().await;
         watcher.follow(&client).await;
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -113,7 +114,14 @@ impl Watcher {
     async fn follow(&mut self, client: &Client) -> Option<()> {
         let cluster = self.cluster.clone();
         let write = async || {
-            Some(client.in_time(client.kv().put(put("watched", ""))).await.ok()?.header?.revision)
+            Some(
+                client
+                    .with_timeout(client.kv().put(put("watched", "")))
+                    .await
+                    .ok()?
+                    .header?
+                    .revision,
+            )
         };
         // A watch that starts at the current revision must not show a write that was acknowledged
         // before.

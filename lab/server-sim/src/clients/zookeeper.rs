@@ -15,7 +15,7 @@ use tenure_net::socket::Socket;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{Cluster, RETRY, TIMEOUT};
+use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT};
 use crate::plan::Feature;
 use crate::server::ZOOKEEPER_PORT;
 
@@ -170,7 +170,7 @@ pub(super) async fn run(cluster: Rc<Cluster>, shared_version: Rc<Cell<i32>>) {
     }
     client.session = None;
     while !client.own_nodes.is_empty() && client.await_expiry().await.is_none() {
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -275,7 +275,7 @@ impl Client {
             if self.exchange(&mut connection, &[Request::Exists(path)]).await? == NO_NODE {
                 self.own_nodes.pop();
             } else {
-                sleep(RETRY).await;
+                sleep(RETRY_DELAY).await;
             }
         }
         Some(())

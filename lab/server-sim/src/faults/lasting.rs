@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::leader;
 use crate::bucket::{Health, Request};
-use crate::cluster::{Cluster, RETRY, error_of, put};
+use crate::cluster::{Cluster, RETRY_DELAY, error_of, put};
 use crate::coverage::Event;
 use crate::plan::Feature;
 use crate::server::Server;
@@ -88,8 +88,8 @@ pub(crate) async fn damage_values(cluster: Rc<Cluster>) {
         let value = Bytes::from(random.noise(FRAGILE_BYTES));
         let request = PutRequest { value: value.clone(), ..put(FRAGILE_KEY, "") };
         cluster
-            .insist(async |client: Client| {
-                client.in_time(client.kv().put(request.clone())).await.ok()
+            .retry(async |client: Client| {
+                client.with_timeout(client.kv().put(request.clone())).await.ok()
             })
             .await;
 
@@ -98,7 +98,7 @@ pub(crate) async fn damage_values(cluster: Rc<Cluster>) {
             intact.truncate(1);
         }
         for _ in 0..random.between(5, 25) {
-            sleep(5 * RETRY).await;
+            sleep(5 * RETRY_DELAY).await;
             intact.retain(|server| !damage(&cluster, server, &value));
         }
         discard_damaged_values(&cluster).await;
@@ -138,15 +138,15 @@ async fn discard_damaged_values(cluster: &Cluster) {
     let discard = async |client: Client| {
         let request =
             DeleteRangeRequest { key: FRAGILE_KEY.into(), ..DeleteRangeRequest::default() };
-        client.in_time(client.kv().delete_range(request)).await.ok()?;
+        client.with_timeout(client.kv().delete_range(request)).await.ok()?;
         // Compact at a later revision than the delete: the event at the compact revision stays
         // readable, and a watcher may request its previous value.
-        let response = client.in_time(client.kv().put(put("compacted", ""))).await.ok()?;
+        let response = client.with_timeout(client.kv().put(put("compacted", ""))).await.ok()?;
         match client.compact(response.header?.revision).await {
             Ok(()) => Some(()),
             Err(status) => (error_of(&status) == Some(ApiError::Compacted)).then_some(()),
         }
     };
-    cluster.insist(discard).await;
+    cluster.retry(discard).await;
     tracing::info!("operator: has discarded the damaged values");
 }

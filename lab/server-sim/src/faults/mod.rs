@@ -10,7 +10,7 @@ use tenure_runtime::simulation::Crash;
 use tenure_workload::Random;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, RETRY};
+use crate::cluster::{Cluster, RETRY_DELAY};
 use crate::coverage::Event;
 use crate::plan::Fault;
 use crate::server::{Server, Signal};
@@ -52,7 +52,7 @@ pub(crate) async fn maybe_crash_all(cluster: &Cluster) {
 /// short timeout.
 pub(crate) async fn leader(cluster: &Cluster) -> Option<Rc<Server>> {
     for server in cluster.shuffled() {
-        let Some(client) = cluster.dialer.root(server.index, RETRY).await else { continue };
+        let Some(client) = cluster.dialer.root(server.index, RETRY_DELAY).await else { continue };
         if client
             .status()
             .await
@@ -112,8 +112,8 @@ async fn inject_one(cluster: &Cluster, fault: Fault, random: &mut Random) {
         }
         Fault::JumpClock => machine.set_clock_ahead(cluster.time_up_to(1000)),
         Fault::MoveLeader => {
-            let from = cluster.dialer.root(server.index, RETRY).await;
-            let to = cluster.dialer.root(others[0].index, RETRY).await;
+            let from = cluster.dialer.root(server.index, RETRY_DELAY).await;
+            let to = cluster.dialer.root(others[0].index, RETRY_DELAY).await;
             if let Some((from, to)) = from.zip(to)
                 && let Some(header) = to.status().await.ok().and_then(|status| status.header)
             {
@@ -134,7 +134,7 @@ fn heal(cluster: &Cluster) {
             disk.set_capacity_bytes(None);
             disk.fail_power_after(u64::MAX);
             if disk.has_power_failed() {
-                server.interrupt(Signal::Kill(Crash::Power), RETRY);
+                server.interrupt(Signal::Kill(Crash::Power), RETRY_DELAY);
             }
         }
     }

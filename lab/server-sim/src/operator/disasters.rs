@@ -25,7 +25,7 @@ use super::{
     stop, wipe,
 };
 use crate::backup::Backup;
-use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY, TIMEOUT, get, put};
+use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, get, put};
 use crate::coverage::Event;
 use crate::plan::{Disaster, Feature};
 use crate::server::{DATA_DIR, Server};
@@ -77,7 +77,7 @@ impl Recovery {
                 replace(cluster, from_ref(&server)).await;
                 cluster.settle().await;
             }
-            server.joins.set(false);
+            server.join_existing.set(false);
         }
         let_members_meet(cluster).await;
         match disaster {
@@ -132,9 +132,9 @@ impl Recovery {
         drop(checkers);
         // `--force-new-cluster` only takes effect again after the member has started once without
         // it.
-        for server in cluster.servers.iter().filter(|server| server.forces.get()) {
+        for server in cluster.servers.iter().filter(|server| server.force_new_cluster.get()) {
             server.stop().await;
-            server.forces.set(false);
+            server.force_new_cluster.set(false);
             server.start();
             cluster.settle().await;
         }
@@ -154,7 +154,7 @@ impl Recovery {
 
     async fn check_history(self: Rc<Self>, server: Rc<Server>) {
         loop {
-            sleep(RETRY).await;
+            sleep(RETRY_DELAY).await;
             let expected = self.expected.borrow()[server.index];
             let Some(found) = self.history_at(&server).await else { continue };
             let may_have_changed = expected != self.expected.borrow()[server.index];
@@ -170,14 +170,15 @@ impl Recovery {
     async fn history_at(&self, server: &Server) -> Option<Option<String>> {
         let client = self.cluster.dialer.root(server.index, TIMEOUT).await?;
         let floor = self.floors.borrow()[server.index];
-        let directory = server.directory.get();
-        let response = client.in_time(client.kv().range(get(KEY))).await.ok()?;
+        let directory = server.directory_replacements.get();
+        let response = client.with_timeout(client.kv().range(get(KEY))).await.ok()?;
         let header = response.header.unwrap_or_default();
         let shown = (header.revision, header.raft_term);
         self.highest.update(|highest| (highest.0.max(shown.0), highest.1.max(shown.1)));
         // If the directory was wiped meanwhile, the response may come from a new, empty cluster.
-        let is_judged =
-            response.count > 0 && directory == server.directory.get() && server.is_healthy.get();
+        let is_judged = response.count > 0
+            && directory == server.directory_replacements.get()
+            && server.is_healthy.get();
         let what =
             || format!("{} shows the revision and term {shown:?} after {floor:?}", server.name());
         let holds = !is_judged || shown.0 > floor.0 && shown.1 > floor.1;
@@ -199,8 +200,8 @@ impl Recovery {
             cluster.servers.iter().filter(|server| server.is_started()).cloned().collect();
         self.expect(&running, None);
         cluster.settle().await;
-        let write = cluster.insist(async |client: Client| {
-            client.in_time(client.kv().put(put(KEY, name))).await.ok()
+        let write = cluster.retry(async |client: Client| {
+            client.with_timeout(client.kv().put(put(KEY, name))).await.ok()
         });
         cluster.report.within(LIVENESS_BOUND, "service-resumes", "a write", write).await;
         cluster.settle().await;
@@ -222,8 +223,8 @@ impl Recovery {
         for server in servers {
             wipe(from_ref(server)).await;
             tracing::info!("operator: restores {history} to {}", server.name());
-            server.joins.set(false);
-            server.forces.set(false);
+            server.join_existing.set(false);
+            server.force_new_cluster.set(false);
             let mut file = backup.try_clone().expect("a descriptor");
             file.rewind().expect("a file");
             tenure_server::restore(&server.config(), file, RestoreOptions::default())
@@ -276,7 +277,7 @@ impl Recovery {
             start(cluster, servers).await;
         }
         await_rejection(cluster, others).await;
-        if !holder[0].forces.get() {
+        if !holder[0].force_new_cluster.get() {
             // The rejected members must stay stopped even while the holder is down.
             stop(holder).await;
             sleep(BOOTSTRAP_TIME).await;
@@ -360,7 +361,7 @@ impl Recovery {
             for _ in 0..2 {
                 self.force(&lost[0]).await;
                 lost[0].stop().await;
-                lost[0].forces.set(false);
+                lost[0].force_new_cluster.set(false);
                 lost[0].start();
                 cluster.settle().await;
             }
@@ -373,14 +374,14 @@ impl Recovery {
         self.force(&survivor[0]).await;
         if cluster.percent(30) {
             wipe(&lost[..1]).await;
-            lost[0].joins.set(false);
+            lost[0].join_existing.set(false);
         } else if cluster.percent(40) {
             // The lost members bootstrap an empty cluster while the survivor is down.
             stop(survivor).await;
             wipe(lost).await;
             self.expect(lost, None);
             for server in lost {
-                server.joins.set(false);
+                server.join_existing.set(false);
             }
             start(cluster, lost).await;
             sleep(BOOTSTRAP_TIME).await;
@@ -396,7 +397,7 @@ impl Recovery {
         stop(servers).await;
         for server in servers {
             server.is_healthy.set(false);
-            server.forces.set(true);
+            server.force_new_cluster.set(true);
         }
         start(cluster, servers).await;
         sleep(2 * BOOTSTRAP_TIME).await;
@@ -410,7 +411,7 @@ impl Recovery {
 
         // Follow the advice: "Start this member without it, and then with it."
         stop(servers).await;
-        servers[0].forces.set(false);
+        servers[0].force_new_cluster.set(false);
         servers[0].start();
         sleep(TIMEOUT).await;
         self.force(&servers[0]).await;
@@ -504,7 +505,7 @@ impl Recovery {
             // The restore was interrupted before it had written the state.
             for server in wrong {
                 server.machine.remove_directory(format!("{DATA_DIR}/member/snap"));
-                server.forces.set(cluster.percent(50));
+                server.force_new_cluster.set(cluster.percent(50));
                 server.is_healthy.set(false);
                 server.start();
             }

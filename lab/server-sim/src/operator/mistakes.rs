@@ -43,7 +43,7 @@ pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
     wipe(wiped).await;
     // With a late founder the wiped member must start as a joiner, since two empty founders would
     // be a majority.
-    wiped[0].joins.set(how == Bootstrap::WithLateFounder || cluster.percent(50));
+    wiped[0].join_existing.set(how == Bootstrap::WithLateFounder || cluster.percent(50));
     start(cluster, wiped).await;
     cluster.pause(8000).await;
     start(cluster, third).await;
@@ -62,7 +62,7 @@ pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
     add_all(cluster, &servers[1..]).await;
     // `--force-new-cluster` only takes effect again after the member has started once without it.
     stop(holder).await;
-    holder[0].forces.set(false);
+    holder[0].force_new_cluster.set(false);
     start(cluster, holder).await;
     cluster.settle().await;
 }
@@ -80,7 +80,7 @@ pub(crate) async fn make(cluster: &Cluster, mistake: Mistake) {
             let minority = &servers[..(servers.len() - 1) / 2];
             wipe(minority).await;
             for server in minority {
-                server.joins.set(cluster.percent(30));
+                server.join_existing.set(cluster.percent(30));
             }
             start_during_faults(cluster, minority).await;
             reject_and_replace(cluster, minority).await;
@@ -125,7 +125,7 @@ pub(crate) async fn make(cluster: &Cluster, mistake: Mistake) {
         Mistake::ForceAmongOthers => {
             first.stop().await;
             for is_forced in [true, false] {
-                first.forces.set(is_forced);
+                first.force_new_cluster.set(is_forced);
                 first.is_healthy.set(!is_forced);
                 first.was_rejected.set(false);
                 first.start();

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 
 pub(crate) use self::disasters::Recovery;
 pub(crate) use self::mistakes::{bootstrap, make};
-use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY, error_of};
+use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, error_of};
 use crate::coverage::Event;
 use crate::faults;
 use crate::plan::Feature;
@@ -81,7 +81,7 @@ async fn await_rejection(cluster: &Cluster, servers: &[Rc<Server>]) {
     for server in servers {
         let rejected = async {
             while !server.was_rejected.get() {
-                sleep(RETRY).await;
+                sleep(RETRY_DELAY).await;
             }
         };
         let what = format!("{} is rejected", server.name());
@@ -98,7 +98,7 @@ async fn remove(cluster: &Cluster, server: &Server) {
     let remove = async |client: Client| {
         let request = MemberListRequest { linearizable: true };
         let members = client
-            .in_time(ClusterClient::new(client.grpc()).member_list(request))
+            .with_timeout(ClusterClient::new(client.grpc()).member_list(request))
             .await
             .ok()?
             .members;
@@ -107,7 +107,7 @@ async fn remove(cluster: &Cluster, server: &Server) {
             None => Some(()),
         }
     };
-    cluster.insist(remove).await;
+    cluster.retry(remove).await;
 }
 
 /// Adds a member with a server's peer URL to the cluster's membership, without starting the server.
@@ -118,7 +118,7 @@ async fn announce(cluster: &Cluster, server: &Server) {
         Ok(()) => Some(()),
         Err(status) => (error_of(&status) == Some(ApiError::PeerUrlExist)).then_some(()),
     };
-    cluster.insist(add).await;
+    cluster.retry(add).await;
 }
 
 /// Adds a server as a new member, and starts it with an empty directory.
@@ -126,8 +126,8 @@ async fn add(cluster: &Cluster, server: &Rc<Server>) {
     server.stop().await;
     server.replace_data(None);
     announce(cluster, server).await;
-    server.joins.set(true);
-    server.forces.set(false);
+    server.join_existing.set(true);
+    server.force_new_cluster.set(false);
     server.is_healthy.set(true);
     server.start();
 }
@@ -152,7 +152,7 @@ async fn force(cluster: &Cluster, survivor: &Rc<Server>) {
     stop(&cluster.servers).await;
     tracing::info!("operator: forces {}", survivor.name());
     cluster.servers.iter().for_each(|server| server.is_healthy.set(server.index == survivor.index));
-    survivor.forces.set(true);
+    survivor.force_new_cluster.set(true);
     cluster.forced_clusters.update(|count| count + 1);
     despite_faults(cluster, async { survivor.start() }).await;
     cluster.settle().await;

@@ -17,7 +17,7 @@ pub struct Violation {
 
 impl Violation {
     /// Converts a panic, such as a failed assertion in the code under test, into a violation.
-    pub(crate) fn of_panic(panic: &(dyn std::any::Any + Send)) -> Violation {
+    pub(crate) fn from_panic(panic: &(dyn std::any::Any + Send)) -> Violation {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no text");
         Violation { checker: "assertion", cause: text.to_owned() }

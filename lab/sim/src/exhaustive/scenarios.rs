@@ -46,7 +46,7 @@ fn allow(times: u32, input: Input, servers: &'static [usize]) -> Allowance {
 }
 
 fn voters(numbers: &[u64]) -> Configuration {
-    Configuration::of_voters(numbers.iter().filter_map(|&number| NodeId::new(number)))
+    Configuration::from_voters(numbers.iter().filter_map(|&number| NodeId::new(number)))
 }
 
 /// Creates the durable state of a server in a cluster of three, with the current term `term` and

@@ -28,7 +28,7 @@ pub struct Explored {
     /// The number of transitions that were checked.
     pub transitions: u64,
     /// The highest commit index in any state, which shows that the bounds allow progress.
-    pub most_committed: u64,
+    pub max_commit_index: u64,
 }
 
 /// A shortest sequence of steps that violates a property.
@@ -188,7 +188,7 @@ pub fn search(scenario: &Scenario) -> Result<Explored, Counterexample> {
     Ok(Explored {
         states: queue.len(),
         transitions,
-        most_committed: commit_indexes.max().unwrap_or(0),
+        max_commit_index: commit_indexes.max().unwrap_or(0),
     })
 }
 
@@ -271,7 +271,7 @@ impl Model<'_> {
         let mut server = Server::clone(&self.servers.get(before));
         let what = self.inputs.get(input);
         let output = catch_unwind(AssertUnwindSafe(|| server.step(&what)))
-            .map_err(|panic| Violation::of_panic(&*panic))?;
+            .map_err(|panic| Violation::from_panic(&*panic))?;
         let step = output.filter(|output| self.scenario.is_within_bounds(&server, output)).map(
             |mut output| {
                 let sent = std::mem::take(&mut output.sent)

@@ -59,7 +59,7 @@ impl Committed {
     }
 
     #[cfg(test)]
-    pub(crate) fn of_terms(terms: &[u64], committed_in: Term) -> Committed {
+    pub(crate) fn from_terms(terms: &[u64], committed_in: Term) -> Committed {
         let terms: Vec<Term> = terms.iter().copied().map(Term).collect();
         let last =
             EntryId::new(Index(terms.len() as u64), terms.last().copied().unwrap_or_default());

@@ -60,7 +60,7 @@ pub(crate) struct Disks {
 
 impl DurableLog {
     /// Creates the durable log from the content that a member has recovered.
-    pub(crate) fn found(recovered: &Recovered) -> DurableLog {
+    pub(crate) fn from_recovered(recovered: &Recovered) -> DurableLog {
         DurableLog {
             hard_state: recovered.hard_state,
             start: recovered.start,
@@ -142,7 +142,7 @@ impl DurableLog {
 
 impl Disks {
     /// The durable log of `member`.
-    pub(crate) fn of(&self, member: NodeId) -> &DurableLog {
+    pub(crate) fn log_of(&self, member: NodeId) -> &DurableLog {
         self.members.get(&member).map_or(&self.nothing, |(log, _)| log)
     }
 
@@ -181,8 +181,8 @@ impl Disks {
     /// it. A write is recovered completely or not at all. `checkpoint` is the last entry of the
     /// checkpoint from which the member starts.
     pub(crate) fn after_crash(&self, member: NodeId, checkpoint: EntryId) -> [DurableLog; 2] {
-        let mut without = self.of(member).clone();
-        let mut with = self.of(member).clone();
+        let mut without = self.log_of(member).clone();
+        let mut with = self.log_of(member).clone();
         let in_flight = self.members.get(&member).map_or(&[][..], |(_, in_flight)| in_flight);
         for change in in_flight.iter().flatten() {
             with.apply(change);
@@ -194,6 +194,6 @@ impl Disks {
 
     /// Replaces a member's durable log with the log that it has recovered at a start.
     pub(crate) fn recover(&mut self, member: NodeId, recovered: &Recovered) {
-        self.members.insert(member, (DurableLog::found(recovered), Vec::new()));
+        self.members.insert(member, (DurableLog::from_recovered(recovered), Vec::new()));
     }
 }

@@ -33,7 +33,7 @@ impl Leaders {
     }
 
     #[cfg(test)]
-    pub(crate) fn of(inherited: BTreeMap<Term, EntryId>) -> Leaders {
+    pub(crate) fn from_inherited(inherited: BTreeMap<Term, EntryId>) -> Leaders {
         Leaders { inherited }
     }
 

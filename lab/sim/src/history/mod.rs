@@ -63,7 +63,7 @@ impl History {
 
     /// Whether the disk of a member has all committed entries.
     pub(crate) fn holds_committed(&self, member: NodeId) -> bool {
-        self.committed.last().is_none_or(|last| self.disks.of(member).holds(last))
+        self.committed.last().is_none_or(|last| self.disks.log_of(member).holds(last))
     }
 
     /// The term of the entry at `index` in the log of the leader of `term`; `None` if it is not
@@ -83,7 +83,7 @@ impl History {
     }
 
     /// Adds an observation to the history.
-    pub(crate) fn take(&mut self, observation: &Observation<'_>) {
+    pub(crate) fn record(&mut self, observation: &Observation<'_>) {
         match observation {
             Observation::Sent { message: PeerMessage::Raft(envelope), .. } => {
                 if let Message::AppendEntries { slice, .. } = &envelope.message {
@@ -95,7 +95,7 @@ impl History {
                     && let Some(first) = entries.first()
                 {
                     let prev = first.id.index.previous();
-                    let term = self.disks.of(*member).term_at(prev).unwrap_or_default();
+                    let term = self.disks.log_of(*member).term_at(prev).unwrap_or_default();
                     self.entries.learn(EntryId::new(prev, term), entries);
                 }
                 self.disks.begin(*member, job);

@@ -17,7 +17,7 @@ use tenure_disk::{Crash, Fault as DiskFault};
 use tenure_kv::Kv;
 use tenure_raft::{ChangeError, ClusterTime, Configuration, EntryId, Event, NodeId};
 use tenure_replica::{
-    ChangeFailure, Changed, CheckpointDone, CheckpointJob, LogJob, MemberChange, PeerMessage,
+    ChangeApplied, ChangeFailure, CheckpointDone, CheckpointJob, LogJob, MemberChange, PeerMessage,
     RequestId,
 };
 use tenure_store::Caller;
@@ -408,7 +408,7 @@ pub enum Observation<'a> {
         /// The requested change.
         change: &'a MemberChange,
         /// The outcome that the member reports.
-        outcome: &'a Result<Changed, ChangeFailure>,
+        outcome: &'a Result<ChangeApplied, ChangeFailure>,
     },
     /// An operator proposes a new configuration directly to a leader's Raft core.
     MembersProposed {

@@ -1,7 +1,7 @@
 //! A member's response to a request, as the server's front end would get it.
 
 use tenure_kv::{KeptAlive, ReadPoint, Written};
-use tenure_replica::{ChangeFailure, Changed, Failure};
+use tenure_replica::{ChangeApplied, ChangeFailure, Failure};
 
 /// A member's response to a request, with one variant for each kind of request.
 #[derive(Clone, Debug)]
@@ -13,5 +13,5 @@ pub enum Reply {
     /// The response to a lease renewal.
     KeepAlive(Result<KeptAlive, Failure>),
     /// The response to a request for a membership change.
-    Change(Result<Changed, ChangeFailure>),
+    Change(Result<ChangeApplied, ChangeFailure>),
 }

@@ -21,7 +21,7 @@ pub struct MemberView<'a> {
     /// suspects that the leader has failed.
     pub heard_leader: Option<(NodeId, Time)>,
     /// Whether the member is the leader, and is transferring leadership.
-    pub hands_over: bool,
+    pub is_transferring: bool,
 }
 
 impl<'a> MemberView<'a> {

@@ -182,8 +182,8 @@ impl Action {
             }),
             Action::CompareTwo { keys: [first, second], expected } => {
                 let compare = [
-                    expected[0].of([first; 2], value_bytes),
-                    expected[1].of([second; 2], value_bytes),
+                    expected[0].to_compare([first; 2], value_bytes),
+                    expected[1].to_compare([second; 2], value_bytes),
                 ];
                 // Nested or not, comparisons see the state before the transaction.
                 let inner = TxnRequest {
@@ -201,17 +201,17 @@ impl Action {
                 })
             }
             Action::PutIf { key, other, expected } => Command::txn(TxnRequest {
-                compare: vec![expected.of([other; 2], value_bytes)],
+                compare: vec![expected.to_compare([other; 2], value_bytes)],
                 success: vec![RequestOp::Put(put(key, false))],
                 failure: vec![RequestOp::Range(range_of(key))],
             }),
             Action::CompareAndSwap { key, expected } => Command::txn(TxnRequest {
-                compare: vec![expected.of([key; 2], value_bytes)],
+                compare: vec![expected.to_compare([key; 2], value_bytes)],
                 success: vec![RequestOp::Put(put(key, false)), RequestOp::Range(range_of(key))],
                 failure: vec![RequestOp::Range(range_of(key))],
             }),
             Action::CompareSome { first, last, expected } => Command::txn(TxnRequest {
-                compare: vec![expected.of([first, last], value_bytes)],
+                compare: vec![expected.to_compare([first, last], value_bytes)],
                 success: vec![RequestOp::Put(put(first, false)), RequestOp::Range(range_of(first))],
                 failure: vec![RequestOp::Range(RangeRequest {
                     range_end: end_of(last),
@@ -260,7 +260,7 @@ impl Action {
         match self {
             Action::Get { key } | Action::GetStale { key } => Some(range_of(key)),
             Action::GetAll => Some(all(0)),
-            Action::GetSome { selection } => Some(selection.of(all(0))),
+            Action::GetSome { selection } => Some(selection.to_range(all(0))),
             Action::GetOld { revision } => Some(all(revision)),
             Action::Put { .. }
             | Action::PutTwo { .. }

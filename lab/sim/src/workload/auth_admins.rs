@@ -7,7 +7,7 @@ use tenure_testkit::{CERTAIN_PPM, Random};
 
 use crate::workload::callers::{root, user_name};
 use crate::workload::keys::{FIRST_KEY, KEYS_END, MAX_KEYS, end_of, name_of};
-use crate::workload::pace::Pace;
+use crate::workload::pace::Backoff;
 
 /// The mean time between two changes of the users, in microseconds.
 const CHANGE_US: u64 = 400_000;
@@ -28,7 +28,7 @@ pub(crate) struct AuthAdmins {
     /// The number of keys that clients use.
     keys: u8,
     random: Random,
-    pace: Pace,
+    pace: Backoff,
     /// The highest count of applied user changes seen at any member. An increase resets the
     /// backoff.
     changes: u64,
@@ -41,7 +41,7 @@ impl AuthAdmins {
             users,
             keys: keys.min(MAX_KEYS - 1),
             random,
-            pace: Pace::default(),
+            pace: Backoff::default(),
             changes: 0,
         }
     }

@@ -22,7 +22,7 @@ pub(crate) fn root() -> Caller {
 
 /// A client's credentials: its user name, and its proof of identity.
 #[derive(Clone, Debug)]
-pub(crate) struct Badge {
+pub(crate) struct ClientCredentials {
     name: String,
     shows: ProofKind,
     /// The proof that the client last obtained; `None` if it has to obtain a new one.
@@ -39,20 +39,20 @@ enum ProofKind {
     Certificate,
 }
 
-impl Badge {
+impl ClientCredentials {
     /// Returns the credentials of the client numbered `client`, in a run with `users` users.
-    pub(crate) fn of(client: usize, users: usize) -> Badge {
+    pub(crate) fn for_client(client: usize, users: usize) -> ClientCredentials {
         if client.is_multiple_of(ROOT_EVERY) {
-            return Badge::root();
+            return ClientCredentials::root();
         }
         let shows = [ProofKind::Credential, ProofKind::AuthRevision, ProofKind::Certificate]
             [client / ROOT_EVERY % 3];
-        Badge { name: user_name(client % users), shows, proof: None }
+        ClientCredentials { name: user_name(client % users), shows, proof: None }
     }
 
     /// Returns the credentials of `root`.
-    pub(crate) fn root() -> Badge {
-        Badge { name: ROOT.to_owned(), shows: ProofKind::Certificate, proof: None }
+    pub(crate) fn root() -> ClientCredentials {
+        ClientCredentials { name: ROOT.to_owned(), shows: ProofKind::Certificate, proof: None }
     }
 
     /// Returns the caller for a request to a member that knows `users`, and obtains a proof if the

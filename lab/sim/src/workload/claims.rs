@@ -64,7 +64,7 @@ impl LockStep {
 
     /// Parses a command into its lease id and its lock step; `None` if the command is not a lock
     /// step.
-    pub(crate) fn of(command: &Command) -> Option<(i64, LockStep)> {
+    pub(crate) fn from_command(command: &Command) -> Option<(i64, LockStep)> {
         let Command::Keys(KeyCommand::Txn(txn)) = command else { return None };
         let (key, step) = match (&txn.compare[..], &txn.success[..]) {
             ([], [RequestOp::Put(put), RequestOp::Range(_)]) => (&put.key, LockStep::Claim),
@@ -108,9 +108,9 @@ mod tests {
         for step in [LockStep::Claim, LockStep::Write { token: 9 }, LockStep::Release { token: 9 }]
         {
             let command = step.to_command(7).expect("it writes");
-            assert_eq!(LockStep::of(&command), Some((7, step)));
+            assert_eq!(LockStep::from_command(&command), Some((7, step)));
         }
-        assert_eq!(LockStep::of(&Command::compact(3)), None);
+        assert_eq!(LockStep::from_command(&Command::compact(3)), None);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use tenure_store::{Command, Relation};
 use tenure_testkit::{CERTAIN_PPM, Random};
 
 use super::action::Action;
-use super::callers::Badge;
+use super::callers::ClientCredentials;
 use super::expected::{Expected, Side};
 use super::keys::{KeyState, MAX_KEYS, OperationId};
 use super::operations::Operations;
@@ -94,7 +94,7 @@ pub(crate) struct Client {
     pub(crate) purpose: Purpose,
     pub(crate) session: Option<Session>,
     /// The client's credentials, in runs with users.
-    pub(crate) badge: Option<Badge>,
+    pub(crate) badge: Option<ClientCredentials>,
     seen_revision: i64,
     seen: [Option<KeyState>; MAX_KEYS as usize],
 }
@@ -128,7 +128,7 @@ impl Clients {
             let lease = FIRST_SESSION + number as i64;
             let session = Session { lease, is_granted: false, serial: 0 };
             let client = Client::new(random.below(members as u64) as usize, Purpose::Load);
-            let badge = has_users.then(|| Badge::of(number, users));
+            let badge = has_users.then(|| ClientCredentials::for_client(number, users));
             Client { session: (number < sessions).then_some(session), badge, ..client }
         });
         let each = each.collect();
@@ -157,14 +157,14 @@ impl Clients {
     pub(crate) fn add_probe(&mut self, member: usize) -> usize {
         let purpose = if self.has_quota { Purpose::ProbeDelete } else { Purpose::ProbeWrite };
         let probe = Client::new(member, purpose);
-        self.each.push(Client { badge: self.has_users.then(Badge::root), ..probe });
+        self.each.push(Client { badge: self.has_users.then(ClientCredentials::root), ..probe });
         self.each.len() - 1
     }
 
     /// Adds a client that sends one request to `member`. Returns the client's number.
     pub(crate) fn add_errand(&mut self, member: usize, action: Action) -> usize {
         let client = Client::new(member, Purpose::Errand(action));
-        self.each.push(Client { badge: self.has_users.then(Badge::root), ..client });
+        self.each.push(Client { badge: self.has_users.then(ClientCredentials::root), ..client });
         self.each.len() - 1
     }
 
@@ -377,7 +377,7 @@ impl Clients {
                     self.choose_member_for_again(client);
                 }
             }
-            ClientResponse::Refused => it.badge.iter_mut().for_each(Badge::forget),
+            ClientResponse::Refused => it.badge.iter_mut().for_each(ClientCredentials::forget),
             // With a session, it is safe to retry a write that may have been executed.
             ClientResponse::Unknown => {
                 if again && self.operations.is_repeatable(id) && !self.closed {

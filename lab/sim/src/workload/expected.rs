@@ -55,7 +55,7 @@ impl Expected {
     }
 
     /// Builds the store's comparison for this condition on the keys from `first` to `last`.
-    pub(crate) fn of(self, [first, last]: [u8; 2], value_bytes: usize) -> Compare {
+    pub(crate) fn to_compare(self, [first, last]: [u8; 2], value_bytes: usize) -> Compare {
         let operand = match self.side {
             Side::ModRevision(revision) => Operand::ModRevision(revision),
             Side::CreateRevision(revision) => Operand::CreateRevision(revision),

@@ -5,7 +5,7 @@ use tenure_store::{Command, LeaseCommand};
 use tenure_testkit::{CERTAIN_PPM, Random};
 
 use crate::workload::claims::{LockStep, QueuePosition};
-use crate::workload::pace::Pace;
+use crate::workload::pace::Backoff;
 
 /// The maximum TTL of a lease, in seconds.
 const MAX_TTL_S: u64 = 3;
@@ -91,7 +91,7 @@ struct Held {
 pub(crate) struct LeaseClients {
     /// The lease of each client, if it has one.
     each: Vec<Option<Held>>,
-    paces: Vec<Pace>,
+    paces: Vec<Backoff>,
     random: Random,
     next_id: i64,
     /// Whether the clients have stopped making requests.
@@ -102,7 +102,7 @@ impl LeaseClients {
     pub(crate) fn new(count: usize, random: Random) -> LeaseClients {
         LeaseClients {
             each: vec![None; count],
-            paces: vec![Pace::default(); count],
+            paces: vec![Backoff::default(); count],
             random,
             next_id: 1,
             is_over: false,

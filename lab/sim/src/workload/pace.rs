@@ -9,12 +9,12 @@ const MAX_DOUBLINGS: u32 = 5;
 /// The exponential backoff of an open-loop client. The client slows down while its requests have no
 /// effect, so that it does not keep a slow cluster from serving others.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Pace {
+pub(crate) struct Backoff {
     /// The number of requests since the last one that had an effect.
     unanswered: u32,
 }
 
-impl Pace {
+impl Backoff {
     /// Counts a request, and draws the delay until the next one, in microseconds. `mean_us` is the
     /// mean delay without backoff.
     pub(crate) fn next_in_us(&mut self, mean_us: u64, random: &mut Random) -> u64 {

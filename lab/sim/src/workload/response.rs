@@ -48,7 +48,11 @@ pub enum ClientResponse {
 
 impl ClientResponse {
     /// Converts a member's response into the outcome that the client learns from it.
-    pub(crate) fn of(id: OperationId, action: Action, response: Response<'_>) -> ClientResponse {
+    pub(crate) fn from_response(
+        id: OperationId,
+        action: Action,
+        response: Response<'_>,
+    ) -> ClientResponse {
         match response {
             Response::Written { result: Err(Rejection::User(_)), .. }
             | Response::Read { result: Err(Rejection::User(_)), .. } => ClientResponse::Refused,
@@ -63,7 +67,9 @@ impl ClientResponse {
                 let pair = first.and_then(pair_of).map(|(_, pair)| pair);
                 ClientResponse::Done { revision: state.revision(), pair }
             }
-            Response::Failed(failure) if failure.is_certainly_not_done() => ClientResponse::NotDone,
+            Response::Failed(failure) if failure.is_certainly_not_executed() => {
+                ClientResponse::NotDone
+            }
             Response::Failed(_) => ClientResponse::Unknown,
         }
     }

@@ -65,7 +65,7 @@ impl Selection {
     }
 
     /// Adds the selection's options to `all`, a request for all keys.
-    pub(crate) fn of(self, all: RangeRequest) -> RangeRequest {
+    pub(crate) fn to_range(self, all: RangeRequest) -> RangeRequest {
         let mut request = RangeRequest {
             limit: i64::from(self.limit),
             sort_target: self.target,

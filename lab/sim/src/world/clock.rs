@@ -22,7 +22,7 @@ impl Clock {
     }
 
     /// The clock's reading at the simulated time `world_us`.
-    pub(super) fn shows(&self, world_us: u64) -> Time {
+    pub(super) fn time_at(&self, world_us: u64) -> Time {
         Time(self.shown_us + (world_us - self.world_us) * self.rate_ppm / PPM)
     }
 
@@ -45,7 +45,7 @@ impl Clock {
     /// Moves the clock forward by `jump_us` and sets its rate, at the simulated time `world_us`.
     /// There are no backward jumps, since members use monotonic clocks.
     pub(super) fn change(&mut self, world_us: u64, rate_ppm: u64, jump_us: u64) {
-        self.shown_us = self.shows(world_us).0 + jump_us;
+        self.shown_us = self.time_at(world_us).0 + jump_us;
         self.world_us = world_us;
         self.rate_ppm = rate_ppm;
     }
@@ -60,13 +60,13 @@ mod tests {
         for rate_ppm in [900_000, 999_999, 1_000_000, 1_000_001, 1_100_000] {
             let mut clock = Clock::new(77, rate_ppm);
             for step in 1..50 {
-                let deadline = Time(clock.shows(step * 1_000).0 + step * 37);
+                let deadline = Time(clock.time_at(step * 1_000).0 + step * 37);
                 let at_us = clock.when(deadline).unwrap();
-                assert!(clock.shows(at_us) >= deadline);
-                assert!(at_us == step * 1_000 || clock.shows(at_us - 1) < deadline);
+                assert!(clock.time_at(at_us) >= deadline);
+                assert!(at_us == step * 1_000 || clock.time_at(at_us - 1) < deadline);
             }
             clock.change(60_000, 1_000_000, 5);
-            assert_eq!(clock.when(Time(clock.shows(60_000).0 + 10)), Some(60_010));
+            assert_eq!(clock.when(Time(clock.time_at(60_000).0 + 10)), Some(60_010));
             assert_eq!(clock.when(Time::NEVER), None);
         }
     }

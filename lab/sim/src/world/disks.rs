@@ -30,14 +30,14 @@ impl Disks {
     }
 
     /// Removes the limit on each disk's capacity.
-    pub(super) fn empty(&self) {
+    pub(super) fn unlimit_capacity(&self) {
         for disk in self.all() {
             disk.set_capacity_bytes(None);
         }
     }
 
     /// Whether the file that reserves space for the next start exists.
-    pub(super) fn has_space(&self) -> bool {
+    pub(super) fn has_reserve(&self) -> bool {
         self.identity.names().iter().any(|name| name == SPACE_FILE)
     }
 

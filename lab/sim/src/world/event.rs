@@ -8,7 +8,7 @@ use tenure_replica::PeerMessage;
 use crate::intervention::Intervention;
 use crate::workload::{ClientResponse, Frame, OperationId, Request};
 use crate::world::faults::nemesis::FaultKind;
-use crate::world::network::{Cut, Way};
+use crate::world::network::{Cut, LaneId};
 
 /// An event in the simulator's queue.
 ///
@@ -21,7 +21,7 @@ pub(super) enum Event {
     /// A message arrives, unless its addressee is down or its machine has become another member.
     Arrival { from: NodeId, to: NodeId, message: PeerMessage },
     /// A lane has finished transmitting a message, and can transmit the next one.
-    Wire(Way),
+    Wire(LaneId),
     /// A client's request arrives at a member.
     Request { client: usize, request: Request },
     /// A response, or the notice that there will be none, reaches a client.

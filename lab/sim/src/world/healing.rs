@@ -46,13 +46,13 @@ impl World {
         self.plan.disks.misread_ppm = 0;
         let healed = Observation::MachinesHealed { machines: &machines, are_all: false };
         self.observers.observe(self.now_us, &healed);
-        self.network.mend_between(&machines);
+        self.network.heal_between(&machines);
         self.operators.restartable.clone_from(&machines);
         self.clients.reachable.clone_from(&machines);
         // With a quota, the random load would fill it again before a probe can write.
         self.clients.closed = self.plan.replica.quota_bytes.is_some();
         for &member in &machines {
-            self.mend_member(member);
+            self.heal_member(member);
         }
         self.degrade_others(&machines);
         machines
@@ -64,7 +64,7 @@ impl World {
         let all: Vec<usize> = (0..self.members.len()).collect();
         let healed = Observation::MachinesHealed { machines: &all, are_all: true };
         self.observers.observe(self.now_us, &healed);
-        self.network.mend_between(&all);
+        self.network.heal_between(&all);
         self.clients.closed = true;
         self.end_waiting();
         for member in all {
@@ -77,12 +77,12 @@ impl World {
         let machines = self.operators.restartable.clone();
         self.clients.reachable.clone_from(&machines);
         for &member in &machines {
-            self.mend_member(member);
+            self.heal_member(member);
         }
         machines
     }
 
-    fn mend_member(&mut self, member: usize) {
+    fn heal_member(&mut self, member: usize) {
         self.members[member].disks.checkpoints.set_bad_sectors_ppm(0);
         if self.members[member].disks.has_power_failed() {
             self.crash(member, Crash::Power);
@@ -96,9 +96,9 @@ impl World {
         for disk in it.disks.all() {
             disk.clear_faults();
         }
-        it.disks.empty();
+        it.disks.unlimit_capacity();
         it.disks.disarm();
-        it.troubles.armed_crash = None;
+        it.faults.armed_crash = None;
         self.resume(member);
         self.boot(member);
     }

@@ -23,7 +23,7 @@ impl World {
             return;
         }
         let Some(process) = &mut it.process else { return };
-        let now = it.clock.shows(self.now_us);
+        let now = it.clock.time_at(self.now_us);
         match input {
             // A timer that was set for another time has been replaced.
             Input::Timer if process.timer_at_us != Some(self.now_us) => return,
@@ -87,7 +87,7 @@ impl World {
     pub(super) fn drain(&mut self, member: usize) {
         let it = &mut self.members[member];
         if let Some(process) = &mut it.process {
-            process.renew_leases(it.clock.shows(self.now_us));
+            process.renew_leases(it.clock.time_at(self.now_us));
         }
         // A member that has broken a rule may emit jobs without end.
         while self.observers.violation().is_none() {
@@ -182,7 +182,7 @@ impl World {
             let Some(time) = history.time_of(entry) else { return };
             let Some(payload) = history.payload_of(entry) else { return };
             let (caller, mut content) = self.clients.operations.content_of(payload);
-            if self.sized.as_mut().is_some_and(|store| finds_no_space(store, time, payload)) {
+            if self.quota_store.as_mut().is_some_and(|store| finds_no_space(store, time, payload)) {
                 content = Content::Command(Box::new(Command::Cluster(ClusterCommand::NoSpace)));
             }
             let committed =

@@ -83,7 +83,7 @@ impl World {
     fn cut_links(&mut self, mut links: Vec<(usize, usize)>) {
         links.retain(|&(from, to)| from != to && !self.network.is_cut(from, to));
         if !links.is_empty() {
-            self.cut(&Cut::of(links), 0);
+            self.cut(&Cut::from_links(links), 0);
         }
     }
 
@@ -105,7 +105,7 @@ impl World {
             if links.is_empty() {
                 return;
             }
-            self.mend(&Cut::of(links.clone()));
+            self.heal_cut(&Cut::from_links(links.clone()));
         }
     }
 
@@ -115,7 +115,7 @@ impl World {
             return;
         }
         let Some(process) = &mut it.process else { return };
-        process.replica.ask_for_checkpoint();
+        process.replica.request_checkpoint();
         self.wake(machine);
     }
 
@@ -130,7 +130,7 @@ impl World {
         let node = process.replica.node();
         let deadline = node.next_deadline();
         if node.role() != RoleKind::Leader && deadline != Time::NEVER {
-            let jump_us = deadline.since_us(it.clock.shows(self.now_us));
+            let jump_us = deadline.since_us(it.clock.time_at(self.now_us));
             self.change_clock(machine, it.clock.rate_ppm(), jump_us);
         }
     }

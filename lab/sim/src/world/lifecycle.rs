@@ -17,7 +17,7 @@ impl World {
         let it = &self.members[member];
         if it.disks.has_power_failed() {
             let Some(ArmedCrash::InChange(crash) | ArmedCrash::BeforeSync(crash)) =
-                it.troubles.armed_crash
+                it.faults.armed_crash
             else {
                 panic!("a disk fails like this only when that was planned");
             };
@@ -35,12 +35,12 @@ impl World {
     pub(super) fn crash(&mut self, member: usize, crash: Crash) {
         let it = &mut self.members[member];
         let Some(process) = it.process.take() else { return };
-        let is_in_job = it.troubles.armed_crash.is_some()
+        let is_in_job = it.faults.armed_crash.is_some()
             && (process.workers.log_running.is_some() || it.disks.has_power_failed());
         it.last_in_force = process.in_force.clone();
         it.has_led = process.replica.node().role() == RoleKind::Leader;
         it.start += 1;
-        it.troubles.armed_crash = None;
+        it.faults.armed_crash = None;
         it.held = None;
         it.disks.crash(crash, &mut self.random);
         let start = it.start;
@@ -58,7 +58,7 @@ impl World {
             }
         }
         if self.operators.restartable.contains(&member) {
-            let troubles = &self.members[member].troubles;
+            let troubles = &self.members[member].faults;
             let is_again = troubles.crashes_left > 0 || troubles.change_retries > 0;
             let down_us = if is_again { self.network.delay_us() } else { self.nemesis.down_us() };
             self.add_in(down_us, Event::Boot { member, start });
@@ -117,14 +117,14 @@ impl World {
 
     fn on_booted(&mut self, member: usize, is_torn: bool) {
         let it = &mut self.members[member];
-        it.has_kept_space = it.disks.has_space();
+        it.has_kept_space = it.disks.has_reserve();
         it.disks.disarm();
         self.show_started(member, is_torn);
         self.crash_again(member);
         // With damaged value files, a removal could leave the cluster without an intact copy of a
         // value.
         let may_change = self.plan.faults.bad_sectors_ppm == 0 && !self.nemesis.is_over;
-        if self.members[member].troubles.change_retries > 0 && may_change {
+        if self.members[member].faults.change_retries > 0 && may_change {
             self.ask_for_change(Some(member));
         }
         self.drain(member);
@@ -151,8 +151,8 @@ impl World {
     /// an earlier boot may then arrive during a later one.
     fn crash_again(&mut self, member: usize) {
         let it = &mut self.members[member];
-        if it.troubles.crashes_left > 0 {
-            it.troubles.crashes_left -= 1;
+        if it.faults.crashes_left > 0 {
+            it.faults.crashes_left -= 1;
             let start = it.start;
             let lives_us =
                 self.network.delay_us() + self.network.delay_us() + self.plan.disks.mean_sync_us;

@@ -92,7 +92,7 @@ impl World {
         let last_of = |member: usize| {
             let it = &self.members[member];
             let running = it.process.as_ref().map(|process| process.replica.node().log().last());
-            let last = running.unwrap_or_else(|| self.observers.history.disks.of(it.id).last());
+            let last = running.unwrap_or_else(|| self.observers.history.disks.log_of(it.id).last());
             (last.term, last.index)
         };
         machines.iter().any(|&(candidate, log)| {

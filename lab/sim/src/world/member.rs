@@ -40,12 +40,12 @@ pub(super) struct Member {
     pub(super) has_kept_space: bool,
     /// The events that are queued while the process is paused; `None` if it is not paused.
     pub(super) held: Option<Vec<Event>>,
-    pub(super) troubles: Troubles,
+    pub(super) faults: FaultState,
 }
 
 /// The current and planned faults of a machine.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Troubles {
+pub(super) struct FaultState {
     /// The simulated time until which the log's disk stalls. A log job that begins earlier does not
     /// finish before this time.
     pub(super) log_stalled_until_us: u64,
@@ -91,7 +91,7 @@ impl Clone for Member {
             start: self.start,
             has_kept_space: self.has_kept_space,
             held: self.held.clone(),
-            troubles: self.troubles,
+            faults: self.faults,
         }
     }
 }
@@ -121,7 +121,7 @@ impl Member {
             start: 0,
             has_kept_space: false,
             held: None,
-            troubles: Troubles::default(),
+            faults: FaultState::default(),
         }
     }
 
@@ -137,20 +137,20 @@ impl Member {
         self.is_lost = false;
         self.last_boot = 0;
         self.has_kept_space = false;
-        self.troubles.armed_crash = None;
+        self.faults.armed_crash = None;
         self.end_stalls();
         self.start += 1;
     }
 
     /// Whether one of the machine's disks is stalled at `now_us`.
     pub(super) fn is_stalled(&self, now_us: u64) -> bool {
-        let Troubles { log_stalled_until_us, checkpoints_stalled_until_us, .. } = self.troubles;
+        let FaultState { log_stalled_until_us, checkpoints_stalled_until_us, .. } = self.faults;
         log_stalled_until_us.max(checkpoints_stalled_until_us) > now_us
     }
 
     /// Ends the stalls of the machine's disks.
     pub(super) fn end_stalls(&mut self) {
-        (self.troubles.log_stalled_until_us, self.troubles.checkpoints_stalled_until_us) = (0, 0);
+        (self.faults.log_stalled_until_us, self.faults.checkpoints_stalled_until_us) = (0, 0);
     }
 
     /// Whether the process that has just started has lost the record of earlier starts: its boot
@@ -168,7 +168,7 @@ impl Member {
 
     /// A read-only view of the member; `None` if it is down.
     pub(super) fn view(&self, now_us: u64) -> Option<MemberView<'_>> {
-        self.process.as_ref().map(|process| process.view(self.clock.shows(now_us)))
+        self.process.as_ref().map(|process| process.view(self.clock.time_at(now_us)))
     }
 
     /// Recovers the member from its disks, and starts its process. Returns whether its log had a
@@ -197,7 +197,7 @@ impl Member {
             options.catch_up_entries = plan.other_catch_up_entries;
         }
         let how = Start { record, options, log_options: plan.log, seed: random.next_u64() };
-        let now = self.clock.shows(now_us);
+        let now = self.clock.time_at(now_us);
         // These options differ between members and starts, since state hashes must not depend on
         // them.
         let (threshold_bytes, file_bytes, cache_bytes) = if plan.has_value_files {
@@ -214,7 +214,7 @@ impl Member {
             threshold_bytes,
             small_state_bytes,
             file_bytes,
-            compresses: false,
+            compress: false,
             ..ValueOptions::default()
         };
         let machine = Kv::default().with_max_inline_keys(plan.max_inline_keys).with_values(values);
@@ -252,7 +252,7 @@ fn first_configuration(size: usize) -> Configuration {
     let ids = || (0..size).map(|number| id_of(number, 0));
     let info = |id| MemberInfo { peer_urls: peer_urls(id, 0), ..MemberInfo::default() }.encode();
     let context = ids().map(|id| (id, info(id))).collect();
-    Configuration { context, ..Configuration::of_voters(ids()) }
+    Configuration { context, ..Configuration::from_voters(ids()) }
 }
 
 /// The peer URLs of the member `id`, with the port `number`. Founding members start with port 0.

@@ -6,7 +6,7 @@ use tenure_replica::PeerMessage;
 use super::World;
 use super::event::Event;
 use super::member::number_of;
-use super::network::{Delivery, Departure, Way};
+use super::network::{Delivery, Departure, LaneId};
 use crate::observation::{Observation, Sending};
 
 /// The number of further times in a row that a member crashes after forwarding a request for a
@@ -23,7 +23,7 @@ impl World {
             return;
         }
         let Some(process) = &mut it.process else { return };
-        let now = it.clock.shows(self.now_us);
+        let now = it.clock.time_at(self.now_us);
         // A sender whose messages are ignored may have been removed, or may not be known as a
         // member yet.
         let is_heard = process.replica.listens_to(now, from, &message);
@@ -53,7 +53,7 @@ impl World {
 
     pub(super) fn send(&mut self, member: usize, to: NodeId, message: PeerMessage) {
         let from = self.members[member].id;
-        let way = Way { from: member, to: number_of(to), is_bulk: message.is_bulk() };
+        let way = LaneId { from: member, to: number_of(to), is_bulk: message.is_bulk() };
         let is_unknown_peer = way.to >= self.members.len();
         let is_there = !is_unknown_peer
             && self.members[way.to].process.is_some()
@@ -92,13 +92,13 @@ impl World {
     fn not_sent(&mut self, member: usize, message: PeerMessage) {
         let it = &mut self.members[member];
         if let Some(process) = &mut it.process {
-            process.replica.on_not_sent(it.clock.shows(self.now_us), message);
+            process.replica.on_not_sent(it.clock.time_at(self.now_us), message);
         }
     }
 
     /// Transmits the messages queued on a lane, until one occupies the link for some time. The rest
     /// are scheduled for the end of that time.
-    pub(super) fn depart(&mut self, way: Way) {
+    pub(super) fn depart(&mut self, way: LaneId) {
         while let Some(departure) = self.network.depart(self.now_us, way) {
             let Departure { from, to, message, delivery, next_us } = departure;
             if self.plan.faults.replay_us.is_some() {
@@ -144,15 +144,15 @@ impl World {
     /// response reaches a new process.
     fn may_hit_asker(&mut self, member: usize, message: &PeerMessage) {
         let is_change = matches!(message, PeerMessage::ChangeMembers(_));
-        let is_retry = is_change && self.members[member].troubles.change_retries > 0;
+        let is_retry = is_change && self.members[member].faults.change_retries > 0;
         if !is_question(message) || !(self.nemesis.hits_asker() || is_retry) {
             return;
         }
         let it = &mut self.members[member];
         match (is_change, is_retry) {
-            (true, true) => it.troubles.change_retries -= 1,
-            (true, false) => it.troubles.change_retries = CHANGE_RETRIES,
-            (false, _) => it.troubles.crashes_left = 2,
+            (true, true) => it.faults.change_retries -= 1,
+            (true, false) => it.faults.change_retries = CHANGE_RETRIES,
+            (false, _) => it.faults.crashes_left = 2,
         }
         let start = it.start;
         let crash = self.nemesis.any_crash();

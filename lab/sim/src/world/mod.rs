@@ -73,12 +73,12 @@ pub(crate) struct World {
     random: Random,
     /// The number of snapshot chunks that members have stored. It measures progress that no log
     /// shows.
-    pieces_kept: u64,
+    chunks_stored: u64,
     /// The number of bytes that all members have written to their own checkpoints.
     checkpoint_bytes: u64,
     /// In runs with a quota, a real store that has applied all committed entries. It determines
     /// which entries the quota rejects, since the checkers' model does not track sizes.
-    sized: Option<Store>,
+    quota_store: Option<Store>,
     /// For each ordered pair of machines, their `start` counters at the last handshake from the
     /// first machine to the second.
     connections: BTreeMap<(usize, usize), (u64, u64)>,
@@ -132,10 +132,10 @@ impl World {
                 ..Operators::default()
             },
             random: random.split(),
-            pieces_kept: 0,
+            chunks_stored: 0,
             checkpoint_bytes: 0,
             connections: BTreeMap::new(),
-            sized: plan.replica.quota_bytes.map(|_| Store::new()),
+            quota_store: plan.replica.quota_bytes.map(|_| Store::new()),
             observers,
             plan,
         }
@@ -222,8 +222,8 @@ impl World {
             Event::Crash { member, crash, .. } => self.crash(member, crash),
             Event::Boot { member, .. } => self.boot(member),
             Event::Resume { member, .. } => self.resume(member),
-            Event::Emptied { member, fillings } => self.empty(member, fillings),
-            Event::Mend(cut) => self.mend(&cut),
+            Event::Emptied { member, fillings } => self.free_disk_space(member, fillings),
+            Event::Mend(cut) => self.heal_cut(&cut),
             Event::Flap { cut, every_us, left } => self.flap(&cut, every_us, left),
             Event::Intervention(intervention) => self.carry_out(*intervention),
         }

@@ -25,7 +25,7 @@ pub(super) enum Delivery {
 /// The identifier of a lane: the sending machine, the receiving machine, and whether it is the bulk
 /// lane.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Way {
+pub(super) struct LaneId {
     pub(super) from: usize,
     pub(super) to: usize,
     pub(super) is_bulk: bool,
@@ -123,7 +123,7 @@ impl Network {
         self.cuts[self.link(from, to)] > 0
     }
 
-    fn at(&mut self, way: Way) -> &mut Link {
+    fn at(&mut self, way: LaneId) -> &mut Link {
         let link = self.link(way.from, way.to);
         &mut self.links[link][usize::from(way.is_bulk)]
     }
@@ -134,7 +134,7 @@ impl Network {
     pub(super) fn push(
         &mut self,
         now_us: u64,
-        way: Way,
+        way: LaneId,
         (from, to): (NodeId, NodeId),
         message: PeerMessage,
     ) -> Option<PeerMessage> {
@@ -148,12 +148,12 @@ impl Network {
     }
 
     /// Whether a link is transmitting, so that the next message has to wait.
-    pub(super) fn is_busy(&mut self, way: Way) -> bool {
+    pub(super) fn is_busy(&mut self, way: LaneId) -> bool {
         self.at(way).is_busy
     }
 
     /// Transmits the next message, if one is queued.
-    pub(super) fn depart(&mut self, now_us: u64, way: Way) -> Option<Departure> {
+    pub(super) fn depart(&mut self, now_us: u64, way: LaneId) -> Option<Departure> {
         let link = self.at(way);
         link.is_busy = false;
         let (from, to) = link.ends?;
@@ -179,7 +179,7 @@ impl Network {
         std::mem::replace(&mut self.disturbances[link], how) != how
     }
 
-    fn disturbed(&mut self, way: Way, delivery: Delivery) -> Delivery {
+    fn disturbed(&mut self, way: LaneId, delivery: Delivery) -> Delivery {
         let how = self.disturbances[self.link(way.from, way.to)];
         let (Some(how), Delivery::Arrives { at_us, again_at_us }) = (how, delivery) else {
             return delivery;
@@ -199,7 +199,7 @@ impl Network {
         }
     }
 
-    fn arrival_us(&mut self, way: Way, left_us: u64) -> u64 {
+    fn arrival_us(&mut self, way: LaneId, left_us: u64) -> u64 {
         let at_us = left_us + delay_us(&self.plan, &mut self.random);
         let in_order = self.plan.in_order;
         let link = self.at(way);
@@ -258,7 +258,7 @@ impl Network {
         }
     }
 
-    pub(super) fn mend(&mut self, cut: &Cut) {
+    pub(super) fn heal(&mut self, cut: &Cut) {
         for &(from, to) in &cut.links {
             let link = self.link(from, to);
             // The link may have been healed together with others already.
@@ -267,7 +267,7 @@ impl Network {
     }
 
     /// Ends all cuts between these machines.
-    pub(super) fn mend_between(&mut self, members: &[usize]) {
+    pub(super) fn heal_between(&mut self, members: &[usize]) {
         for &from in members {
             for &to in members {
                 let link = self.link(from, to);
@@ -294,7 +294,7 @@ fn delay_us(plan: &NetworkPlan, random: &mut Random) -> u64 {
 
 impl Cut {
     /// Creates a cut of exactly these links.
-    pub(super) fn of(links: Vec<(usize, usize)>) -> Cut {
+    pub(super) fn from_links(links: Vec<(usize, usize)>) -> Cut {
         let shown =
             links.iter().map(|&(from, to)| format!("{} ⇥ {}", names(&[from]), names(&[to])));
         Cut { name: shown.collect::<Vec<_>>().join(", "), links }
@@ -370,7 +370,7 @@ mod tests {
 
     fn send(network: &mut Network, now_us: u64, from: usize, to: usize) -> Delivery {
         let ends = [1, 2].map(|number| NodeId::new(number).unwrap());
-        let way = Way { from, to, is_bulk: false };
+        let way = LaneId { from, to, is_bulk: false };
         assert_eq!(network.push(now_us, way, ends.into(), heartbeat()), None);
         network.depart(now_us, way).expect("a message waits").delivery
     }
@@ -382,10 +382,10 @@ mod tests {
         let split = Cut::split(3, &[0]);
         network.cut(&muted);
         network.cut(&split);
-        network.mend(&split);
+        network.heal(&split);
         assert!(network.is_cut(0, 1) && !network.is_cut(1, 0));
         assert_eq!(send(&mut network, 0, 0, 2), Delivery::Lost);
-        network.mend(&muted);
+        network.heal(&muted);
         assert!(!network.is_cut(0, 1));
         let bridge = Cut::bridge(3, 1, &[0]);
         assert_eq!(bridge.links, [(0, 2), (2, 0)]);

@@ -12,8 +12,8 @@ use tenure_kv::{Kv, Renewals, Replica, ValueCache};
 use tenure_raft::{Configuration, EntryId, Event, HardState, Index, NodeId, Term, Time};
 use tenure_replica::record::from_record;
 use tenure_replica::{
-    ApplyDone, Begun, CheckpointJob, CheckpointOutcome, CheckpointWorker, FileId, LogJob,
-    LogWorker, MemberChange, MemberInfo, Notice, RequestId, Started,
+    ApplyDone, CheckpointJob, CheckpointOutcome, CheckpointWorker, FileId, LogJob, LogWorker,
+    MemberChange, MemberInfo, Notice, RequestId, Started, StartedJob,
 };
 use tenure_store::watch::{Changes, Watches};
 use tenure_store::{HasValues, ValueError};
@@ -73,7 +73,7 @@ pub(super) struct LogSpace {
 pub(super) struct Workers {
     pub(super) log: LogWorker<MemoryDisk>,
     pub(super) log_jobs: VecDeque<LogJob>,
-    pub(super) log_running: Option<Begun>,
+    pub(super) log_running: Option<StartedJob>,
     pub(super) log_space: LogSpace,
     pub(super) checkpoints: CheckpointWorker<MemoryDisk>,
     pub(super) checkpoint_jobs: VecDeque<CheckpointJob<Kv>>,
@@ -163,7 +163,7 @@ pub(super) struct Process {
     /// The configuration that the member uses, according to the events that it has reported.
     pub(super) in_force: Configuration,
     /// Whether the member is the leader, and is transferring leadership.
-    pub(super) hands_over: bool,
+    pub(super) is_transferring: bool,
 }
 
 impl Process {
@@ -195,7 +195,7 @@ impl Process {
             heard_leader: None,
             timer_at_us: None,
             is_batching: false,
-            hands_over: false,
+            is_transferring: false,
         }
     }
 
@@ -218,7 +218,7 @@ impl Process {
             timer_at_us: self.timer_at_us,
             is_batching: self.is_batching,
             in_force: self.in_force.clone(),
-            hands_over: self.hands_over,
+            is_transferring: self.is_transferring,
         }
     }
 
@@ -242,24 +242,26 @@ impl Process {
 
     /// Returns a read-only view of the member, whose own clock reads `clock`.
     pub(super) fn view(&self, clock: Time) -> MemberView<'_> {
-        let Process { replica, in_force, heard_leader, hands_over, .. } = self;
+        let Process { replica, in_force, heard_leader, is_transferring, .. } = self;
         MemberView {
             replica,
             in_force,
             clock,
             heard_leader: *heard_leader,
-            hands_over: *hands_over,
+            is_transferring: *is_transferring,
         }
     }
 
-    /// Updates `in_force` and `hands_over` from a Raft event of the member.
+    /// Updates `in_force` and `is_transferring` from a Raft event of the member.
     pub(super) fn note(&mut self, event: &Event) {
         match event {
             Event::ConfigurationChanged { configuration } => {
                 self.in_force = Configuration::clone(configuration);
             }
-            Event::TransferStarted { .. } => self.hands_over = true,
-            Event::TransferAborted { .. } | Event::BecameFollower { .. } => self.hands_over = false,
+            Event::TransferStarted { .. } => self.is_transferring = true,
+            Event::TransferAborted { .. } | Event::BecameFollower { .. } => {
+                self.is_transferring = false;
+            }
             Event::BecameLeader { .. }
             | Event::BecamePreCandidate { .. }
             | Event::BecameCandidate { .. }
@@ -278,7 +280,7 @@ impl Process {
     /// removed member is exempt, even if an operator has added it again through the Raft core.
     pub(super) fn is_known(&self) -> bool {
         let id = self.replica.node().id();
-        let known = MemberInfo::of(self.replica.applied_configuration(), id);
+        let known = MemberInfo::from_configuration(self.replica.applied_configuration(), id);
         self.replica.is_removed() || known.name == id.to_string()
     }
 }

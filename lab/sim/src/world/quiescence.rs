@@ -47,7 +47,7 @@ impl World {
     pub(crate) fn reached(&self, machines: &[usize]) -> u64 {
         let running = machines.iter().filter_map(|&member| self.members[member].process.as_ref());
         let logs: u64 = running.map(|process| process.replica.node().log().last_index().0).sum();
-        self.observers.history.committed.last_index().0 + logs + self.pieces_kept
+        self.observers.history.committed.last_index().0 + logs + self.chunks_stored
     }
 
     /// The time to encode and write the largest checkpoint of any running member, in microseconds.
@@ -140,7 +140,7 @@ impl World {
 
     /// Whether the change that [`World::move_follower`] requested is committed.
     pub(crate) fn has_moved(&self, id: NodeId) -> bool {
-        MemberInfo::of(self.observers.history.configuration(), id).peer_urls
+        MemberInfo::from_configuration(self.observers.history.configuration(), id).peer_urls
             == peer_urls(id, LAST_ADDRESS)
     }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tenure_kv::Kv;
 use tenure_replica::{
-    ApplyJob, Begun, CheckpointDone, CheckpointJob, LogDone, LogJob, RecoveryError, State,
+    ApplyJob, CheckpointDone, CheckpointJob, LogDone, LogJob, RecoveryError, StartedJob, State,
 };
 use tenure_testkit::{CERTAIN_PPM, Random};
 use tenure_wal::WalError;
@@ -44,7 +44,7 @@ impl World {
                 self.random.below(MAX_CPU_US)
             }
         };
-        let takes_us = takes_us.max(it.troubles.log_stalled_until_us.saturating_sub(self.now_us));
+        let takes_us = takes_us.max(it.faults.log_stalled_until_us.saturating_sub(self.now_us));
         self.observers
             .observe(self.now_us, &Observation::LogJobBegun { member: it.id, job: &job, takes_us });
         let begun = workers.log.begin(job);
@@ -59,7 +59,7 @@ impl World {
     fn run_log_job(
         &mut self,
         member: usize,
-        begun: Result<Option<Begun>, WalError>,
+        begun: Result<Option<StartedJob>, WalError>,
         takes_us: u64,
     ) {
         let it = &mut self.members[member];
@@ -68,7 +68,7 @@ impl World {
             Ok(Some(begun)) => {
                 process.workers.log_running = Some(begun);
                 let start = it.start;
-                if let Some(ArmedCrash::BeforeSync(crash)) = it.troubles.armed_crash {
+                if let Some(ArmedCrash::BeforeSync(crash)) = it.faults.armed_crash {
                     let in_us = self.random.below(takes_us);
                     self.add_in(in_us, Event::Crash { member, start, crash });
                 }
@@ -94,7 +94,7 @@ impl World {
         space.is_retry_set |= sets_retry;
         let is_news = std::mem::replace(&mut space.is_reported, is_lacking) != is_lacking;
         if is_news {
-            let now = it.clock.shows(self.now_us);
+            let now = it.clock.time_at(self.now_us);
             process.replica.on_log_done(now, LogDone::Space { is_lacking });
         }
         if sets_retry {
@@ -146,7 +146,7 @@ impl World {
             Err(error) => return self.on_log_failed(member, error),
         };
         self.observers.observe(self.now_us, &Observation::LogJobDone { member: it.id });
-        process.replica.on_log_done(it.clock.shows(self.now_us), done);
+        process.replica.on_log_done(it.clock.time_at(self.now_us), done);
         if workers.log.is_waiting() {
             // The job that has just overtaken the waiting job may have freed space for it.
             self.retry_log_job(member);
@@ -189,7 +189,7 @@ impl World {
         let takes_us = self.checkpoint_job_us(member, &job);
         let it = &mut self.members[member];
         let takes_us =
-            takes_us.max(it.troubles.checkpoints_stalled_until_us.saturating_sub(self.now_us));
+            takes_us.max(it.faults.checkpoints_stalled_until_us.saturating_sub(self.now_us));
         let start = it.start;
         let id = it.id;
         let Some(view) = it.view(self.now_us) else { return };
@@ -211,7 +211,7 @@ impl World {
         );
         match done {
             CheckpointDone::Taken { written_bytes, .. } => self.checkpoint_bytes += written_bytes,
-            CheckpointDone::Stored { .. } => self.pieces_kept += 1,
+            CheckpointDone::Stored { .. } => self.chunks_stored += 1,
             _ => {}
         }
         let bytes_us = self.plan.disks.checkpoint_us(handled_bytes(done, installed));

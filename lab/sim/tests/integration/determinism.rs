@@ -6,7 +6,7 @@ use std::rc::Rc;
 use tenure_sim::{Detail, Plan, run, run_traced};
 
 fn traced(seed: u64) -> (String, u64) {
-    let mut plan = Plan::of_seed(seed);
+    let mut plan = Plan::from_seed(seed);
     plan.faults_us = 5_000_000;
     let lines = Rc::new(RefCell::new(String::new()));
     let writer = Rc::clone(&lines);
@@ -35,7 +35,7 @@ fn same_seed_gives_the_same_trace() {
 #[test]
 fn trace_hash_depends_on_the_seed_and_not_on_tracing() {
     let untold = |seed| {
-        let mut plan = Plan::of_seed(seed);
+        let mut plan = Plan::from_seed(seed);
         plan.faults_us = 5_000_000;
         run(plan).unwrap().trace_hash
     };
@@ -45,7 +45,8 @@ fn trace_hash_depends_on_the_seed_and_not_on_tracing() {
 
 #[test]
 fn a_rule_that_is_off_is_not_checked() {
-    let hasty = |seed| Plan { progress_within_us: 0, faults_us: 1_000_000, ..Plan::of_seed(seed) };
+    let hasty =
+        |seed| Plan { progress_within_us: 0, faults_us: 1_000_000, ..Plan::from_seed(seed) };
     let is_broken = |plan: &Plan| {
         run(plan.clone()).is_err_and(|failure| failure.violation.checker == "progress")
     };

@@ -14,6 +14,6 @@ fn no_order_of_events_within_small_bounds_breaks_a_property() {
         let scenario = Scenario::named(name).expect("it exists");
         let explored =
             search(&scenario).unwrap_or_else(|counterexample| panic!("{name}: {counterexample}"));
-        assert_eq!(explored.most_committed, committed, "{name}");
+        assert_eq!(explored.max_commit_index, committed, "{name}");
     }
 }

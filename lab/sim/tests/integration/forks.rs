@@ -8,7 +8,7 @@ use tenure_sim::{Observation, Plan, Run};
 /// Returns the plan of a seed, shortened. Such plans have everything that a copy of a run could
 /// share by mistake: disks, logs, checkpoints, clients and faults.
 fn plan(seed: u64) -> Plan {
-    let mut plan = Plan::of_seed(seed);
+    let mut plan = Plan::from_seed(seed);
     plan.faults_us = 4_000_000;
     plan
 }

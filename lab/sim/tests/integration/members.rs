@@ -11,7 +11,7 @@ fn changing(first_seed: u64, seeds: u64, change: impl Fn(&mut Plan)) -> (Coverag
     let mut coverage = Coverage::default();
     let mut answered = 0;
     for seed in first_seed..first_seed + seeds {
-        let mut plan = Plan::of_seed(seed);
+        let mut plan = Plan::from_seed(seed);
         (plan.members, plan.spares) = (3, 2);
         plan.faults_us = 8_000_000;
         let timeout_us = plan.replica.raft.election_timeout_us;

@@ -19,7 +19,7 @@ fn run_seeds(first: u64, count: u64, faults_us: u64, plan_of: impl Fn(u64) -> Pl
 
 #[test]
 fn f1_a_hundred_short_seeds_break_no_rule() {
-    let mut coverage = run_seeds(201, 100, 6_000_000, Plan::of_seed);
+    let mut coverage = run_seeds(201, 100, 6_000_000, Plan::from_seed);
     // A situation that never occurred was not tested. Some are rare in so short a time: a write
     // that is torn in a particular way, a disk that stalls for longer than a leader waits, one that
     // returns corrupted data, a watcher that misses revisions which are then compacted, a full
@@ -44,7 +44,7 @@ fn f1_a_hundred_short_seeds_break_no_rule() {
         if coverage.missing().iter().all(|mark| rare.contains(mark)) {
             return;
         }
-        coverage.add(&run_seeds(from, 50, 6_000_000, Plan::of_seed));
+        coverage.add(&run_seeds(from, 50, 6_000_000, Plan::from_seed));
     }
     panic!("{:?} never happened, in\n{coverage}", coverage.missing());
 }
@@ -52,7 +52,7 @@ fn f1_a_hundred_short_seeds_break_no_rule() {
 #[test]
 fn a_member_that_is_lost_for_good_is_replaced() {
     let coverage = run_seeds(1, 20, 10_000_000, |seed| {
-        let mut plan = Plan::of_seed(seed);
+        let mut plan = Plan::from_seed(seed);
         // Only plans that already lose disks have an operator that can replace a member.
         plan.faults.disk_loss_us = plan.faults.disk_loss_us.map(|_| 1_000_000);
         plan
@@ -66,7 +66,7 @@ fn a_member_that_is_lost_for_good_is_replaced() {
 #[test]
 fn a_log_that_has_used_up_its_reserve_waits_for_disk_space() {
     let coverage = run_seeds(1, 20, 10_000_000, |seed| {
-        let mut plan = Plan::of_seed(seed);
+        let mut plan = Plan::from_seed(seed);
         (plan.faults.full_disk_us, plan.faults.mean_full_disk_us) = (Some(1_000_000), 10_000_000);
         plan
     });
@@ -149,31 +149,31 @@ fn p2_a_member_far_behind_catches_up_under_load() {
 /// snapshot, whose state is over the quota.
 #[test]
 fn put_accepted_before_the_first_quota_check_is_not_a_violation() {
-    run(Plan::of_seed(7_100_013_525)).unwrap_or_else(|failure| panic!("{failure}"));
+    run(Plan::from_seed(7_100_013_525)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 /// Regression seed: a leader is re-elected, paused and replaced, and then receives replies to the
 /// heartbeats of its earlier term.
 #[test]
 fn l3_a_reply_to_a_heartbeat_of_an_earlier_term_confirms_no_read() {
-    run(Plan::of_seed(7_100_014_094)).unwrap_or_else(|failure| panic!("{failure}"));
+    run(Plan::from_seed(7_100_014_094)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 /// Regression seed: a membership change is committed at once, but reaches the member that received
 /// the request in a snapshot, which takes longer than the request timeout.
 #[test]
 fn membership_change_delayed_by_a_slow_disk_is_not_a_violation() {
-    run(Plan::of_seed(8_200_018_857)).unwrap_or_else(|failure| panic!("{failure}"));
+    run(Plan::from_seed(8_200_018_857)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 /// Regression seed: two of seven members form a commit quorum, and keep committing during the many
 /// seconds that it takes to send snapshots to the others.
 #[test]
 fn members_behind_slow_links_catch_up_from_the_retained_log() {
-    run(Plan::of_seed(9_300_014_154)).unwrap_or_else(|failure| panic!("{failure}"));
+    run(Plan::from_seed(9_300_014_154)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]
 fn operators_do_not_remove_the_intact_copies_of_damaged_values() {
-    run(Plan::of_seed(579_673_334)).unwrap_or_else(|failure| panic!("{failure}"));
+    run(Plan::from_seed(579_673_334)).unwrap_or_else(|failure| panic!("{failure}"));
 }

@@ -61,7 +61,7 @@ impl<'h> Changes<'h> {
             self.learn_writer(response.revision, operation.id)?;
             for seen in &response.seen {
                 // A range delete changes only the keys that exist.
-                if operation.ask.puts(seen.key) || seen.pair.is_some() {
+                if operation.request.puts(seen.key) || seen.pair.is_some() {
                     self.changed
                         .entry((operation.group, seen.key))
                         .or_default()
@@ -93,7 +93,7 @@ impl<'h> Changes<'h> {
         let Some(by) = self.by_id.get(&writer) else {
             return Err(format!("nobody of this group has written op {writer}"));
         };
-        if by.group != key.0 || !by.ask.puts(key.1) || by.called_us > at_us {
+        if by.group != key.0 || !by.request.puts(key.1) || by.called_us > at_us {
             return Err(format!("op {writer} did not write this key by then"));
         }
         if by.outcome == Outcome::Refused {

@@ -23,7 +23,7 @@ pub(super) fn verdict_of(operations: &[Operation]) -> Result<(), Violation> {
             let what = format!("the revision must be {floor} or later: {operation}");
             return Err(Violation::new(CHECKER, what));
         }
-        let before = shown.insert(operation.asker.connection, operation);
+        let before = shown.insert(operation.origin.connection, operation);
         let shown_before =
             before.and_then(Operation::response).map_or(0, |response| response.revision);
         if response.revision < shown_before {

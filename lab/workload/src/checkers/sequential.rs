@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use tenure_linearizability::{History, Model, Verdict, check};
 
 use super::Violation;
-use crate::history::{Ask, ClientResponse, Guard, KEYS, KeyState, Operation, Outcome, Seen};
+use crate::history::{
+    ClientResponse, GroupRequest, Guard, KEYS, KeyState, Operation, Outcome, Seen,
+};
 
 const CHECKER: &str = "linearizability";
 /// The step budget of the linearizability search. It is many times what a correct history needs.
@@ -38,7 +40,7 @@ struct State {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Input {
     group: u32,
-    ask: Ask,
+    ask: GroupRequest,
     writer: Option<u64>,
     /// The revision at which any response shows the operation's value. Used for a write that has no
     /// response of its own.
@@ -115,20 +117,22 @@ impl State {
         }
     }
 
-    fn is_changed_by(&self, ask: Ask) -> bool {
+    fn is_changed_by(&self, ask: GroupRequest) -> bool {
         match ask {
-            Ask::Get(_) => false,
-            Ask::Put(_) => true,
-            Ask::Delete(scope) => scope.keys().any(|key| self.key(key).is_some()),
-            Ask::Swap { key, guard: Guard::Writer(id), .. } => {
+            GroupRequest::Get(_) => false,
+            GroupRequest::Put(_) => true,
+            GroupRequest::Delete(scope) => scope.keys().any(|key| self.key(key).is_some()),
+            GroupRequest::Swap { key, guard: Guard::Writer(id), .. } => {
                 self.key(key).is_some_and(|known| known.writer == id)
             }
             // A write with an unknown revision was never seen, so no comparison by revision can
             // match it.
-            Ask::Swap { key, guard: Guard::ModRevision(revision), .. } => match self.key(key) {
-                None => revision == 0,
-                Some(known) => known.mod_revision == Some(revision),
-            },
+            GroupRequest::Swap { key, guard: Guard::ModRevision(revision), .. } => {
+                match self.key(key) {
+                    None => revision == 0,
+                    Some(known) => known.mod_revision == Some(revision),
+                }
+            }
         }
     }
 
@@ -165,8 +169,9 @@ fn history(operations: &[Operation]) -> History<Input, ClientResponse> {
     let seen_writes = seen_writes(operations);
     let mut history = History::new();
     for operation in operations.iter().filter(|operation| operation.is_linearizable) {
-        let &Operation { id, asker, group, ask, called_us, ref outcome, .. } = operation;
-        let names_itself = matches!(ask, Ask::Put(_) | Ask::Swap { .. });
+        let &Operation { id, origin: asker, group, request: ask, called_us, ref outcome, .. } =
+            operation;
+        let names_itself = matches!(ask, GroupRequest::Put(_) | GroupRequest::Swap { .. });
         let input = Input {
             group,
             ask,

@@ -22,7 +22,7 @@ use crate::names::{BaseName, LogName, Name, Object};
 use crate::point::{Moment, Point, Target, Timeline, Timestamp};
 
 /// Maximum concurrent downloads.
-const DOWNLOADS: usize = 8;
+const MAX_CONCURRENT_DOWNLOADS: usize = 8;
 
 /// The base snapshot and the log entries to replay in order to restore a target.
 #[derive(Clone, Debug)]
@@ -333,7 +333,7 @@ impl Archive {
         };
         stream::iter(names)
             .map(spawn)
-            .buffered(DOWNLOADS)
+            .buffered(MAX_CONCURRENT_DOWNLOADS)
             .map(|joined| joined.map_err(std::io::Error::from)?)
     }
 }

@@ -12,7 +12,7 @@ use tenure_runtime::unstable::CheckpointChunk;
 use tenure_runtime::{BackupError, StateMachine};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::context::RETRY;
+use super::context::RETRY_DELAY;
 use super::writer::Writer;
 use crate::archive::within;
 use crate::catalog::{Branch, HashCache};
@@ -23,12 +23,12 @@ use crate::names::{BaseId, BaseName, LogName, Name, Object};
 
 /// The maximum number of upload attempts for each object of a base snapshot. The upload keeps a
 /// checkpoint from being deleted from the disk, so it must not retry for long.
-const BASE_ATTEMPTS: u32 = 3;
+const MAX_BASE_ATTEMPTS: u32 = 3;
 /// The maximum wait for the first chunk of a checkpoint. A full disk may prevent the member from
 /// writing a checkpoint.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_mins(10);
 /// Maximum concurrent deletes.
-const DELETES: usize = 4;
+const MAX_CONCURRENT_DELETES: usize = 4;
 
 /// The maintenance task's view of its timeline, as of the last listing.
 struct Survey {
@@ -109,7 +109,7 @@ impl<M: StateMachine> Writer<'_, M> {
             if let Some(tail) = self.progress().tail.filter(&is_wanted) {
                 return tail;
             }
-            sleep(RETRY / 20).await;
+            sleep(RETRY_DELAY / 20).await;
         }
     }
 
@@ -271,7 +271,7 @@ impl<M: StateMachine> Writer<'_, M> {
             part.extend_from_slice(&chunk.data);
             if chunk.done || part.len() >= self.context.settings.object_bytes {
                 bytes += self
-                    .store(base.part(base.parts), &part, BASE_ATTEMPTS)
+                    .store(base.part(base.parts), &part, MAX_BASE_ATTEMPTS)
                     .await
                     .ok_or_else(refused)?;
                 base.parts += 1;
@@ -292,7 +292,7 @@ impl<M: StateMachine> Writer<'_, M> {
         let manifest =
             Manifest { snapshot, state_hash: position.state_hash, state_machine: M::name() }
                 .encode();
-        self.store(Object::Base(base), &manifest, BASE_ATTEMPTS).await.ok_or_else(refused)?;
+        self.store(Object::Base(base), &manifest, MAX_BASE_ATTEMPTS).await.ok_or_else(refused)?;
         Ok((base, bytes))
     }
 
@@ -306,7 +306,7 @@ impl<M: StateMachine> Writer<'_, M> {
         // delay a base that is due.
         let deadline = Instant::now() + self.context.settings.idle_interval();
         let runs = expired.chunk_by(|one, next| discriminant(one) == discriminant(next));
-        for batch in runs.flat_map(|run| run.chunks(DELETES)).collect::<Vec<_>>() {
+        for batch in runs.flat_map(|run| run.chunks(MAX_CONCURRENT_DELETES)).collect::<Vec<_>>() {
             let deletes = batch
                 .iter()
                 .map(|&object| self.context.archive.delete(Name(self.directory, object)));

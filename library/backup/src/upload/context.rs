@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tenure_raft::{ClusterTime, Entry, Index, RoleKind, Term};
-use tenure_replica::{Archived, Position, Replica};
+use tenure_replica::{BackupProgress, Position, Replica};
 use tenure_runtime::metrics::ArchiveMetrics;
 use tenure_runtime::{Member, StateMachine};
 use tokio::time::{Instant, sleep};
@@ -20,7 +20,7 @@ use crate::names::{Directory, Name};
 use crate::point::Timestamp;
 
 /// The delay before a failed operation is retried. Polling intervals are derived from it.
-pub(super) const RETRY: Duration = Duration::from_secs(1);
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
 const MIN_READ_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_READ_TIMEOUT: Duration = Duration::from_mins(5);
 /// The minimum time between two log lines about failures.
@@ -86,7 +86,7 @@ impl<M: StateMachine> Context<M> {
     }
 
     /// Returns the latest backup progress that was reported to this member.
-    pub(super) async fn archived(&self) -> Archived {
+    pub(super) async fn archived(&self) -> BackupProgress {
         self.member.inspect(|replica| replica.archived().clone()).await.unwrap_or_default()
     }
 
@@ -113,7 +113,7 @@ impl<M: StateMachine> Context<M> {
             if let Ok(Some(mark)) = self.member.read_replica(read).await {
                 return mark;
             }
-            sleep(RETRY / 10).await;
+            sleep(RETRY_DELAY / 10).await;
         }
     }
 
@@ -135,7 +135,7 @@ impl<M: StateMachine> Context<M> {
         loop {
             match self.member.read_log(Index(after + 1), mark.position.index).await {
                 // The followers have committed an entry that this member has not written yet.
-                Ok(Some(entries)) if entries.is_empty() => sleep(RETRY / 100).await,
+                Ok(Some(entries)) if entries.is_empty() => sleep(RETRY_DELAY / 100).await,
                 Ok(entries) => return entries,
                 // The member has stopped, which ends this task.
                 Err(_) => return pending().await,
@@ -145,7 +145,7 @@ impl<M: StateMachine> Context<M> {
 
     /// Tries to transfer the leadership, because this member cannot continue the archive after
     /// `index`. The same may be true of all members, so each member tries only once per index.
-    pub(super) async fn decline(&self, index: u64, why: &str) {
+    pub(super) async fn hand_over_leadership(&self, index: u64, why: &str) {
         let member = &self.member;
         let has_successor =
             member.members().iter().any(|other| other.id != member.id() && !other.is_learner);
@@ -153,7 +153,7 @@ impl<M: StateMachine> Context<M> {
         if has_successor && !has_tried && member.transfer_leadership(None).await.is_ok() {
             tracing::info!(after = index, "transferring leadership: {why}");
             // This task is dropped when the transfer succeeds.
-            sleep(5 * RETRY).await;
+            sleep(5 * RETRY_DELAY).await;
         }
     }
 
@@ -196,7 +196,7 @@ impl<M: StateMachine> Context<M> {
             self.retries().last_logged = Some(Instant::now());
             tracing::warn!(%error, "continuous backup cannot {action}; retrying");
         }
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
     }
 
     pub(super) fn on_gap(&self, why: &str) {

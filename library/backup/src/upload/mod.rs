@@ -21,7 +21,7 @@ use futures_util::FutureExt;
 use tenure_runtime::{Member, StateMachine};
 use tokio::time::{sleep, timeout};
 
-use self::context::{Context, RETRY};
+use self::context::{Context, RETRY_DELAY};
 pub use self::settings::Settings;
 use self::writer::Writer;
 use crate::archive::Archive;
@@ -130,19 +130,22 @@ async fn check_leader<M: StateMachine>(context: &Context<M>) {
 async fn upload_rest<M: StateMachine>(context: &Context<M>) -> Option<()> {
     // The leader of a new cluster may still be uploading its first object, and its first base.
     while context.is_leader() && context.archived().await.object.is_empty() {
-        sleep(RETRY / 50).await;
+        sleep(RETRY_DELAY / 50).await;
     }
     upload_applied(context).await?;
     while context.is_leader() && context.archived().await.verified_us == 0 {
-        sleep(RETRY / 50).await;
+        sleep(RETRY_DELAY / 50).await;
     }
     Some(())
 }
 
 async fn upload_applied<M: StateMachine>(context: &Context<M>) -> Option<()> {
     let known = Name::parse(&context.archived().await.object);
-    let confirmed =
-        if context.is_leader() { timeout(RETRY / 2, context.mark()).await.ok() } else { None };
+    let confirmed = if context.is_leader() {
+        timeout(RETRY_DELAY / 2, context.mark()).await.ok()
+    } else {
+        None
+    };
     let start = match known {
         Some(Name(_, Object::Log(log)))
             if confirmed.is_none() && log.last >= context.local_mark().await?.index() =>

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use tenure_raft::Index;
-use tenure_replica::Archived;
+use tenure_replica::BackupProgress;
 use tenure_runtime::StateMachine;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -40,7 +40,7 @@ pub(super) struct Writer<'a, M: StateMachine> {
 #[derive(Default)]
 pub(super) struct Progress {
     /// The progress report that is sent to the members next.
-    pub(super) archived: Archived,
+    pub(super) archived: BackupProgress,
     /// The newest log object that was uploaded and verified.
     pub(super) tail: Option<LogName>,
     /// The index at which this writer last restarted the archived log after a gap; 0 if it never

@@ -50,7 +50,7 @@ pub(super) async fn check(
     }
     let why = format!(
         "the peer's certificate has no name or IP address for {address}, from which it connects \
-         (TlsSettings::checks_address = false skips this check)"
+         (TlsSettings::check_address = false skips this check)"
     );
     Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
 }

@@ -52,8 +52,9 @@ pub(super) fn self_signed(
     {
         return Ok(kept);
     }
-    let invalid =
-        |error: &dyn Display| TlsError::of_setting("a self-signed certificate", &error.to_string());
+    let invalid = |error: &dyn Display| {
+        TlsError::from_setting("a self-signed certificate", &error.to_string())
+    };
     let mut parameters = CertificateParams::new(hosts).map_err(|error| invalid(&error))?;
     parameters.distinguished_name = DistinguishedName::new();
     parameters.distinguished_name.push(DnType::OrganizationName, "tenure");

@@ -18,7 +18,7 @@ use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig};
 use tenure_tls::Verifier;
-pub use tenure_tls::{TlsError, in_words};
+pub use tenure_tls::{TlsError, explain_error};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use self::files::{Stamp, stamps};
@@ -145,12 +145,12 @@ impl Tls {
     pub async fn accept(&self, stream: Socket) -> io::Result<Stream> {
         let server = self.contents().server.clone();
         let server = server.ok_or_else(|| io::Error::other("this member has no certificate"))?;
-        let stream = TlsAcceptor::from(server).accept(stream).await.map_err(in_words)?;
+        let stream = TlsAcceptor::from(server).accept(stream).await.map_err(explain_error)?;
         Ok(Stream::Encrypted(Box::new(TlsStream::Server(stream))))
     }
 
     /// Checks that an accepted connection comes from an address that its certificate names, if
-    /// `TlsSettings::checks_address` is set. `expected_hosts` are the host names of the peers that
+    /// `TlsSettings::check_address` is set. `expected_hosts` are the host names of the peers that
     /// may connect.
     ///
     /// # Errors
@@ -163,7 +163,7 @@ impl Tls {
         expected_hosts: impl IntoIterator<Item = String>,
     ) -> io::Result<()> {
         match (stream.certificate(), remote) {
-            (Some(certificate), RemoteAddr::Address(from)) if self.settings.checks_address => {
+            (Some(certificate), RemoteAddr::Address(from)) if self.settings.check_address => {
                 address::check(&certificate, from.ip(), expected_hosts.into_iter().collect()).await
             }
             _ => Ok(()),
@@ -178,7 +178,7 @@ impl Tls {
         let stream = TlsConnector::from(contents.client.clone())
             .connect(name, stream)
             .await
-            .map_err(in_words)?;
+            .map_err(explain_error)?;
         Ok(Stream::Encrypted(Box::new(TlsStream::Client(stream))))
     }
 }
@@ -205,13 +205,14 @@ impl Contents {
             None if settings.is_empty() => (None, None),
             None => (Some(settings.server_identity()?), Some(settings.client_identity()?)),
         };
-        let authorities = settings.trusted_ca_file.as_deref().map(Verifier::of_file).transpose()?;
+        let authorities =
+            settings.trusted_ca_file.as_deref().map(Verifier::from_file).transpose()?;
         let rules = Arc::new(Rules::read(settings)?);
         let with_rules = |verifier: Verifier| {
             Arc::new(verifier.strict(protocol.strict_certificates).with_policy(rules.clone()))
         };
         let authorities = authorities.map(with_rules);
-        let invalid = |error: rustls::Error| TlsError::of_setting("TLS", &error.to_string());
+        let invalid = |error: rustls::Error| TlsError::from_setting("TLS", &error.to_string());
         let server = ServerConfig::builder_with_provider(provider.clone());
         let server = server.with_protocol_versions(protocol.versions()).map_err(invalid)?;
         let server = match &authorities {
@@ -220,7 +221,7 @@ impl Contents {
         };
         let server = as_server.map(|identity| {
             let mut server = server.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
-            let http2 = settings.offers_http2.then(|| b"h2".to_vec());
+            let http2 = settings.offer_http2.then(|| b"h2".to_vec());
             server.alpn_protocols = http2.into_iter().chain([b"http/1.1".to_vec()]).collect();
             if authorities.is_some() {
                 // Disable session resumption: a client that resumes presents no certificate, so a
@@ -232,7 +233,7 @@ impl Contents {
         });
         // Members with self-signed certificates cannot verify each other.
         let otherwise =
-            if self_signed.is_some() { Verifier::insecure } else { Verifier::of_system };
+            if self_signed.is_some() { Verifier::insecure } else { Verifier::from_system_roots };
         let client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(protocol.versions())
             .map_err(invalid)?

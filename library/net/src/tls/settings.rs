@@ -58,7 +58,7 @@ fn load_pair(
             Err(TlsError::new(file, &"a certificate file and a key file must be set together"))
         }
         (None, None) => {
-            Err(TlsError::of_setting("TLS", "a certificate file and a key file are required"))
+            Err(TlsError::from_setting("TLS", "a certificate file and a key file are required"))
         }
     }
 }
@@ -75,7 +75,7 @@ impl TlsProtocol {
     pub(super) fn versions(&self) -> &'static [&'static SupportedProtocolVersion] {
         static OLDER: [&SupportedProtocolVersion; 1] = [&TLS12];
         static NEWER: [&SupportedProtocolVersion; 1] = [&TLS13];
-        match (self.speaks_tls12, self.speaks_tls13) {
+        match (self.tls12, self.tls13) {
             (true, false) => &OLDER,
             (false, true) => &NEWER,
             (true, true) | (false, false) => ALL_VERSIONS,
@@ -106,7 +106,7 @@ impl TlsProtocol {
             self.cipher_suites.iter().any(|name| name.trim_end_matches("_SHA256") == name_of(suite))
         };
         provider.cipher_suites.retain(|suite| is_tls13(suite.suite()) || is_listed(suite.suite()));
-        if provider.cipher_suites.iter().all(|suite| is_tls13(suite.suite())) && self.speaks_tls12 {
+        if provider.cipher_suites.iter().all(|suite| is_tls13(suite.suite())) && self.tls12 {
             let names: Vec<String> = aws_lc_rs::ALL_CIPHER_SUITES
                 .iter()
                 .map(SupportedCipherSuite::suite)
@@ -114,7 +114,7 @@ impl TlsProtocol {
                 .map(|suite| format!("{suite:?}"))
                 .collect();
             let why = format!("none of them is supported; supported suites: {}", names.join(","));
-            return Err(TlsError::of_setting("TlsProtocol::cipher_suites", &why));
+            return Err(TlsError::from_setting("TlsProtocol::cipher_suites", &why));
         }
         Ok(provider)
     }

@@ -105,9 +105,8 @@ fn a_required_certificate_is_presented_on_every_connection() {
     };
     let trusted_ca_file = Some(file(directory.path(), "authority.pem", &authority.pem));
     let with_authority = TlsSettings { trusted_ca_file, ..without_authority.clone() };
-    for speaks_tls12 in [true, false] {
-        let protocol =
-            TlsProtocol { speaks_tls12, speaks_tls13: !speaks_tls12, ..TlsProtocol::default() };
+    for tls12 in [true, false] {
+        let protocol = TlsProtocol { tls12, tls13: !tls12, ..TlsProtocol::default() };
         for (settings, second) in
             [(&without_authority, HandshakeKind::Resumed), (&with_authority, HandshakeKind::Full)]
         {
@@ -226,7 +225,7 @@ fn revocation_applies_while_another_file_is_invalid() {
         crl_file: Some(file(directory.path(), "revoked.crl", authority.revoke(2).der())),
         ..TlsSettings::default()
     };
-    let protocol = TlsProtocol { speaks_tls12: true, speaks_tls13: true, ..TlsProtocol::default() };
+    let protocol = TlsProtocol { tls12: true, tls13: true, ..TlsProtocol::default() };
     let tls = Tls::new(&settings, &protocol, Vec::new()).expect("valid files");
     let is_accepted =
         || tenure_tls::Policy::check(&*tls.contents().rules, &[certificate.der().clone()]).is_ok();

@@ -14,7 +14,7 @@ use tenure_replica::{
     MembersChanged, Repair, RequestId, StateQuery, StateReport,
 };
 
-use super::{envelope, node};
+use super::node;
 use crate::*;
 
 fn any_node() -> impl Strategy<Value = NodeId> {
@@ -172,7 +172,7 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
                 PeerMessage::Acknowledged(Acknowledged {
                     term,
                     members,
-                    archived: Box::new(tenure_replica::Archived {
+                    archived: Box::new(tenure_replica::BackupProgress {
                         index,
                         object: index.to_string(),
                         uploaded_us,

@@ -20,7 +20,7 @@ pub(crate) struct Tenure {
 impl Tenure {
     pub(crate) fn new() -> Tenure {
         let ids = [1, 2, 3].map(|id| NodeId::new(id).expect("not zero"));
-        let disk = Restored::bootstrap(Configuration::of_voters(ids));
+        let disk = Restored::bootstrap(Configuration::from_voters(ids));
         let start =
             |id: NodeId| Node::new(id, Options::default(), id.as_u64(), disk.clone(), Time(0));
         let nodes: Vec<Node> = ids.into_iter().map(start).collect();

@@ -10,7 +10,7 @@ fn with_context(ids: &[u64], context: &[(u64, &'static str)]) -> Configuration {
     let context = context.iter().map(|&(id, text)| (n(id), Bytes::from_static(text.as_bytes())));
     Configuration {
         context: context.collect(),
-        ..Configuration::of_voters(ids.iter().copied().map(n))
+        ..Configuration::from_voters(ids.iter().copied().map(n))
     }
 }
 

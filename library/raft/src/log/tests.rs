@@ -76,7 +76,7 @@ struct Pair {
 
 impl Pair {
     fn new() -> Pair {
-        let configuration = Configuration::of_voters([server(1), server(2)]);
+        let configuration = Configuration::from_voters([server(1), server(2)]);
         let snapshot = Restored::bootstrap(configuration.clone()).snapshot;
         let log = RaftLog::restore(snapshot, EntryId::ZERO, &[], Vec::new());
         Pair { log, list: ListLog { entries: Vec::new(), first_configuration: configuration } }
@@ -206,7 +206,7 @@ fn action() -> impl Strategy<Value = Action> {
 fn payload(code: u8) -> Payload {
     match code % 4 {
         0 => Payload::Empty,
-        1 => Payload::Configuration(Box::new(Configuration::of_voters(
+        1 => Payload::Configuration(Box::new(Configuration::from_voters(
             (1..=u64::from(code / 4 % 4) + 1).map(server),
         ))),
         _ => Payload::Command(Bytes::from(vec![code; usize::from(code % 16)])),
@@ -383,7 +383,7 @@ fn last_not_after_is_right_for_every_small_log() {
 fn snapshot_replaces_the_whole_log() {
     let mut pair = Pair::new();
     pair.splice(0, &[1, 0, 1], false);
-    let configuration = Configuration::of_voters([server(7)]);
+    let configuration = Configuration::from_voters([server(7)]);
     let last_included = EntryId::new(Index(9), Term(4));
     pair.log.reset_to(Snapshot {
         last_included,

@@ -63,7 +63,7 @@ impl Writes {
 
     /// Records a truncation of the log after `last_index`. The writes in flight no longer vouch for
     /// any higher index.
-    pub(crate) fn cut_back(&mut self, last_index: Index) {
+    pub(crate) fn on_truncated(&mut self, last_index: Index) {
         for write in &mut self.pending {
             write.claim = write.claim.min(last_index);
         }

@@ -117,7 +117,7 @@ impl Outbox {
 
     /// Sends the held-back messages whose state has become durable. Most such messages are attached
     /// to a `Write`; these were queued while the write was already in flight.
-    pub(crate) fn send_what_waited(&mut self, log: &RaftLog) {
+    pub(crate) fn send_held_messages(&mut self, log: &RaftLog) {
         if self.after_disk.is_empty() {
             return;
         }
@@ -174,8 +174,8 @@ impl Outbox {
 
     /// Records a truncation of the log after `last_index`. The writes in flight no longer vouch for
     /// any higher index.
-    pub(crate) fn cut_back(&mut self, last_index: Index) {
-        self.writes.cut_back(last_index);
+    pub(crate) fn on_truncated(&mut self, last_index: Index) {
+        self.writes.on_truncated(last_index);
     }
 
     /// The time at which the oldest write in flight was requested.

@@ -40,7 +40,7 @@ fn slow_quorum_value(configuration: &Configuration, values: &BTreeMap<NodeId, u6
 }
 
 fn voters(count: u64) -> Vec<Voters> {
-    let plain = subsets(count).filter(|set| !set.is_empty()).map(Voters::of);
+    let plain = subsets(count).filter(|set| !set.is_empty()).map(Voters::from_ids);
     let weighted = [[3, 1, 1, 1, 1], [2, 2, 1, 1, 1], [1, 2, 3, 4, 5], [9, 1, 1, 1, 1]];
     let weighted = weighted.map(|votes| Voters::weighted((1..=count).map(n).zip(votes)));
     plain.chain(weighted).collect()
@@ -162,7 +162,8 @@ fn without_voters_nothing_is_decided() {
     let nobody = Configuration::default();
     assert_eq!(quorum_value(&nobody, Quorum::Commit, |_| 7), 0);
     assert_eq!(vote_result(&nobody, &BTreeMap::from([(n(1), true)])), VoteResult::Lost);
-    let half = Configuration { old_voters: Some(Voters::of([n(1)])), ..Configuration::default() };
+    let half =
+        Configuration { old_voters: Some(Voters::from_ids([n(1)])), ..Configuration::default() };
     assert_eq!(
         quorum_value(&half, Quorum::Election, |_| 7),
         0,

@@ -157,8 +157,8 @@ impl Replication<'_> {
     }
 
     /// Probes the follower's progress with an empty append.
-    fn ask(&mut self) {
-        self.progress.asked(self.now);
+    fn probe(&mut self) {
+        self.progress.probed(self.now);
         match self.log.find(self.progress.next_index.previous()) {
             Some(prev) => self.send_append(prev, Vec::new()),
             // The log no longer contains what the follower may lack.
@@ -214,7 +214,7 @@ impl Replication<'_> {
             ProgressState::Probe { .. } | ProgressState::Replicate { .. }
                 if answers_last && has_hint =>
             {
-                self.progress.resume_behind(self.now, hint.index);
+                self.progress.resume_after(self.now, hint.index);
             }
             ProgressState::Probe { .. } | ProgressState::Replicate { .. } if answers_last => {
                 let next_index = shared.map_or(hint.index, |shared| shared.index.next());
@@ -306,8 +306,8 @@ impl Replication<'_> {
             }
             // The follower is alive, but has not acknowledged its appends. Without this probe, the
             // loss of the last append before an idle period would go unnoticed.
-            ProgressState::Replicate { .. } if is_overdue => self.ask(),
-            ProgressState::Snapshot(_) if is_overdue => self.ask_after_snapshot(),
+            ProgressState::Replicate { .. } if is_overdue => self.probe(),
+            ProgressState::Snapshot(_) if is_overdue => self.probe_snapshot(),
             ProgressState::Replicate { .. } | ProgressState::Snapshot(_) => {}
         }
     }
@@ -320,7 +320,7 @@ impl Replication<'_> {
         match &mut self.progress.state {
             ProgressState::Replicate { .. } => self.progress.become_probe(),
             ProgressState::Probe { .. } => {}
-            ProgressState::Snapshot(stream) => stream.ask_anew(),
+            ProgressState::Snapshot(stream) => stream.on_unreachable(),
         }
     }
 
@@ -328,7 +328,7 @@ impl Replication<'_> {
     /// that the entries or the chunk are sent again.
     pub(crate) fn on_not_sent(&mut self, message: &Message) {
         if let Message::AppendEntries { slice, .. } = message {
-            self.progress.not_sent_behind(slice.prev().index);
+            self.progress.not_sent_after(slice.prev().index);
         }
         if let Message::InstallSnapshot { snapshot, chunk } = message {
             self.progress.chunk_not_sent(snapshot.last_included, chunk);

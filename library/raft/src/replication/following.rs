@@ -54,7 +54,7 @@ impl Following<'_> {
         // Up to our commit index the leader's log agrees with ours (Leader Completeness, paper
         // §5.4.3), even where it is compacted here.
         let Some(slice) = slice.above(self.log.id_at(self.log.commit_index)) else { return };
-        self.clock.hear(self.outbox.current_term(), slice.last_time());
+        self.clock.observe(self.outbox.current_term(), slice.last_time());
         // The leader's messages may arrive in any order, so keep the highest commit index.
         self.follower.leader_commit = self.follower.leader_commit.max(leader_commit);
         let prev = slice.prev();
@@ -80,7 +80,7 @@ impl Following<'_> {
         let last = slice.last().index;
         let Splice::Done { truncated, reconfigured } = self.log.splice(slice) else { return None };
         if let Some(first) = truncated {
-            self.outbox.cut_back(first.previous());
+            self.outbox.on_truncated(first.previous());
             self.outbox.event(Event::Truncated { first, last: self.log.id_at(first.previous()) });
         }
         if reconfigured {
@@ -110,7 +110,7 @@ impl Following<'_> {
     }
 
     pub(crate) fn on_heartbeat(&mut self, commit_index: Index, round: Round, time: ClusterTime) {
-        self.clock.hear(self.outbox.current_term(), time);
+        self.clock.observe(self.outbox.current_term(), time);
         self.on_commit_notice(commit_index);
         self.send(Message::HeartbeatReply { round });
     }

@@ -24,7 +24,7 @@ use crate::snapshot::stream::SnapshotStream;
 use crate::{EntryId, Index, Round, Snapshot, SnapshotChunk, Time};
 
 /// The maximum number of times that the retransmission timeout is doubled.
-const MAX_BACK_OFF: u32 = 5;
+const MAX_BACKOFF_DOUBLINGS: u32 = 5;
 
 /// An append that has been sent but not yet acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -60,7 +60,7 @@ impl Inflights {
     }
 
     /// Removes the appends that end after `index`, because they are no longer in flight.
-    fn forget_behind(&mut self, index: Index) {
+    fn forget_after(&mut self, index: Index) {
         while let Some(append) = self.appends.pop_back_if(|append| append.last > index) {
             self.bytes -= append.bytes;
         }
@@ -139,8 +139,8 @@ pub(crate) struct Progress {
     /// The time at which the follower last acknowledged an append or a snapshot chunk. The
     /// retransmission timeout counts from here at the earliest.
     responded_at: Time,
-    /// The number of consecutive probes without an acknowledgement, capped at `MAX_BACK_OFF`. Each
-    /// doubles the retransmission timeout.
+    /// The number of consecutive probes without an acknowledgement, capped at
+    /// `MAX_BACKOFF_DOUBLINGS`. Each doubles the retransmission timeout.
     retries: u32,
     /// The highest index that this leader has sent to the follower. Initially the index before
     /// `next_index`.
@@ -252,7 +252,7 @@ impl Progress {
 
     /// Resumes streaming after `index`, when the follower is known to match up to `index` and no
     /// later append is in flight.
-    pub(crate) fn resume_behind(&mut self, now: Time, index: Index) {
+    pub(crate) fn resume_after(&mut self, now: Time, index: Index) {
         self.next_index = index.max(self.match_index).next();
         self.become_replicate(now);
     }
@@ -266,10 +266,10 @@ impl Progress {
     /// Records that the caller dropped the appends after `index`, and rewinds `next_index`. Sending
     /// is paused until the follower's next response, which suggests that the caller's queue is
     /// draining.
-    pub(crate) fn not_sent_behind(&mut self, index: Index) {
+    pub(crate) fn not_sent_after(&mut self, index: Index) {
         self.is_held = true;
         if let ProgressState::Replicate { inflights, .. } = &mut self.state {
-            inflights.forget_behind(index);
+            inflights.forget_after(index);
             self.next_index = self.next_index.min(index.max(self.match_index).next());
         }
     }
@@ -408,7 +408,7 @@ impl Progress {
 
     /// Whether the messages in flight are within the given limits. The newest message may exceed
     /// the byte limit.
-    pub(crate) fn keeps_to(&self, max_messages: usize, max_bytes: usize) -> bool {
+    pub(crate) fn is_within_limits(&self, max_messages: usize, max_bytes: usize) -> bool {
         let (bytes, messages, newest_bytes) = match &self.state {
             ProgressState::Probe { .. } => (0, 0, 0),
             ProgressState::Replicate { inflights, .. } => {
@@ -458,13 +458,13 @@ impl Progress {
 
     /// Records that the follower was probed for its progress, and doubles the retransmission
     /// timeout.
-    pub(crate) fn asked(&mut self, now: Time) {
+    pub(crate) fn probed(&mut self, now: Time) {
         match &mut self.state {
             ProgressState::Probe { .. } => return,
             ProgressState::Replicate { asked_at, .. } => *asked_at = now,
-            ProgressState::Snapshot(stream) => stream.asked(now),
+            ProgressState::Snapshot(stream) => stream.probed(now),
         }
-        self.retries = (self.retries + 1).min(MAX_BACK_OFF);
+        self.retries = (self.retries + 1).min(MAX_BACKOFF_DOUBLINGS);
     }
 }
 

@@ -106,7 +106,7 @@ impl IncomingSnapshot {
             let above = self.above;
             return ChunkVerdict::Reply(SnapshotReply::Missing { next_offset, above });
         }
-        let is_known = chunk.is_question() || chunk.offset < self.received_offset || self.is_whole;
+        let is_known = chunk.is_probe() || chunk.offset < self.received_offset || self.is_whole;
         // A new leader may send a full window while the previous leader's window is still being
         // stored. The chunk is then dropped; the leader probes later, and sends it again.
         if is_known || self.is_full(options) {

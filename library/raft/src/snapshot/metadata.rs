@@ -36,7 +36,7 @@ pub struct SnapshotChunk {
 
 impl SnapshotChunk {
     /// Whether this chunk is a probe: it has no data, and only requests the receiver's offset.
-    pub fn is_question(&self) -> bool {
+    pub fn is_probe(&self) -> bool {
         self.data.is_empty() && !self.done
     }
 

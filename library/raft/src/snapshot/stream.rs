@@ -94,11 +94,11 @@ impl SnapshotStream {
     }
 
     /// Whether a probe for the follower's offset must be sent.
-    pub(crate) fn has_question(&self) -> bool {
+    pub(crate) fn needs_probe(&self) -> bool {
         self.phase == Phase::NeedsProbe
     }
 
-    pub(crate) fn asked(&mut self, now: Time) {
+    pub(crate) fn probed(&mut self, now: Time) {
         self.asked_at = now;
         if self.phase == Phase::NeedsProbe {
             self.phase = Phase::Probing;
@@ -123,7 +123,7 @@ impl SnapshotStream {
     }
 
     /// Returns a probe: a chunk without data, to which the follower replies with its progress.
-    pub(crate) fn question(&self) -> SnapshotChunk {
+    pub(crate) fn probe(&self) -> SnapshotChunk {
         SnapshotChunk {
             above: self.above,
             offset: self.next_offset,
@@ -203,14 +203,14 @@ impl SnapshotStream {
     /// sent again.
     pub(crate) fn not_sent(&mut self, chunk: &SnapshotChunk) {
         let is_in_flight = (self.acked_offset..=self.next_offset).contains(&chunk.offset);
-        if is_in_flight && self.above == chunk.above && !chunk.is_question() {
+        if is_in_flight && self.above == chunk.above && !chunk.is_probe() {
             self.rewind_to(chunk.offset);
         }
     }
 
     /// Rewinds to the acknowledged offset and schedules a probe, after a broken connection has
     /// probably lost the chunks in flight.
-    pub(crate) fn ask_anew(&mut self) {
+    pub(crate) fn on_unreachable(&mut self) {
         self.phase = Phase::NeedsProbe;
         self.rewind_to(self.acked_offset);
     }

@@ -62,8 +62,8 @@ impl Replication<'_> {
         let Options { max_inflight_messages, max_inflight_bytes, snapshot_chunk_bytes, .. } =
             *self.options;
         let Some(stream) = self.progress.snapshot_stream() else { return };
-        if stream.has_question() {
-            self.ask_after_snapshot();
+        if stream.needs_probe() {
+            self.probe_snapshot();
             return;
         }
         let last_included = stream.snapshot.last_included;
@@ -90,11 +90,11 @@ impl Replication<'_> {
     }
 
     /// Sends an empty chunk to probe the follower's progress in the snapshot transfer.
-    pub(crate) fn ask_after_snapshot(&mut self) {
-        self.progress.asked(self.now);
+    pub(crate) fn probe_snapshot(&mut self) {
+        self.progress.probed(self.now);
         if let Some(stream) = self.progress.snapshot_stream() {
             let snapshot = stream.snapshot.clone();
-            let chunk = stream.question();
+            let chunk = stream.probe();
             self.send(Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk });
         }
     }
@@ -196,7 +196,7 @@ impl Node {
         if !is_possible {
             return;
         }
-        if !self.is_installing() && brings_nothing(&self.log, self.is_apply_paused, last_included) {
+        if !self.is_installing() && is_redundant(&self.log, self.is_apply_paused, last_included) {
             self.decline_snapshot(leader_id, last_included);
             return;
         }
@@ -240,7 +240,7 @@ impl Node {
             // Entries from another leader may have arrived in the meantime. Replacing the log with
             // the snapshot would then discard acknowledged entries. See the transcript
             // `a_snapshot_does_not_cut_off_what_the_log_has_since_received`.
-            Stored::Whole if brings_nothing(&self.log, self.is_apply_paused, last_included) => {
+            Stored::Whole if is_redundant(&self.log, self.is_apply_paused, last_included) => {
                 self.incoming = None;
                 self.decline_snapshot(leader_id, last_included);
             }
@@ -303,14 +303,14 @@ impl Node {
         assert_eq!(snapshot.last_included, last_included, "the snapshot that was given out");
         let keeps_log = self.log.matches(last_included);
         let is_reconfigured = !keeps_log && snapshot.configuration != *self.configuration();
-        self.clock.hear(self.current_term(), snapshot.time);
+        self.clock.observe(self.current_term(), snapshot.time);
         self.is_apply_paused = false;
         if keeps_log {
             follow_commit(&mut self.log, &mut self.outbox, last_included.index);
             self.log.skip_to(snapshot);
         } else {
             self.log.reset_to(snapshot);
-            self.outbox.cut_back(Index(0));
+            self.outbox.on_truncated(Index(0));
         }
         self.event(Event::SnapshotInstalled { last_included });
         if is_reconfigured {
@@ -328,7 +328,7 @@ impl Node {
 /// A snapshot's entries are committed. If the log has its last entry, the server can commit and
 /// apply its own entries instead. That is impossible while apply is paused, so then only a snapshot
 /// up to an applied entry is redundant.
-fn brings_nothing(log: &RaftLog, is_apply_paused: bool, last_included: EntryId) -> bool {
+fn is_redundant(log: &RaftLog, is_apply_paused: bool, last_included: EntryId) -> bool {
     if is_apply_paused {
         return last_included.index <= log.last_applied;
     }

@@ -107,7 +107,7 @@ struct Rig {
 
 impl Rig {
     fn new(links: [Link; 3]) -> Rig {
-        let restored = Restored::bootstrap(Configuration::of_voters([n(1), n(2), n(3)]));
+        let restored = Restored::bootstrap(Configuration::from_voters([n(1), n(2), n(3)]));
         let options = Options {
             // The minimum timeout is the server's: three quarters of etcd's 1 s.
             election_timeout_us: 750_000,

@@ -99,7 +99,7 @@ impl Rig {
             max_waiting_reads: 3,
             ..Options::default()
         };
-        let durable = Image::new(Configuration::of_voters((1..=3).map(n)));
+        let durable = Image::new(Configuration::from_voters((1..=3).map(n)));
         let node = Node::new(n(1), options.clone(), 7, durable.restored(), Time(0));
         let disk = Disk { durable, ..Disk::default() };
         Rig {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use tenure_raft::{Configuration, Learner, NodeId, Options, Voters};
 
-use crate::cluster::{ClientResponse, Cluster, Dice, Image, World, linear, n};
+use crate::cluster::{ClientResponse, Cluster, Image, Rng, World, linear, n};
 
 /// Returns options with small limits and short timeouts, so that a few entries reach every limit.
 fn tight_options() -> Options {
@@ -28,7 +28,7 @@ fn tight_options() -> Options {
     }
 }
 
-fn world_of(dice: &mut Dice) -> World {
+fn world_of(dice: &mut Rng) -> World {
     let hostile = World::hostile();
     match dice.between(0, 3) {
         0 => World::default(),
@@ -40,8 +40,8 @@ fn world_of(dice: &mut Dice) -> World {
 
 /// Draws an initial configuration: mostly three or five voters, sometimes one or two, or one with a
 /// learner, weighted votes or a joint configuration.
-fn configuration_of(dice: &mut Dice) -> Configuration {
-    let plain = |count: u64| Configuration::of_voters((1..=count).map(n));
+fn configuration_of(dice: &mut Rng) -> Configuration {
+    let plain = |count: u64| Configuration::from_voters((1..=count).map(n));
     match dice.between(0, 11) {
         0 => plain(1),
         1 => plain(2),
@@ -52,7 +52,7 @@ fn configuration_of(dice: &mut Dice) -> Configuration {
             let voters = Voters::weighted([(n(1), 2), (n(2), 1), (n(3), 1), (n(4), 1)]);
             Configuration { voters, ..Configuration::default() }
         }
-        _ => Configuration { old_voters: Some(Voters::of([n(2), n(3), n(4)])), ..plain(3) },
+        _ => Configuration { old_voters: Some(Voters::from_ids([n(2), n(3), n(4)])), ..plain(3) },
     }
 }
 
@@ -60,13 +60,13 @@ fn configuration_of(dice: &mut Dice) -> Configuration {
 /// each key is checked at the end.
 struct Schedule {
     cluster: Cluster,
-    dice: Dice,
+    dice: Rng,
     writes: u64,
 }
 
 impl Schedule {
     fn new(seed: u64) -> Schedule {
-        let mut dice = Dice::new(seed);
+        let mut dice = Rng::new(seed);
         let configuration = configuration_of(&mut dice);
         let images: BTreeMap<NodeId, Image> =
             configuration.members().map(|id| (id, Image::new(configuration.clone()))).collect();

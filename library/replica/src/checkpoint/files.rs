@@ -26,7 +26,7 @@ impl FileName {
 
 /// A file that a manifest lists, with its expected length and checksum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Listed {
+pub(crate) struct ListedFile {
     pub(crate) name: FileName,
     pub(crate) len_bytes: u64,
     pub(crate) crc: u32,
@@ -47,8 +47,8 @@ pub(crate) struct DataFile {
 }
 
 impl DataFile {
-    pub(crate) fn listed(&self) -> Listed {
-        Listed { name: FileName::Data(self.id), len_bytes: self.len_bytes, crc: self.crc }
+    pub(crate) fn listed(&self) -> ListedFile {
+        ListedFile { name: FileName::Data(self.id), len_bytes: self.len_bytes, crc: self.crc }
     }
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn id_of(name: &str, suffix: &str) -> Option<EntryId> {
 }
 
 /// Returns the key that sorts checkpoints from oldest to newest by their last entry.
-pub(crate) fn age(id: &EntryId) -> (Index, Term) {
+pub(crate) fn sort_key(id: &EntryId) -> (Index, Term) {
     (id.index, id.term)
 }
 

@@ -24,7 +24,7 @@ use bytes::{Buf, BufMut, TryGetError};
 use tenure_disk::{FrameError, SmallFile};
 use tenure_raft::{ClusterTime, EntryId, Index, Snapshot, Term};
 
-use crate::checkpoint::files::{DataFile, Listed};
+use crate::checkpoint::files::{DataFile, ListedFile};
 use crate::checkpoint::segments::{MAX_SEGMENTS, Segment};
 use crate::log::record::{decode_configuration, encode_configuration};
 use crate::machine::FileId;
@@ -71,7 +71,7 @@ impl Manifest {
     }
 
     /// Returns all files of the checkpoint in the order of `FileName`: data files, then segments.
-    pub(crate) fn listed(&self) -> impl Iterator<Item = Listed> {
+    pub(crate) fn listed(&self) -> impl Iterator<Item = ListedFile> {
         self.files.iter().map(DataFile::listed).chain(self.segments.iter().map(Segment::listed))
     }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_raft::NodeId;
 
-use crate::checkpoint::files::{FileName, Listed};
+use crate::checkpoint::files::{FileName, ListedFile};
 
 /// The consumer for which a file is read: a follower or the scrub.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,7 +44,7 @@ impl ReadCheck {
     pub(crate) fn on_read(
         &mut self,
         reader: Reader,
-        file: Listed,
+        file: ListedFile,
         within: u64,
         data: &[u8],
     ) -> bool {
@@ -84,7 +84,7 @@ mod tests {
     #[test]
     fn file_checksum_is_verified_at_the_last_chunk() {
         let content: Vec<u8> = (0..100).collect();
-        let file = Listed {
+        let file = ListedFile {
             name: FileName::Data(FileId(7)),
             len_bytes: 100,
             crc: crc32c::crc32c(&content),

@@ -13,7 +13,7 @@ const MAX_DOUBLINGS: u32 = 5;
 
 /// The conditions that can make a checkpoint due earlier or later than usual.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Due {
+pub(crate) struct ScheduleInputs {
     /// Whether a checkpoint is being sent to a follower, which will need the entries after it. The
     /// next checkpoint is then delayed.
     pub(crate) is_held: bool,
@@ -54,7 +54,7 @@ pub(crate) struct CheckpointSchedule {
 
 impl CheckpointSchedule {
     /// Creates the schedule for a state that a checkpoint at the given index covers completely.
-    pub(crate) fn covered(Index(covered_index): Index, state_bytes: u64) -> CheckpointSchedule {
+    pub(crate) fn new(Index(covered_index): Index, state_bytes: u64) -> CheckpointSchedule {
         CheckpointSchedule {
             is_running: false,
             covered_index,
@@ -76,7 +76,7 @@ impl CheckpointSchedule {
     }
 
     /// Whether a checkpoint should begin now.
-    pub(crate) fn is_due(&self, applied: Index, due: Due, options: &Options) -> bool {
+    pub(crate) fn is_due(&self, applied: Index, due: ScheduleInputs, options: &Options) -> bool {
         let entries = applied.0 - self.covered_index;
         let delay = if due.is_held { options.max_checkpoint_delay } else { 1 };
         let is_wanted = due.is_urgent
@@ -129,7 +129,7 @@ impl CheckpointSchedule {
     }
 
     /// Requests a checkpoint ahead of schedule, for example because the newest one is unreadable.
-    pub(crate) fn ask(&mut self) {
+    pub(crate) fn request(&mut self) {
         self.is_asked_for = true;
     }
 
@@ -137,7 +137,7 @@ impl CheckpointSchedule {
     pub(crate) fn install(&mut self, applied: Index, state_bytes: u64) {
         *self = CheckpointSchedule {
             is_running: self.is_running,
-            ..CheckpointSchedule::covered(applied, state_bytes)
+            ..CheckpointSchedule::new(applied, state_bytes)
         };
     }
 }
@@ -146,9 +146,14 @@ impl CheckpointSchedule {
 mod tests {
     use super::*;
 
-    const NOW: Due =
-        Due { is_held: false, is_urgent: false, is_short: false, unsaved_bytes: 0, now: Time(1) };
-    const HELD: Due = Due { is_held: true, ..NOW };
+    const NOW: ScheduleInputs = ScheduleInputs {
+        is_held: false,
+        is_urgent: false,
+        is_short: false,
+        unsaved_bytes: 0,
+        now: Time(1),
+    };
+    const HELD: ScheduleInputs = ScheduleInputs { is_held: true, ..NOW };
 
     const VALUE_BYTES: u64 = 100_000;
 
@@ -161,7 +166,7 @@ mod tests {
     fn p3_a_large_state_waits_no_longer_than_a_small_one() {
         let options = Options { checkpoint_entries: 10, ..Options::default() };
         let mut applied = Index(0);
-        let mut checkpointing = CheckpointSchedule::covered(applied, 0);
+        let mut checkpointing = CheckpointSchedule::new(applied, 0);
         for number in 1..=1000 {
             put(&mut applied, &mut checkpointing);
             assert_eq!(checkpointing.is_due(applied, NOW, &options), number % 10 == 0);
@@ -177,7 +182,7 @@ mod tests {
     fn bytes_alone_make_a_checkpoint_due() {
         let options = Options { checkpoint_bytes: 1_000_000, ..Options::default() };
         let mut applied = Index(0);
-        let mut checkpointing = CheckpointSchedule::covered(applied, 0);
+        let mut checkpointing = CheckpointSchedule::new(applied, 0);
         for _ in 1..10 {
             put(&mut applied, &mut checkpointing);
             assert!(!checkpointing.is_due(applied, NOW, &options));
@@ -191,7 +196,7 @@ mod tests {
         let options =
             Options { checkpoint_entries: 10, max_checkpoint_delay: 4, ..Options::default() };
         let mut applied = Index(0);
-        let mut checkpointing = CheckpointSchedule::covered(applied, 0);
+        let mut checkpointing = CheckpointSchedule::new(applied, 0);
         for number in 1..=40 {
             put(&mut applied, &mut checkpointing);
             assert_eq!(checkpointing.is_due(applied, NOW, &options), number >= 10);
@@ -206,9 +211,9 @@ mod tests {
     #[test]
     fn a_checkpoint_without_space_is_due_again_but_not_at_once() {
         let options = Options { checkpoint_entries: 10, ..Options::default() };
-        let at = |us| Due { now: Time(us), ..NOW };
+        let at = |us| ScheduleInputs { now: Time(us), ..NOW };
         let mut applied = Index(0);
-        let mut checkpointing = CheckpointSchedule::covered(applied, 0);
+        let mut checkpointing = CheckpointSchedule::new(applied, 0);
         (0..10).for_each(|_| put(&mut applied, &mut checkpointing));
         let mut now_us = 0;
         for wait_us in [1, 2, 4, 8, 16, 32, 32].map(|times| times * options.space_retry_us) {
@@ -230,25 +235,29 @@ mod tests {
     #[test]
     fn urgent_or_requested_checkpoints_are_due_immediately() {
         let options = Options::default();
-        let urgent = Due { is_urgent: true, ..NOW };
+        let urgent = ScheduleInputs { is_urgent: true, ..NOW };
         let mut applied = Index(0);
-        let mut checkpointing = CheckpointSchedule::covered(applied, 0);
+        let mut checkpointing = CheckpointSchedule::new(applied, 0);
         assert!(!checkpointing.is_due(applied, urgent, &options), "there is nothing to write");
         put(&mut applied, &mut checkpointing);
         assert!(checkpointing.is_due(applied, urgent, &options));
         assert!(!checkpointing.is_due(applied, NOW, &options));
-        let short = Due { is_short: true, ..NOW };
+        let short = ScheduleInputs { is_short: true, ..NOW };
         assert!(!checkpointing.is_due(applied, short, &options), "it would give nothing back");
         checkpointing.on_applied(10, (VALUE_BYTES, 0));
         assert!(checkpointing.is_due(applied, short, &options));
         checkpointing.begin(applied);
         checkpointing.fail(NOW.now, &options);
         assert!(
-            checkpointing.is_due(applied, Due { now: Time(u64::MAX), ..short }, &options),
+            checkpointing.is_due(
+                applied,
+                ScheduleInputs { now: Time(u64::MAX), ..short },
+                &options
+            ),
             "as before"
         );
         checkpointing.on_space();
-        checkpointing.ask();
+        checkpointing.request();
         assert!(checkpointing.is_due(applied, NOW, &options));
     }
 }

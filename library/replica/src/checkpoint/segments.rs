@@ -15,7 +15,7 @@
 
 use tenure_raft::EntryId;
 
-use crate::checkpoint::files::{FileName, Listed};
+use crate::checkpoint::files::{FileName, ListedFile};
 use crate::machine::{Capabilities, StateMachine};
 
 /// The maximum number of segments in a checkpoint. The limit is reached only if small segments
@@ -42,8 +42,8 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    pub(crate) fn listed(&self) -> Listed {
-        Listed {
+    pub(crate) fn listed(&self) -> ListedFile {
+        ListedFile {
             name: FileName::Segment(self.last_included),
             len_bytes: self.len_bytes,
             crc: self.crc,

@@ -8,7 +8,7 @@
 use bytes::{Buf, BufMut};
 use tenure_raft::Index;
 
-use crate::checkpoint::files::{DataFile, Listed};
+use crate::checkpoint::files::{DataFile, ListedFile};
 use crate::checkpoint::manifest::Manifest;
 use crate::machine::FileId;
 
@@ -19,7 +19,7 @@ pub(crate) const HEADER_BYTES: usize = 40;
 #[derive(Clone, Copy)]
 pub(crate) enum Section {
     Header(DataFile),
-    File(Listed),
+    File(ListedFile),
 }
 
 impl Section {

@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use tenure_disk::{
-    Disk, DiskFile, ForkedDisk, clear_leftovers, is_full, lacks_space, remove_if_there,
+    Disk, DiskFile, ForkedDisk, clear_leftovers, is_full, lacks_space, remove_if_exists,
     replace_file, reserve,
 };
 use tenure_raft::{EntryId, Snapshot};
@@ -28,7 +28,7 @@ use tenure_raft::{EntryId, Snapshot};
 use self::receiving::Incoming;
 use crate::checkpoint::fault::{CheckpointFault, fault, not_loaded};
 use crate::checkpoint::files::{
-    FileName, age, data_id_of, id_of, manifest_name, read_exact, segment_name,
+    FileName, data_id_of, id_of, manifest_name, read_exact, segment_name, sort_key,
 };
 use crate::checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome};
 use crate::checkpoint::manifest::Manifest;
@@ -149,7 +149,8 @@ impl<D: Disk> CheckpointWorker<D> {
         Self::clear_leftovers(&worker.disk)?;
         let names = worker.names()?;
         let newest =
-            match names.iter().filter_map(|name| id_of(name, MANIFEST_SUFFIX)).max_by_key(age) {
+            match names.iter().filter_map(|name| id_of(name, MANIFEST_SUFFIX)).max_by_key(sort_key)
+            {
                 Some(last_included) => {
                     let manifest = worker.read_manifest(last_included)?;
                     worker.open_files(&mut state.machine, &manifest.files)?;
@@ -176,7 +177,7 @@ impl<D: Disk> CheckpointWorker<D> {
 
     /// Removes the temporary files of interrupted jobs from a directory that no worker has open.
     pub fn clear_leftovers(disk: &D) -> Result<(), CheckpointFault> {
-        remove_if_there(disk, INCOMING_FILE)
+        remove_if_exists(disk, INCOMING_FILE)
             .map_err(fault("remove", disk.path_of(INCOMING_FILE)))?;
         clear_leftovers(disk).map_err(fault("clear", disk.path_of("")))
     }
@@ -184,7 +185,7 @@ impl<D: Disk> CheckpointWorker<D> {
     /// Releases the space reserved for the next checkpoint, in a directory that no worker has open.
     /// Returns whether any space was reserved.
     pub fn remove_reserve(disk: &D) -> Result<bool, CheckpointFault> {
-        remove_if_there(disk, RESERVE_FILE).map_err(fault("remove", disk.path_of(RESERVE_FILE)))
+        remove_if_exists(disk, RESERVE_FILE).map_err(fault("remove", disk.path_of(RESERVE_FILE)))
     }
 
     /// Runs a job to completion.
@@ -274,7 +275,7 @@ impl<D: Disk> CheckpointWorker<D> {
                 withholds_damaged && (file.is_withheld || self.damaged.contains(&file.id));
         }
         let path = self.disk.path_of(TEMPORARY_SEGMENT);
-        remove_if_there(&self.disk, TEMPORARY_SEGMENT).map_err(fault("remove", path.clone()))?;
+        remove_if_exists(&self.disk, TEMPORARY_SEGMENT).map_err(fault("remove", path.clone()))?;
         let mut file = Output::new(
             self.disk.create(TEMPORARY_SEGMENT).map_err(fault("create", path.clone()))?,
         );
@@ -461,7 +462,7 @@ impl<D: Disk> CheckpointWorker<D> {
 
     /// Removes the file that reserves space. Returns whether the file existed.
     fn release_reserve(&mut self) -> io::Result<bool> {
-        let was_there = remove_if_there(&self.disk, RESERVE_FILE)?;
+        let was_there = remove_if_exists(&self.disk, RESERVE_FILE)?;
         self.reserved_bytes = 0;
         Ok(was_there)
     }

@@ -67,7 +67,7 @@ pub enum Mismatch {
     #[error(
         "the two members have different histories: they belong to two clusters with one cluster \
          ID. Stop all members of the one that is not wanted. If the other one has no quorum, \
-         restart one of its members with Options::forces_new_cluster"
+         restart one of its members with Options::force_new_cluster"
     )]
     History,
     /// The clusters of the two members began with different initial states.
@@ -85,7 +85,7 @@ pub enum Mismatch {
 /// The advice, shared by several error messages, on replacing a member whose data is unusable.
 const REPLACE: &str = "Otherwise remove this member from the cluster, empty its data directory \
     and add it again. If the cluster has no quorum, stop all members, and restart the one with \
-    the latest data with Options::forces_new_cluster";
+    the latest data with Options::force_new_cluster";
 
 /// The reason why a data directory is permanently invalid for its member. Each variant names the
 /// peer whose message revealed the fault.
@@ -115,14 +115,14 @@ pub enum IdentityFault {
          back to an older copy of its data, and has formed a quorum. Each of the two may have \
          acknowledged writes that the other lacks, so keep both data directories. To continue \
          with this member's data, stop all members, and restart it with \
-         Options::forces_new_cluster. {REPLACE}",
+         Options::force_new_cluster. {REPLACE}",
         .0.as_u64()
     )]
     OtherLog(NodeId),
     /// The member was removed from the cluster.
     #[error(
         "the member has been permanently removed from the cluster, as member {:x} reports. To add \
-         it again, empty its data directory, and start it with Options::joins_existing. If the \
+         it again, empty its data directory, and start it with Options::join_existing. If the \
          cluster was forced from another member, this data may have writes that it lacks",
         .0.as_u64()
     )]
@@ -132,7 +132,7 @@ pub enum IdentityFault {
         "this member has already been bootstrapped: member {:x} has another history, with other \
          data at this address. One of the two clusters was bootstrapped by members that had lost \
          their data. Keep all data directories, stop all members, restart one that has the right \
-         data with Options::forces_new_cluster, and add the others to it with empty directories",
+         data with Options::force_new_cluster, and add the others to it with empty directories",
         .0.as_u64()
     )]
     SecondCluster(NodeId),
@@ -321,7 +321,7 @@ pub fn owner_named_by(
     urls: &[String],
 ) -> Option<NodeId> {
     let is_named = |id: &NodeId| {
-        let member = MemberInfo::of(configuration, *id);
+        let member = MemberInfo::from_configuration(configuration, *id);
         member.name == name || member.peer_urls.iter().any(|url| urls.contains(url))
     };
     if !configuration.is_member(own_id) || is_named(&own_id) {

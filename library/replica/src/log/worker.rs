@@ -40,7 +40,7 @@ pub struct LogWorker<D: Disk> {
 /// A job that [`LogWorker::begin`] has started. Pass it to [`LogWorker::finish`] to get its result.
 #[derive(Clone, Debug)]
 #[must_use]
-pub struct Begun {
+pub struct StartedJob {
     done: LogDone,
     needs_sync: bool,
 }
@@ -72,7 +72,7 @@ impl<D: Disk> LogWorker<D> {
     /// # Errors
     ///
     /// Every error is fatal: the member must stop.
-    pub fn begin(&mut self, job: LogJob) -> Result<Option<Begun>, WalError> {
+    pub fn begin(&mut self, job: LogJob) -> Result<Option<StartedJob>, WalError> {
         let is_compaction = matches!(job, LogJob::Compact { .. });
         assert!(self.waiting.is_none() || is_compaction, "jobs of the log are done in order");
         self.try_pending_compaction()?;
@@ -102,7 +102,7 @@ impl<D: Disk> LogWorker<D> {
 
     /// Retries the job that waits for space, like [`begin`](Self::begin). Returns `None` if no job
     /// waits, or there is still no space.
-    pub fn retry(&mut self) -> Result<Option<Begun>, WalError> {
+    pub fn retry(&mut self) -> Result<Option<StartedJob>, WalError> {
         match self.waiting.take() {
             Some(job) => self.begin(job),
             None => Ok(None),
@@ -110,8 +110,8 @@ impl<D: Disk> LogWorker<D> {
     }
 
     /// Tries to begin a job. If the disk has no space, the inner `Err` is the remainder of the job.
-    fn try_begin(&mut self, job: LogJob) -> Result<Result<Begun, LogJob>, WalError> {
-        let begun = |done, needs_sync| Ok(Ok(Begun { done, needs_sync }));
+    fn try_begin(&mut self, job: LogJob) -> Result<Result<StartedJob, LogJob>, WalError> {
+        let begun = |done, needs_sync| Ok(Ok(StartedJob { done, needs_sync }));
         match job {
             LogJob::Write { hard_state, entries, token } => {
                 let written = hard_state.map(|state| tenure_wal::HardState {
@@ -166,7 +166,7 @@ impl<D: Disk> LogWorker<D> {
 
     /// Syncs the log if the begun job has written to it, and returns the job's result. An error is
     /// fatal.
-    pub fn finish(&mut self, begun: Begun) -> Result<LogDone, WalError> {
+    pub fn finish(&mut self, begun: StartedJob) -> Result<LogDone, WalError> {
         if begun.needs_sync {
             self.wal.sync()?;
         }

@@ -256,7 +256,7 @@ impl LeaderView<'_> {
 
     fn publish(&self, id: NodeId, published: &MemberInfo) -> NextConfiguration {
         self.check_member(id)?;
-        let known = MemberInfo::of(self.configuration, id);
+        let known = MemberInfo::from_configuration(self.configuration, id);
         let info = known.published(published);
         Ok((info != known).then(|| self.with_info(id, &info)))
     }
@@ -283,12 +283,13 @@ impl LeaderView<'_> {
         peer_urls: &[String],
     ) -> Result<Configuration, ChangeRefusal> {
         let others = self.configuration.members().filter(|&other| other != id);
-        let taken: BTreeSet<String> =
-            others.flat_map(|other| MemberInfo::of(self.configuration, other).peer_urls).collect();
+        let taken: BTreeSet<String> = others
+            .flat_map(|other| MemberInfo::from_configuration(self.configuration, other).peer_urls)
+            .collect();
         if peer_urls.iter().any(|url| taken.contains(url)) {
             return Err(ChangeRefusal::PeerUrlExists);
         }
-        let known = MemberInfo::of(self.configuration, id);
+        let known = MemberInfo::from_configuration(self.configuration, id);
         Ok(self.with_info(id, &MemberInfo { peer_urls: peer_urls.to_vec(), ..known }))
     }
 

@@ -42,7 +42,7 @@ pub struct MemberInfo {
 impl MemberInfo {
     /// Reads the attributes of the member `id` from a configuration. Returns empty attributes if
     /// they are missing or malformed.
-    pub fn of(configuration: &Configuration, id: NodeId) -> MemberInfo {
+    pub fn from_configuration(configuration: &Configuration, id: NodeId) -> MemberInfo {
         configuration
             .context
             .get(&id)

@@ -209,7 +209,11 @@ impl ChangeRequests {
 
     /// Returns the response that this member has already sent for the request as the leader of
     /// `term`, if any.
-    pub(crate) fn answer_given(&self, term: Term, requester: Requester) -> Option<ChangeResponse> {
+    pub(crate) fn previous_response(
+        &self,
+        term: Term,
+        requester: Requester,
+    ) -> Option<ChangeResponse> {
         let (_, response) = self.responses.iter().find(|(to, _)| *to == requester)?;
         (self.term == term).then(|| response.clone())
     }

@@ -50,7 +50,7 @@ pub struct ProposalId {
 impl ProposalId {
     /// Reads the proposal id from the payload of a command entry. Returns `None` if the header is
     /// malformed.
-    pub fn of(payload: &Bytes) -> Option<ProposalId> {
+    pub fn from_payload(payload: &Bytes) -> Option<ProposalId> {
         decode_id(payload)
     }
 }
@@ -71,7 +71,7 @@ const SESSION_FIELD: [u8; 2] = [2, 24];
 impl Conditions {
     /// Returns the conditions in the header of an entry. Panics if the header is invalid, so the
     /// entry must have been decoded before.
-    pub(crate) fn of(entry: &Entry) -> Conditions {
+    pub(crate) fn from_entry(entry: &Entry) -> Conditions {
         let Payload::Command(bytes) = &entry.payload else { return Conditions::default() };
         Conditions::decode(bytes).expect("its header was read before")
     }
@@ -141,7 +141,7 @@ pub(crate) enum Body<C> {
 }
 
 impl<C> Body<C> {
-    pub(crate) fn of_cluster(self) -> Option<ClusterCommand> {
+    pub(crate) fn into_cluster_command(self) -> Option<ClusterCommand> {
         if let Body::Cluster(command) = self { Some(command) } else { None }
     }
 }
@@ -230,7 +230,7 @@ pub(crate) fn decode<M: StateMachine>(
             M::Command::decode_in_release(&command, M::FEATURE_LEVEL)
                 .map_err(|error| CommandError::Undecodable(error.to_string()))?,
         ),
-        None => Body::Cluster(of_cluster(bytes).ok_or(CommandError::Malformed)?),
+        None => Body::Cluster(decode_cluster_command(bytes).ok_or(CommandError::Malformed)?),
     };
     Ok((id, body))
 }
@@ -269,7 +269,7 @@ pub fn command_bytes(bytes: &Bytes) -> Option<Bytes> {
 
 /// Decodes the cluster command in the payload of an entry. Returns `None` for a state machine
 /// command or a malformed payload.
-pub(crate) fn of_cluster(bytes: &Bytes) -> Option<ClusterCommand> {
+pub(crate) fn decode_cluster_command(bytes: &Bytes) -> Option<ClusterCommand> {
     let body = bytes.get(FIXED_BYTES..)?;
     if bytes[1] == 0 { ClusterCommand::decode(body) } else { None }
 }

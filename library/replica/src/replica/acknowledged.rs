@@ -97,7 +97,7 @@ impl<M: StateMachine> Replica<M> {
             if id == own_id {
                 // Entries that were acknowledged to a leader stay in the log while it leads.
                 if self.durable().index < index {
-                    self.stop_for_good(IdentityFault::RolledBack(from));
+                    self.halt_permanently(IdentityFault::RolledBack(from));
                 }
             } else if self.node.configuration().is_member(id) {
                 let known = self.acknowledgements.heard.entry(id).or_insert(EntryId::ZERO);

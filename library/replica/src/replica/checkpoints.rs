@@ -10,13 +10,13 @@ use tenure_raft::{ClusterTime, EntryId, Index, NodeId, Snapshot, Time};
 use super::{Install, Replica};
 use crate::Options;
 use crate::checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome};
-use crate::checkpoint::schedule::Due;
+use crate::checkpoint::schedule::ScheduleInputs;
 use crate::identity::IdentityFault;
 use crate::job::Job;
 use crate::log::job::LogJob;
 use crate::log::size::LogSize;
 use crate::machine::{Notice, StateMachine, StateReplaced};
-use crate::message::Archived;
+use crate::message::BackupProgress;
 use crate::request::{Failure, Reply};
 use crate::state::{Position, State};
 
@@ -25,15 +25,15 @@ use crate::state::{Position, State};
 /// If a member becomes leader repeatedly while its disk is stalled, Raft requests a chunk each
 /// time, and only the last request still needs a response.
 #[derive(Clone, Debug)]
-pub(super) struct Loads<M> {
+pub(super) struct ChunkReads<M> {
     /// The followers with a read in flight, each with the job that is queued behind that read, if
     /// any.
     reading: BTreeMap<NodeId, Option<CheckpointJob<M>>>,
 }
 
-impl<M> Loads<M> {
+impl<M> ChunkReads<M> {
     pub(super) fn new() -> Self {
-        Loads { reading: BTreeMap::new() }
+        ChunkReads { reading: BTreeMap::new() }
     }
 
     /// Returns `job` if it can begin now. If a read for the follower is in flight, queues `job` in
@@ -119,7 +119,7 @@ impl<M: StateMachine> Replica<M> {
                 // The fault must name a leader. If there is none, the next leader sends a snapshot
                 // again.
                 if let Some(leader) = self.node.leader_id() {
-                    self.stop_for_good(IdentityFault::OtherLog(leader));
+                    self.halt_permanently(IdentityFault::OtherLog(leader));
                 }
             }
             CheckpointDone::NotKept { last_included, .. } => {
@@ -156,7 +156,7 @@ impl<M: StateMachine> Replica<M> {
         {
             return false;
         }
-        let due = Due {
+        let due = ScheduleInputs {
             is_held: self.node.snapshots_sent().next().is_some() && !self.space.is_short(),
             is_urgent: self.space.is_urgent(self.now),
             is_short: self.space.is_short(),
@@ -185,8 +185,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Requests a checkpoint, which is taken as soon as it would cover a new entry.
-    pub fn ask_for_checkpoint(&mut self) {
-        self.checkpoint.ask();
+    pub fn request_checkpoint(&mut self) {
+        self.checkpoint.request();
     }
 
     /// Protects the newest checkpoint from deletion until
@@ -199,7 +199,7 @@ impl<M: StateMachine> Replica<M> {
         let newest = self.node.log().snapshot().last_included;
         self.held_checkpoint = Some(newest).filter(|newest| newest.index >= index);
         if self.held_checkpoint.is_none() && !self.is_saving() {
-            self.checkpoint.ask();
+            self.checkpoint.request();
         }
         self.held_checkpoint
     }
@@ -218,7 +218,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// The progress of the continuous backup, as far as this member knows.
-    pub fn archived(&self) -> &Archived {
+    pub fn archived(&self) -> &BackupProgress {
         &self.archived
     }
 
@@ -227,7 +227,7 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// A leader passes the progress on to its followers, because any of them may become the next
     /// leader. It uses a message, because a log entry would have to be backed up in turn.
-    pub fn on_archived(&mut self, archived: Archived) {
+    pub fn on_archived(&mut self, archived: BackupProgress) {
         let has_advanced = self.archived.index < archived.index;
         self.archived = archived;
         if has_advanced && self.install.is_none() {
@@ -369,7 +369,7 @@ mod tests {
             Some(CheckpointJob::Load { offset, .. }) => Some(offset),
             _ => None,
         };
-        let mut loads = Loads::new();
+        let mut loads = ChunkReads::new();
         assert_eq!(offset(loads.begin(one, load(one, 1))), Some(1));
         assert_eq!(offset(loads.begin(other, load(other, 2))), Some(2));
         assert_eq!(offset(loads.begin(one, load(one, 3))), None);

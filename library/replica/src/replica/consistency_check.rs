@@ -156,7 +156,7 @@ mod tests {
     /// Returns the verdict on the given pairs of member and hash, in a cluster with the voters 1 to
     /// 3 and the learner 4.
     fn verdict_of(hashes: &[(u64, u64)]) -> Verdict {
-        let mut configuration = Configuration::of_voters([1, 2, 3].map(id));
+        let mut configuration = Configuration::from_voters([1, 2, 3].map(id));
         configuration.learners.insert(id(4), Learner::Waits);
         let mut comparison = ConsistencyCheck::default();
         comparison.note(id(hashes[0].0), 8, hashes[0].1);

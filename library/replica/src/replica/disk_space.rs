@@ -15,7 +15,7 @@ impl<M: StateMachine> Replica<M> {
     /// Reserves space for the next checkpoint, and reports a lack of space to the peers.
     pub(super) fn maintain_disk_space(&mut self) {
         let needed_bytes = self.needed_bytes();
-        if let Some(bytes) = self.space.ask(self.now, needed_bytes, &self.options) {
+        if let Some(bytes) = self.space.next_reservation(self.now, needed_bytes, &self.options) {
             self.jobs.push_back(Job::Checkpoint(CheckpointJob::Reserve { bytes }));
         }
         let is_news = self.space.reassess(needed_bytes);
@@ -28,7 +28,7 @@ impl<M: StateMachine> Replica<M> {
         }
         let is_news = self.space.end_tolerance(self.now) || is_news;
         let is_news = self.space.assess_quota(self.slot.size_bytes(), &self.options) || is_news;
-        if let Some(is_short) = self.space.tell(self.now, is_news, &self.options) {
+        if let Some(is_short) = self.space.next_report(self.now, is_news, &self.options) {
             let own_id = self.node.id();
             for to in self.node.configuration().members().filter(|&id| id != own_id) {
                 self.jobs.push_back(Job::Send { to, message: PeerMessage::DiskSpace { is_short } });

@@ -98,7 +98,7 @@ impl<M: StateMachine> Replica<M> {
         let applied = self.node.log().last_applied();
         let is_wanted = !self.is_saving() && self.needs_upkeep();
         if is_wanted {
-            self.checkpoint.ask();
+            self.checkpoint.request();
         }
         if !is_wanted || !self.checkpoint.covers(applied) {
             self.upkeep.ask_at = None;

@@ -29,7 +29,7 @@ pub enum Halt {
     #[error(
         "the states of the members differ, and no quorum agrees on one: the state machine is \
          probably not deterministic. Correct it, restart one member with \
-         Options::forces_new_cluster, and add the others again"
+         Options::force_new_cluster, and add the others again"
     )]
     Disagreement,
 }

@@ -118,7 +118,7 @@ impl<M: StateMachine> Replica<M> {
         let configuration = self.node.configuration();
         let own_hash = self.own_info().and_then(|info| info.schema_hash);
         let published = |id: NodeId| {
-            let info = MemberInfo::of(configuration, id);
+            let info = MemberInfo::from_configuration(configuration, id);
             let is_own_release = info.schema_hash == own_hash
                 && info.feature_level == Some(FeatureLevel(M::FEATURE_LEVEL));
             if is_own_release || self.release.schema.is_empty() { info.feature_level } else { None }

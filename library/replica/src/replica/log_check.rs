@@ -112,7 +112,7 @@ impl<M: StateMachine> Replica<M> {
         }
         let leader = self.node.leader_id();
         if leader == Some(from) && self.log_check.sent == Some(report) {
-            return self.stop_for_good(IdentityFault::OtherLog(from));
+            return self.halt_permanently(IdentityFault::OtherLog(from));
         }
         if leader != Some(self.node.id()) {
             return;

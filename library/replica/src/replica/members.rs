@@ -14,7 +14,7 @@ use crate::machine::StateMachine;
 use crate::membership::changes::{ChangeRefusal, ChangeResponse, LeaderView, MemberChange};
 use crate::membership::requests::{ChangeTask, Requester};
 use crate::message::{ChangeMembers, MembersChanged, PeerMessage};
-use crate::request::{ChangeFailure, Changed, Failure, Reply, RequestId};
+use crate::request::{ChangeApplied, ChangeFailure, Failure, Reply, RequestId};
 use crate::{Identity, MemberInfo};
 
 /// The attributes that this member publishes about itself, and the progress of publishing them.
@@ -156,7 +156,7 @@ impl<M: StateMachine> Replica<M> {
             // The predecessor's log cannot store these attributes.
             (info.directory_id, info.feature_level, info.schema_hash) = (None, None, None);
         }
-        let known = MemberInfo::of(configuration, id);
+        let known = MemberInfo::from_configuration(configuration, id);
         if known.published(&info) == known {
             self.publication.done_in = Some(self.membership_version);
             return;
@@ -220,7 +220,7 @@ impl<M: StateMachine> Replica<M> {
             | MemberChange::Publish { .. } => false,
         };
         for request in self.change_requests.take_done(applied, is_own_removal) {
-            self.end_change(request, Ok(Changed { raft_term }));
+            self.end_change(request, Ok(ChangeApplied { raft_term }));
         }
     }
 
@@ -229,7 +229,7 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn end_change(
         &mut self,
         request: RequestId,
-        outcome: Result<Changed, ChangeFailure>,
+        outcome: Result<ChangeApplied, ChangeFailure>,
     ) {
         if self.publication.request == Some(request) {
             self.publication.request = None;
@@ -249,7 +249,7 @@ impl<M: StateMachine> Replica<M> {
             return;
         }
         let requester = (from, boot, number);
-        match self.change_requests.answer_given(term, requester) {
+        match self.change_requests.previous_response(term, requester) {
             Some(response) => self.respond_to_change(requester, response),
             None => {
                 self.change_requests.add_task(

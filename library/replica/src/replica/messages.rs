@@ -14,7 +14,7 @@ impl<M: StateMachine> Replica<M> {
             return;
         }
         if let Some(detector) = &mut self.failure_detector {
-            detector.hear(self.now, from);
+            detector.on_message(self.now, from);
         }
         match message {
             PeerMessage::Raft(envelope) => {
@@ -32,7 +32,7 @@ impl<M: StateMachine> Replica<M> {
             PeerMessage::ChangeMembers(asked) => self.on_change_members(from, asked),
             PeerMessage::MembersChanged(changed) => self.on_members_changed(changed),
             PeerMessage::DiskSpace { is_short } => {
-                self.space.on_told(self.now, from, is_short, &self.options);
+                self.space.on_report(self.now, from, is_short, &self.options);
             }
             PeerMessage::Acknowledged(acknowledged) => self.on_acknowledged(from, acknowledged),
             PeerMessage::LogHash(report) => self.on_log_hash(from, report),

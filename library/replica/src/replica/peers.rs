@@ -92,7 +92,7 @@ impl<M: StateMachine> Replica<M> {
             }
             Verdict::Refuse(Mismatch::Cluster { .. } | Mismatch::Member { .. }) => {}
             Verdict::Refuse(_) => self.start.hear(peer.from, false),
-            Verdict::Stop(fault) => self.stop_for_good(fault.clone()),
+            Verdict::Stop(fault) => self.halt_permanently(fault.clone()),
         }
         verdict
     }
@@ -164,7 +164,7 @@ impl<M: StateMachine> Replica<M> {
                 && !log.configuration_at(log.commit_index()).is_member(id)
     }
 
-    pub(super) fn stop_for_good(&mut self, fault: IdentityFault) {
+    pub(super) fn halt_permanently(&mut self, fault: IdentityFault) {
         self.halt = Some(Halt::Identity(fault.clone()));
         self.peers.record.fault = Some(fault);
         self.peers.touch();
@@ -175,7 +175,8 @@ impl<M: StateMachine> Replica<M> {
     /// configuration takes precedence over the id that this member has seen in a handshake.
     fn pin_of(&self, peer: NodeId) -> Option<Pin> {
         let seen = self.peers.record.pins.get(&peer).copied();
-        let published = MemberInfo::of(self.node.configuration(), peer).directory_id;
+        let published =
+            MemberInfo::from_configuration(self.node.configuration(), peer).directory_id;
         let directory_id = published.or(seen.map(|pin| pin.directory_id))?;
         let seen = seen.filter(|pin| pin.directory_id == directory_id);
         let acknowledged =

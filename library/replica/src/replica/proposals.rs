@@ -220,7 +220,7 @@ impl<M: StateMachine> Replica<M> {
         if !self.forwards.has_space(member, self.options.max_requests) {
             return None;
         }
-        if leads && let Some(why) = self.why_refused(&command) {
+        if leads && let Some(why) = self.validate_forwarded(&command) {
             self.forwards.refuse(member, attempt, why);
             return Some(why);
         }
@@ -244,7 +244,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Validates a forwarded command, and returns the reason if the leader must reject it. The
     /// sender has validated it too, but may run another release or have other limits.
-    fn why_refused(&self, command: &Bytes) -> Option<ForwardRefusal> {
+    fn validate_forwarded(&self, command: &Bytes) -> Option<ForwardRefusal> {
         match command::decode::<M>(command, self.allowed_level()) {
             Ok((_, Body::Machine(decoded))) if (M::CAPABILITIES.is_valid)(&decoded) => {
                 // A command with a `without_space` substitute is accepted: the sender knows of full

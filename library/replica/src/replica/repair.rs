@@ -195,7 +195,9 @@ impl<M: StateMachine> Replica<M> {
             Repair::NeedsSnapshot(index) if index <= log.snapshot().last_included.index => {
                 self.node.send_snapshot(self.now, from);
             }
-            Repair::NeedsSnapshot(index) if index <= log.last_applied() => self.checkpoint.ask(),
+            Repair::NeedsSnapshot(index) if index <= log.last_applied() => {
+                self.checkpoint.request();
+            }
             // An error means that this member no longer leads, and the sender retries.
             Repair::NeedsEntry(index) if index == log.last_index() => {
                 let _ = self.node.propose_nothing(self.now);

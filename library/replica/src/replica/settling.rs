@@ -58,7 +58,7 @@ pub enum Rejection {
 
 /// A member's local state for the settlement, in addition to the replicated [`Inheritance`].
 #[derive(Clone, Default, Debug)]
-pub(super) struct Settling {
+pub(super) struct SettlementState {
     pub(super) status: Settlement,
     /// Whether a peer has requested a pre-vote for a term above the fence: see
     /// [`Replica::has_seen_candidate`].
@@ -77,12 +77,12 @@ pub(super) struct Settling {
     is_proposed: bool,
 }
 
-impl Settling {
-    pub(super) fn new(inheritance: Inheritance) -> Settling {
+impl SettlementState {
+    pub(super) fn new(inheritance: Inheritance) -> SettlementState {
         let is_pending = matches!(inheritance, Inheritance::Unsettled { .. });
-        Settling {
+        SettlementState {
             status: if is_pending { Settlement::Pending } else { Settlement::Settled },
-            ..Settling::default()
+            ..SettlementState::default()
         }
     }
 
@@ -110,7 +110,7 @@ impl<M: StateMachine> Replica<M> {
     /// predecessor, has applied nothing of an inherited log yet, or has a state that is pending,
     /// rejected or replaced.
     pub fn is_inheriting(&self) -> bool {
-        let is_empty = self.options.raft.inherits_log && self.node.log().last_applied() == Index(0);
+        let is_empty = self.options.raft.inherit_log && self.node.log().last_applied() == Index(0);
         let is_settled = matches!(self.settling.status, Settlement::Settled | Settlement::Disputed);
         self.node.follows_predecessor() || is_empty || !is_settled
     }
@@ -162,7 +162,7 @@ impl<M: StateMachine> Replica<M> {
     /// Marks the state as inherited and unsettled, if the log is inherited and its first entry is
     /// about to be applied. A member that executes the predecessor's whole log is its own origin.
     pub(super) fn inherit_empty_state(&mut self) {
-        if self.options.raft.inherits_log
+        if self.options.raft.inherit_log
             && let Some(state) = self.slot.state_mut()
         {
             state.cluster.inheritance =
@@ -179,7 +179,7 @@ impl<M: StateMachine> Replica<M> {
             (ClusterCommand::Unknown, _) => Settlement::Rejected(Rejection::UnknownEntry(index)),
             (&ClusterCommand::Settle { hash, data_hash, is_confirmed }, Some(own)) => {
                 // Take a checkpoint soon, so that a restart without a quorum finds a settled state.
-                self.checkpoint.ask();
+                self.checkpoint.request();
                 if own.digest.hash == hash {
                     Settlement::Settled
                 } else if own.digest.data_hash == data_hash {
@@ -203,7 +203,7 @@ impl<M: StateMachine> Replica<M> {
             Settlement::Pending | Settlement::Rejected(_) | Settlement::Replaced => {
                 Settlement::Replaced
             }
-            Settlement::Disputed | Settlement::Settled => Settling::new(inheritance).status,
+            Settlement::Disputed | Settlement::Settled => SettlementState::new(inheritance).status,
         };
     }
 
@@ -220,8 +220,12 @@ impl<M: StateMachine> Replica<M> {
         let log = self.node.log();
         if self.settling.round != round {
             let wait_until = self.now.after(WAIT_TIMEOUTS * self.options.raft.election_timeout_us);
-            self.settling =
-                Settling { status: self.settling.status, round, wait_until, ..Settling::default() };
+            self.settling = SettlementState {
+                status: self.settling.status,
+                round,
+                wait_until,
+                ..SettlementState::default()
+            };
         }
         // Before an entry of this term is applied, there may be further inherited entries, or an
         // earlier leader's choice.
@@ -264,7 +268,7 @@ impl<M: StateMachine> Replica<M> {
     /// chosen, and otherwise transfers leadership to a member with the chosen state. Returns
     /// whether it did either.
     fn choose_state(&mut self, own: StateReport) -> bool {
-        let Settling { reports, wait_until, is_proposed: false, .. } = &self.settling else {
+        let SettlementState { reports, wait_until, is_proposed: false, .. } = &self.settling else {
             return false;
         };
         let choice =

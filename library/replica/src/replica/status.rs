@@ -12,8 +12,9 @@ pub struct ReplicaStatus {
     /// The Raft status.
     pub raft: Status,
     /// The configuration as of the last applied entry, or the latest configuration in the log while
-    /// the member has not caught up. [`MemberInfo::of`](crate::MemberInfo::of) reads each member's
-    /// attributes from it.
+    /// the member has not caught up.
+    /// [`MemberInfo::from_configuration`](crate::MemberInfo::from_configuration) reads each
+    /// member's attributes from it.
     pub configuration: Configuration,
     /// The index of the last entry that the newest checkpoint includes.
     pub checkpoint_index: Index,

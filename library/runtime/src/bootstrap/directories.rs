@@ -20,7 +20,7 @@ pub(crate) struct Directories {
 }
 
 impl Directories {
-    pub(crate) fn of(options: &Options) -> Directories {
+    pub(crate) fn new(options: &Options) -> Directories {
         let member = options.data_dir.join(MEMBER_DIR);
         let log = options.log_dir.clone().unwrap_or_else(|| member.join(LOG_DIR));
         Directories {

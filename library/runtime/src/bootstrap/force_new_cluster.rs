@@ -1,4 +1,4 @@
-//! Implements `Options::forces_new_cluster`: a member that has survived the loss of a majority
+//! Implements `Options::force_new_cluster`: a member that has survived the loss of a majority
 //! continues as the only member of its cluster.
 //!
 //! The flag takes effect only at the first start that sets it. The member record remembers this
@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::bootstrap::directories::Directories;
-use crate::bootstrap::join::ask_on;
+use crate::bootstrap::join::request_members_on;
 use crate::error::StartError;
 use crate::host::Host;
 use crate::options::Options;
@@ -44,7 +44,7 @@ pub(crate) struct Endpoint {
 
 /// Removes all other members from the configuration, and returns the state after the whole log.
 /// Fails with `StartError::OthersRun` if any other member may still be running.
-pub(super) async fn leave_the_others<M: StateMachine>(
+pub(super) async fn remove_other_members<M: StateMachine>(
     options: &Options,
     directories: &Directories,
     start: &Start,
@@ -84,7 +84,7 @@ pub(super) async fn leave_the_others<M: StateMachine>(
         removed = left.join(","),
         index = last.index.0,
         term = last.term.0,
-        "Options::forces_new_cluster: started a one-member cluster from this member's whole log"
+        "Options::force_new_cluster: started a one-member cluster from this member's whole log"
     );
     Ok(state)
 }
@@ -119,7 +119,7 @@ async fn sign_of_life(
             }
             Err(error) => return Some(error.to_string()),
         };
-        match ask_on(stream).await {
+        match request_members_on(stream).await {
             Ok(members) => (members.cluster_id == cluster_id).then(|| "it responds".to_owned()),
             // If the members terminate TLS themselves, the server has a certificate of the cluster,
             // and may be a member that rejected ours. If proxies terminate TLS, the server may be

@@ -26,16 +26,16 @@ pub fn write_state<M: StateMachine>(
     options: &Options,
     state: InheritedState<M>,
 ) -> Result<(), StartError> {
-    let _lock = Directories::of(options).member_disk()?;
-    Ok(inherit::write_state(Directories::of(options).checkpoint_disk()?, state)?)
+    let _lock = Directories::new(options).member_disk()?;
+    Ok(inherit::write_state(Directories::new(options).checkpoint_disk()?, state)?)
 }
 
 /// Writes the inherited log, whose first entry follows `start`. `start` must be the last entry that
 /// the inherited state includes, or an earlier entry.
 pub fn write_log(options: &Options, start: EntryId, log: &InheritedLog) -> Result<(), StartError> {
     assert!(!options.is_bootstrapped(), "the log of a member is never replaced");
-    let _lock = Directories::of(options).member_disk()?;
-    Ok(inherit::write_log(Directories::of(options).log_disk()?, log_options(options), start, log)?)
+    let _lock = Directories::new(options).member_disk()?;
+    Ok(inherit::write_log(Directories::new(options).log_disk()?, log_options(options), start, log)?)
 }
 
 /// The identity of a member in the predecessor's cluster.
@@ -58,7 +58,7 @@ pub fn claim<M: StateMachine>(
     inherited: InheritedMember,
 ) -> Result<(), StartError> {
     let InheritedMember { cluster_id, member_id, configuration, contacts } = inherited;
-    let directories = Directories::of(options);
+    let directories = Directories::new(options);
     let disk = directories.member_disk()?;
     if configuration.is_empty() {
         prepare_log(false, directories.log_disk()?, log_options(options))?;
@@ -89,7 +89,7 @@ pub fn read_stopped<M: StateMachine>(
     options: &Options,
     machine: M,
 ) -> Result<Stopped<M>, StartError> {
-    let directories = Directories::of(options);
+    let directories = Directories::new(options);
     let disk = directories.member_disk()?;
     let log_options = log_options(options);
     let record = MemberRecord::load(&disk)?

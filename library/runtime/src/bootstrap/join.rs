@@ -38,7 +38,7 @@ pub(crate) async fn find_assignment(
     let urls: Vec<&Url> = founders.others_urls().collect();
     if urls.is_empty() {
         return Err(
-            "Options::joins_existing needs the members of the cluster in Options::initial_cluster, \
+            "Options::join_existing needs the members of the cluster in Options::initial_cluster, \
              to ask them for this member's ID"
                 .to_owned(),
         );
@@ -85,11 +85,11 @@ fn has_started(list: &Members, id: NodeId) -> bool {
 /// Connects to `url`, and requests the member list.
 async fn ask(url: &Url, host: &Host, tls: &Tls) -> io::Result<Members> {
     let stream = host.connect(url).await?;
-    ask_on(tls::connect(url, stream, tls).await?).await
+    request_members_on(tls::connect(url, stream, tls).await?).await
 }
 
 /// Requests the member list on a newly opened connection.
-pub(crate) async fn ask_on(mut stream: tls::Stream) -> io::Result<Members> {
+pub(crate) async fn request_members_on(mut stream: tls::Stream) -> io::Result<Members> {
     let mut out = BytesMut::new();
     encode_members_request(VERSIONS, &mut out);
     stream.write_all(&out).await?;

@@ -87,7 +87,7 @@ async fn rejoiner_record<M: StateMachine>(
     options: &Options,
     tls: &Tls,
 ) -> Result<Option<MemberRecord>, StartError> {
-    let directories = Directories::of(options);
+    let directories = Directories::new(options);
     let Some(refused) = MemberRecord::load(&directories.member_disk()?)?.filter(was_refused) else {
         return Ok(None);
     };
@@ -123,7 +123,7 @@ pub async fn restore_state<M: StateMachine>(
     machine: M,
     term: Term,
 ) -> Result<(), StartError> {
-    if options.host.exists(&Directories::of(options).member) == Some(true) {
+    if options.host.exists(&Directories::new(options).member) == Some(true) {
         return Err(StartError::NotEmpty { data_dir: options.data_dir.clone() });
     }
     let initial_state = InitialState::Restored(machine.state_hash().unwrap_or_default() ^ term.0);
@@ -137,7 +137,7 @@ pub async fn prepare_restore<M: StateMachine>(
     options: &Options,
     initial_state: InitialState,
 ) -> Result<(AnyDisk, Configuration), StartError> {
-    let directories = Directories::of(options);
+    let directories = Directories::new(options);
     // A failed restore may be repeated, so a record is no obstacle if the member has never run and
     // has no checkpoint.
     if options.is_bootstrapped() {
@@ -187,13 +187,13 @@ pub(crate) async fn open<M: StateMachine>(
     machine: M,
     endpoint: &Endpoint,
 ) -> Result<Opened<M>, StartError> {
-    let new = match (options.is_bootstrapped(), options.joins_existing) {
+    let new = match (options.is_bootstrapped(), options.join_existing) {
         (true, true) => rejoiner_record::<M>(options, &endpoint.tls).await?,
         (true, false) => None,
         (false, true) => Some(joiner_record::<M>(options, &endpoint.tls).await?),
         (false, false) => Some(founder_record::<M>(options).await?),
     };
-    let directories = Directories::of(options);
+    let directories = Directories::new(options);
     let log_options = log_options(options);
     let is_new = new.is_some();
     let member_disk = directories.member_disk()?;
@@ -209,10 +209,10 @@ pub(crate) async fn open<M: StateMachine>(
         (stored, Some(new)) if !has_checkpoint && stored.as_ref().is_none_or(was_refused) => new,
         (stored, _) => stored.ok_or_else(missing)?,
     };
-    let is_forcing = options.forces_new_cluster && !record.was_forced && !is_new;
-    if options.forces_new_cluster && record.was_forced {
+    let is_forcing = options.force_new_cluster && !record.was_forced && !is_new;
+    if options.force_new_cluster && record.was_forced {
         tracing::warn!(
-            "Options::forces_new_cluster is ignored: it was already set at the previous start; \
+            "Options::force_new_cluster is ignored: it was already set at the previous start; \
              members added since are kept. It should be removed. If a majority is lost again, \
              start this member without it, and then with it"
         );
@@ -230,7 +230,7 @@ pub(crate) async fn open<M: StateMachine>(
     if !is_new {
         log_owner::check(&directories.log_disk()?, record.identity)?;
     }
-    record.was_forced = options.forces_new_cluster && !is_forcing;
+    record.was_forced = options.force_new_cluster && !is_forcing;
     record.count_start(options.host.random());
     directories.with_space(|| {
         log_owner::record(&directories.log_disk()?, record.identity)?;
@@ -242,8 +242,9 @@ pub(crate) async fn open<M: StateMachine>(
     let mut start = Start { record, options: options.for_replica(id), log_options, seed };
     let mut state = State::new(machine, Index(0));
     if is_forcing {
-        state = force_new_cluster::leave_the_others(options, &directories, &start, state, endpoint)
-            .await?;
+        state =
+            force_new_cluster::remove_other_members(options, &directories, &start, state, endpoint)
+                .await?;
         // If the process crashes before the record is saved, the next start forces the cluster
         // again, which is harmless.
         (start.record.was_forced, start.record.fault) = (true, None);
@@ -324,8 +325,9 @@ fn check(
 fn check_owner(options: &Options, members: &Configuration, id: NodeId) -> Result<(), StartError> {
     let urls = texts(&options.advertised_urls().unwrap_or_default());
     let Some(other) = owner_named_by(members, id, &options.name, &urls) else { return Ok(()) };
-    let [owner, named] =
-        [id, other].map(|id| format!("{:?} ({:x})", MemberInfo::of(members, id).name, id.as_u64()));
+    let [owner, named] = [id, other].map(|id| {
+        format!("{:?} ({:x})", MemberInfo::from_configuration(members, id).name, id.as_u64())
+    });
     Err(StartError::OtherMember { data_dir: options.data_dir.clone(), owner, named })
 }
 

@@ -27,8 +27,8 @@ use tenure_net::LogThrottle;
 use tenure_raft::{Event, Index, Time};
 use tenure_replica::identity::IdentityFault;
 use tenure_replica::{
-    ChangeFailure, Changed, Halt, Job, LogDone, Notice, Replica, Reply, RequestId, Settlement,
-    StateMachine,
+    ChangeApplied, ChangeFailure, Halt, Job, LogDone, Notice, Replica, Reply, RequestId,
+    Settlement, StateMachine,
 };
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
@@ -75,7 +75,7 @@ pub(crate) struct Context<M: StateMachine> {
     pub(crate) observer: Box<dyn Observer<M>>,
     pub(crate) predecessor: Option<Box<dyn Predecessor<M>>>,
     /// Whether the replica's invariants are checked after each batch. Set in simulations.
-    pub(crate) checks_invariants: bool,
+    pub(crate) check_invariants: bool,
 }
 
 struct EventLoop<M: StateMachine> {
@@ -85,7 +85,7 @@ struct EventLoop<M: StateMachine> {
     alarm: Alarm,
     proposals: BTreeMap<RequestId, Proposer<M::Output>>,
     reads: BTreeMap<RequestId, Box<dyn Query<M>>>,
-    changes: BTreeMap<RequestId, oneshot::Sender<Result<Changed, ChangeFailure>>>,
+    changes: BTreeMap<RequestId, oneshot::Sender<Result<ChangeApplied, ChangeFailure>>>,
     /// Local queries that wait for the end of the batch, or for a worker to return the state
     /// machine.
     inspections: Vec<Box<dyn Query<M>>>,
@@ -208,7 +208,7 @@ impl<M: StateMachine> EventLoop<M> {
             Request::Chunk(request) => self.backup.request = Some(request),
             Request::Entries(request) => {
                 if let Some(job) = self.backup.read_log(&self.replica, *request) {
-                    self.context.workers.log.give(job);
+                    self.context.workers.log.submit(job);
                 }
             }
             Request::Archived(archived) => self.replica.on_archived(archived),
@@ -233,7 +233,7 @@ impl<M: StateMachine> EventLoop<M> {
             }
             Returned::Apply(done) => {
                 if let Some(error) = &done.error
-                    && let Some(times) = self.apply_errors.again()
+                    && let Some(times) = self.apply_errors.record()
                 {
                     tracing::warn!(%error, times, "apply is paused");
                 }
@@ -249,12 +249,12 @@ impl<M: StateMachine> EventLoop<M> {
     /// the responses. Returns an error if the replica has halted.
     fn finish_batch(&mut self) -> Result<(), Stop> {
         if let Some(job) = self.backup.poll(&mut self.replica) {
-            self.context.workers.checkpoints.give(job);
+            self.context.workers.checkpoints.submit(job);
         }
         while let Some(job) = self.replica.poll_job() {
             self.on_job(job);
         }
-        if self.context.checks_invariants {
+        if self.context.check_invariants {
             self.replica.check_invariants();
         }
         // Notify the observer before the responses are sent: a client that starts a watch after its
@@ -310,10 +310,10 @@ impl<M: StateMachine> EventLoop<M> {
                     self.replica.on_not_sent(now, message);
                 }
             }
-            Job::Log(job) => workers.log.give(job),
-            Job::Checkpoint(job) => workers.checkpoints.give(job),
-            Job::Apply(job) => workers.apply.give(job),
-            Job::SaveRecord(record) => workers.record.give(RecordJob::Save(record)),
+            Job::Log(job) => workers.log.submit(job),
+            Job::Checkpoint(job) => workers.checkpoints.submit(job),
+            Job::Apply(job) => workers.apply.submit(job),
+            Job::SaveRecord(record) => workers.record.submit(RecordJob::Save(record)),
             Job::Discard(garbage) => workers.garbage.drop_in_background(garbage),
             Job::Notice(notice) => {
                 // Sending fails if there is no subscriber.
@@ -326,7 +326,7 @@ impl<M: StateMachine> EventLoop<M> {
             }
             Job::Event(event) => {
                 if let Event::BecameLeader { .. } = event {
-                    workers.record.give(RecordJob::Check);
+                    workers.record.submit(RecordJob::Check);
                 } else if let Event::SnapshotInstalled { .. } = event {
                     metrics.snapshots_installed.inc();
                 }
@@ -395,7 +395,7 @@ impl<M: StateMachine> EventLoop<M> {
         }
         if let Some(delay_us) =
             self.replica.take_timer_delay_us().filter(|&delay_us| delay_us >= LATE_TIMER_US)
-            && self.late_timers.again().is_some()
+            && self.late_timers.record().is_some()
         {
             tracing::warn!(
                 seconds = delay_us / 1_000_000,
@@ -430,7 +430,7 @@ impl<M: StateMachine> EventLoop<M> {
         let Input::Peer { from, messages, bytes, .. } = input else { return };
         let from = *from;
         self.context.peers.count_received(now, from, messages, *bytes);
-        if self.context.peers.is_known(from) {
+        if self.context.peers.has_queues(from) {
             for message in messages.extract_if(.., |message| message.is_response()) {
                 self.replica.on_peer(now, from, message);
             }
@@ -447,7 +447,7 @@ impl<M: StateMachine> EventLoop<M> {
                     // If the replica accepts a message from a peer that is not a member in its
                     // configuration, it needs a connection for the responses.
                     let peers = &mut self.context.peers;
-                    if !peers.is_known(from) && self.replica.listens_to(now, from, &message) {
+                    if !peers.has_queues(from) && self.replica.listens_to(now, from, &message) {
                         peers.add_unknown(from, &urls);
                     }
                     self.replica.on_peer(now, from, message);
@@ -489,7 +489,7 @@ impl<M: StateMachine> EventLoop<M> {
         }
         self.membership_version = Some(version);
         let Context { member_list, peers, own_inputs, members, .. } = &mut self.context;
-        let list = MemberList::of(&self.replica);
+        let list = MemberList::from_replica(&self.replica);
         peers.update(self.replica.node().id(), &list);
         publish(member_list, list);
         publish(members, ClusterMember::all(self.replica.applied_configuration()));

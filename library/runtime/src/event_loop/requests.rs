@@ -8,7 +8,8 @@
 use bytes::Bytes;
 use tenure_raft::{NodeId, TransferError};
 use tenure_replica::{
-    Archived, ChangeFailure, Changed, Conditions, Failure, MemberChange, Replica, StateMachine,
+    BackupProgress, ChangeApplied, ChangeFailure, Conditions, Failure, MemberChange, Replica,
+    StateMachine,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -35,7 +36,7 @@ pub(crate) enum Request<M: StateMachine> {
     Inspect(Box<dyn Query<M>>),
     Chunk(Box<ChunkRequest>),
     Entries(Box<EntriesRequest>),
-    Archived(Archived),
+    Archived(BackupProgress),
     Transfer(Option<NodeId>, oneshot::Sender<Result<(), TransferError>>),
     ChangeMembers(Box<ChangeRequest>),
 }
@@ -44,7 +45,7 @@ pub(crate) struct ChangeRequest {
     pub(crate) change: MemberChange,
     pub(crate) force: bool,
     pub(crate) credentials: Option<Bytes>,
-    pub(crate) reply: oneshot::Sender<Result<Changed, ChangeFailure>>,
+    pub(crate) reply: oneshot::Sender<Result<ChangeApplied, ChangeFailure>>,
 }
 
 /// The caller that waits for a proposal.

@@ -40,7 +40,7 @@ pub(crate) struct Worker<J>(UnboundedSender<J>);
 impl<J> Worker<J> {
     /// Queues a job for the thread. The queue needs no bound, because the replica limits its jobs
     /// in flight.
-    pub(crate) fn give(&self, job: J) {
+    pub(crate) fn submit(&self, job: J) {
         // Sending fails only if the thread has ended, and then it has already reported why the
         // member must stop.
         let _ = self.0.send(job);

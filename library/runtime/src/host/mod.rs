@@ -125,7 +125,7 @@ impl Host {
     /// a simulation, and otherwise a new thread called `name`.
     pub(crate) fn executor(&self, work: Work, name: &str) -> io::Result<Executor> {
         match &self.group {
-            Some((_, shared)) => Ok(shared.pools.of(work).clone()),
+            Some((_, shared)) => Ok(shared.pools.get(work).clone()),
             None if self.is_simulated() => Ok(Executor::default()),
             None => Executor::start(name, 1),
         }
@@ -165,20 +165,20 @@ impl Host {
         &self,
         url: &Url,
         tls: Option<&Arc<Tls>>,
-        reuses_port: bool,
+        reuse_port: bool,
     ) -> io::Result<Listener> {
         let open = async {
             match (&self.transport, &self.process) {
                 (Some(transport), _) => Ok(transport::listen(transport.clone())),
                 (None, Some(process)) => process.listen(url),
-                (None, None) => SocketListener::open(url, reuses_port).await,
+                (None, None) => SocketListener::open(url, reuse_port).await,
             }
         };
         let socket = match &self.group {
             Some((group, shared)) => {
                 shared
                     .ports
-                    .listen(url, group, open, &shared.pools.of(Work::EventLoop).handle())
+                    .listen(url, group, open, &shared.pools.get(Work::EventLoop).handle())
                     .await?
             }
             None => open.await?,

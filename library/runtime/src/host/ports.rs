@@ -106,7 +106,7 @@ async fn route(listener: SocketListener, routes: Routes) {
                 let address = incoming.1;
                 let route = group.as_ref().ok().and_then(|group| routes.get(group));
                 if route.is_none_or(|route| route.send(incoming).is_err())
-                    && let Some(times) = refusals.again()
+                    && let Some(times) = refusals.record()
                 {
                     let group = group.ok().map(|name| String::from_utf8_lossy(&name).into_owned());
                     tracing::info!(

@@ -68,7 +68,7 @@ impl Pools {
         ]))
     }
 
-    pub(super) fn of(&self, work: Work) -> &Executor {
+    pub(super) fn get(&self, work: Work) -> &Executor {
         &self.0[work as usize]
     }
 }

@@ -89,7 +89,7 @@ pub(super) fn listen(transport: Arc<dyn AnyTransport>) -> SocketListener {
                 result = transport.accept() => match result {
                     Ok(connection) => drop(accepted.send((connection, RemoteAddr::Local))),
                     Err(error) => {
-                        if let Some(times) = failures.again() {
+                        if let Some(times) = failures.record() {
                             tracing::warn!(%error, times, "cannot accept a peer connection");
                         }
                         tokio::time::sleep(ACCEPT_RETRY).await;

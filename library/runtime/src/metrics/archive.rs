@@ -5,7 +5,7 @@ use std::time::Duration;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use tenure_replica::Archived;
+use tenure_replica::BackupProgress;
 
 /// The metrics of a continuous backup. Times are in microseconds since 1970, and 0 if unknown.
 #[derive(Clone, Default)]
@@ -82,7 +82,7 @@ impl ArchiveMetrics {
         ]
     }
 
-    pub(crate) fn update(&self, archived: &Archived) {
+    pub(crate) fn update(&self, archived: &BackupProgress) {
         self.uploaded_us.set(archived.uploaded_us as i64);
         self.verified_us.set(archived.verified_us as i64);
         self.replayed_us.set(archived.replayed_us as i64);

@@ -14,7 +14,7 @@ use super::world::{MachineState, World, sorted};
 
 /// A simulated network of machines. Clones refer to the same network.
 #[derive(Clone)]
-pub struct Simulation(Arc<World>);
+pub struct SimulatedWorld(Arc<World>);
 
 /// A simulated machine with an IP address and a disk. A machine runs one process at a time.
 #[derive(Clone)]
@@ -26,10 +26,10 @@ pub struct Machine {
 /// A point-in-time copy of a directory tree, made by [`Machine::copy_directory`].
 pub struct DirectoryCopy(BTreeMap<PathBuf, MemoryDisk>);
 
-impl Simulation {
+impl SimulatedWorld {
     /// Creates a simulation from a seed. Its time starts now, and follows tokio's clock.
-    pub fn new(seed: u64) -> Simulation {
-        Simulation(Arc::new(World::new(seed)))
+    pub fn new(seed: u64) -> SimulatedWorld {
+        SimulatedWorld(Arc::new(World::new(seed)))
     }
 
     /// Returns the machine with the given address, and creates it if necessary. A new machine is

@@ -13,5 +13,5 @@ mod world;
 
 pub use tenure_disk::{Crash, MemoryDisk};
 
-pub use self::machine::{DirectoryCopy, Machine, Simulation};
+pub use self::machine::{DirectoryCopy, Machine, SimulatedWorld};
 pub(crate) use self::process::Process;

@@ -16,7 +16,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use super::connection::{invalid, prepare};
 use super::handshake::{HANDSHAKE_TIMEOUT, RemotePeer, respond};
-use super::member_list::Transport;
+use super::member_list::TransportContext;
 use crate::input::Input;
 use crate::predecessor::HttpHandler;
 
@@ -39,7 +39,7 @@ pub(crate) async fn accept(
     (max_handshakes, max_unknown_peers): (usize, usize),
     handshake_runtime: Handle,
     http: Option<HttpHandler>,
-    transport: Arc<Transport>,
+    transport: Arc<TransportContext>,
 ) {
     let mut handshakes = JoinSet::new();
     let mut connections = JoinSet::new();
@@ -55,7 +55,7 @@ pub(crate) async fn accept(
                 Ok((stream, remote)) => {
                     let (slot, evicted, has_evicted) =
                         in_handshake.admit(remote.host(), max_handshakes);
-                    if has_evicted && let Some(times) = evictions.again() {
+                    if has_evicted && let Some(times) = evictions.record() {
                         tracing::warn!(
                             times,
                             "too many handshakes on the peer port; closed the oldest"
@@ -74,7 +74,7 @@ pub(crate) async fn accept(
                 }
                 // The process has probably run out of file descriptors. Wait for some to be closed.
                 Err(error) => {
-                    if let Some(times) = failed.again() {
+                    if let Some(times) = failed.record() {
                         tracing::warn!(%error, times, "cannot accept a peer connection");
                     }
                     tokio::time::sleep(ACCEPT_RETRY).await;
@@ -126,7 +126,7 @@ pub(crate) async fn accept(
 /// Logs a rejected connection. The log is throttled per reason, because peers retry several times a
 /// second.
 fn log_rejection(throttle: &mut ReasonThrottle, remote: RemoteAddr, error: &io::Error) {
-    if let Some(times) = throttle.again(error.to_string()) {
+    if let Some(times) = throttle.record(error.to_string()) {
         tracing::warn!(address = %remote, %error, times, "rejected connection on peer endpoint");
     }
 }
@@ -156,7 +156,7 @@ async fn handshake(
     remote: RemoteAddr,
     tls: Option<Arc<Tls>>,
     http: Option<HttpHandler>,
-    transport: Arc<Transport>,
+    transport: Arc<TransportContext>,
 ) -> Result<Option<Accepted>, (RemoteAddr, io::Error)> {
     let mut decoder = FrameDecoder::new();
     let handshake = async {
@@ -220,7 +220,7 @@ struct Connection {
 impl Connection {
     /// Forwards the peer's messages to the event loop until the connection ends or the peer is no
     /// longer valid, and then reports the peer as unreachable.
-    async fn receive(mut self, transport: Arc<Transport>) {
+    async fn receive(mut self, transport: Arc<TransportContext>) {
         let RemotePeer { from, directory_id, .. } = self.peer;
         let messages = read_messages(&mut self.stream, &mut self.decoder, &self.peer, &transport);
         tokio::select! {
@@ -240,7 +240,7 @@ async fn read_messages(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,
     peer: &RemotePeer,
-    transport: &Transport,
+    transport: &TransportContext,
 ) -> io::Result<()> {
     let mut is_trusted = false;
     decoder.accept_up_to(MAX_UNKNOWN_PEER_FRAME_BYTES);

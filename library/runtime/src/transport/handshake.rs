@@ -18,7 +18,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::oneshot;
 
 use super::connection::{invalid, prepare, read_frame};
-use super::member_list::Transport;
+use super::member_list::TransportContext;
 use crate::input::{HandshakeStep, Input};
 
 /// The timeout of a handshake, for both inbound and outbound connections.
@@ -30,7 +30,7 @@ fn refused(why: String) -> io::Error {
 
 /// Sends a handshake step to the event loop, and waits for its result.
 async fn ask<T>(
-    transport: &Transport,
+    transport: &TransportContext,
     step: impl FnOnce(oneshot::Sender<T>) -> HandshakeStep,
 ) -> io::Result<T> {
     let (reply, response) = oneshot::channel();
@@ -46,7 +46,7 @@ pub(crate) async fn connect(
     peer: NodeId,
     lane: Lane,
     url: &Url,
-    transport: &Transport,
+    transport: &TransportContext,
 ) -> io::Result<Stream> {
     let connect = async {
         let (stream, reply) = exchange(peer, lane, url, transport).await?;
@@ -70,7 +70,7 @@ async fn exchange(
     to: NodeId,
     lane: Lane,
     url: &Url,
-    transport: &Transport,
+    transport: &TransportContext,
 ) -> io::Result<(Stream, HandshakeReply)> {
     let stream = transport.host.connect(url).await?;
     prepare(&stream)?;
@@ -112,7 +112,7 @@ fn check_versions(theirs: Versions) -> Result<(), String> {
 pub(crate) async fn respond(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,
-    transport: &Transport,
+    transport: &TransportContext,
 ) -> io::Result<Option<RemotePeer>> {
     let mut out = BytesMut::new();
     let Handshake { versions, hello, lane, peer_urls } =

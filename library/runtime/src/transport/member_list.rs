@@ -37,13 +37,16 @@ pub(crate) struct MemberList {
 impl MemberList {
     /// Builds the list from the replica's configurations. Until its log contains a configuration, a
     /// joining member uses the list that it received when it joined.
-    pub(crate) fn of<M: StateMachine>(replica: &Replica<M>) -> MemberList {
+    pub(crate) fn from_replica<M: StateMachine>(replica: &Replica<M>) -> MemberList {
         let record = replica.record();
         let applied = replica.applied_configuration();
         let mut members = BTreeMap::new();
         for configuration in [applied, replica.node().configuration()] {
-            members
-                .extend(configuration.members().map(|id| (id, MemberInfo::of(configuration, id))));
+            members.extend(
+                configuration
+                    .members()
+                    .map(|id| (id, MemberInfo::from_configuration(configuration, id))),
+            );
         }
         if members.is_empty() {
             members.clone_from(&record.contacts);
@@ -79,7 +82,7 @@ impl MemberList {
 }
 
 /// The state that all tasks of a member's transport share.
-pub(crate) struct Transport {
+pub(crate) struct TransportContext {
     pub(crate) host: Host,
     pub(crate) inputs: mpsc::Sender<Input>,
     pub(crate) member_list: watch::Receiver<MemberList>,
@@ -88,7 +91,7 @@ pub(crate) struct Transport {
     pub(crate) tls: Arc<Tls>,
 }
 
-impl Transport {
+impl TransportContext {
     /// Whether `id` is a member of the cluster, as far as this member knows.
     pub(crate) fn is_member(&self, id: NodeId) -> bool {
         self.member_list.borrow().members.contains_key(&id)

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use super::queue::{QueueSender, queue};
 use super::sender::Sender;
 use crate::metrics::{Link, PeerMetrics, RoundTrips};
-use crate::transport::member_list::{MemberList, Transport};
+use crate::transport::member_list::{MemberList, TransportContext};
 
 /// Maximum number of non-member peers to which this member sends replies, at the URLs that they
 /// report.
@@ -24,7 +24,7 @@ const MAX_REPORTED_URLS: usize = 8;
 
 /// The outbound side of the transport: a queue and a sender task for each peer and lane.
 pub(crate) struct Peers {
-    transport: Arc<Transport>,
+    transport: Arc<TransportContext>,
     known: BTreeMap<NodeId, Peer>,
     /// The other current members, with their URLs from the cluster's member list.
     members: BTreeMap<NodeId, Vec<Url>>,
@@ -53,7 +53,7 @@ struct Peer {
 
 impl Peers {
     pub(crate) fn new(
-        transport: Arc<Transport>,
+        transport: Arc<TransportContext>,
         bulk_executor: Handle,
         metrics: PeerMetrics,
     ) -> Peers {
@@ -77,7 +77,7 @@ impl Peers {
         to: NodeId,
         message: PeerMessage,
     ) -> Option<PeerMessage> {
-        let lane = Lane::of(&message);
+        let lane = Lane::from_message(&message);
         let Some(peer) = self.known.get_mut(&to) else { return Some(message) };
         peer.round_trips.on_sent(now, &message, peer.link.is_connected.get() == 1);
         let queue = match lane {
@@ -110,7 +110,7 @@ impl Peers {
     }
 
     /// Whether `peer` has send queues. The connections to the peer may still be down.
-    pub(crate) fn is_known(&self, peer: NodeId) -> bool {
+    pub(crate) fn has_queues(&self, peer: NodeId) -> bool {
         self.known.contains_key(&peer)
     }
 

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use super::connection::invalid;
 use super::handshake;
-use super::member_list::Transport;
+use super::member_list::TransportContext;
 use super::queue::QueueReceiver;
 use crate::input::Input;
 use crate::metrics::Link;
@@ -39,7 +39,7 @@ pub(crate) struct Sender {
     pub(crate) peer: NodeId,
     pub(crate) lane: Lane,
     pub(crate) urls: watch::Receiver<Vec<Url>>,
-    pub(crate) transport: Arc<Transport>,
+    pub(crate) transport: Arc<TransportContext>,
     pub(crate) messages: QueueReceiver,
     pub(crate) link: Link,
 }
@@ -91,7 +91,7 @@ impl Sender {
                 // Log each distinct error once: a peer that was down may now reject this member's
                 // certificate.
                 Err(error) => {
-                    let error = tenure_net::tls::in_words(error).to_string();
+                    let error = tenure_net::tls::explain_error(error).to_string();
                     if !logged_errors.contains(&error) && logged_errors.len() < MAX_LOGGED_ERRORS {
                         tracing::info!(%peer, %url, error, "cannot connect to a peer; retrying");
                         logged_errors.push(error);

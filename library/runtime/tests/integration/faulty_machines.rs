@@ -130,7 +130,7 @@ async fn a_member_that_diverges_stops_and_the_others_continue() {
         member.stop(None).await.unwrap();
     }
     let forced =
-        Member::start(cluster.options(2).forces_new_cluster(true), with(Bug::None)).await.unwrap();
+        Member::start(cluster.options(2).force_new_cluster(true), with(Bug::None)).await.unwrap();
     propose(&forced, 1).await;
 }
 

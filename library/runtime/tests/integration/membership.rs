@@ -9,7 +9,7 @@ use crate::cluster::{
 
 async fn join(cluster: &mut Cluster) -> Member<Counter> {
     cluster.size += 1;
-    let options = cluster.options(cluster.size - 1).joins_existing(true);
+    let options = cluster.options(cluster.size - 1).join_existing(true);
     Member::start(options, Counter::default()).await.unwrap()
 }
 
@@ -75,7 +75,7 @@ async fn a_member_with_an_emptied_directory_stops_and_a_survivor_forces_a_new_cl
     assert!(error.to_string().contains("already been bootstrapped"), "{error}");
 
     members[0].stop(None).await.unwrap();
-    let options = cluster.options(0).forces_new_cluster(true);
+    let options = cluster.options(0).force_new_cluster(true);
     let survivor = Member::start(options, Counter::default()).await.unwrap();
     assert_eq!(propose(&survivor, 1).await, 8);
 }
@@ -91,7 +91,7 @@ async fn a_wiped_member_that_was_started_with_its_old_options_joins_without_anot
         let remove =
             || eventually(async || members[0].remove_member(members[number].id()).await.ok());
         let join =
-            || Member::start(cluster.options(number).joins_existing(true), Counter::default());
+            || Member::start(cluster.options(number).join_existing(true), Counter::default());
         members[number].shutdown().await.unwrap();
         std::fs::remove_dir_all(cluster.options(number).data_dir).unwrap();
         if is_removed_first {

@@ -167,7 +167,7 @@ fn poll<'a, M: Testable, Old: Testable, New: Testable>(
             // In an upgrade, the outputs of session commands are not compared: a retry may return
             // the output that the other release stored, with defaults for the fields that it lacks.
             let is_comparable =
-                checker.old.is_none() || pending.as_ref().is_some_and(|it| !it.is_of_session);
+                checker.old.is_none() || pending.as_ref().is_some_and(|it| !it.has_session);
             let reply = match reply {
                 Reply::Write(Ok(output)) if is_comparable => {
                     Reply::Write(Ok(reference(checker).check_output(id, index, output)?))

@@ -72,7 +72,8 @@ pub(crate) struct Cluster<'a, Old: Testable, New: Testable> {
 impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
     pub(crate) fn new(old: Option<&'a Subject<Old>>, new: &'a Subject<New>, seed: u64) -> Self {
         let mut random = Random::new(seed).split();
-        let first = Configuration::of_voters((1..=random.pick(&[3, 3, 5])).filter_map(NodeId::new));
+        let first =
+            Configuration::from_voters((1..=random.pick(&[3, 3, 5])).filter_map(NodeId::new));
         let mut options = Options::default();
         (options.raft.election_timeout_us, options.raft.election_spread_us) =
             (ELECTION_TIMEOUT_US, ELECTION_TIMEOUT_US);

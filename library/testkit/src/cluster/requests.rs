@@ -24,7 +24,7 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
             return Ok(());
         };
         let mut pending =
-            Pending { floor, command: Bytes::new(), is_of_session: false, is_old: false };
+            Pending { floor, command: Bytes::new(), has_session: false, is_old: false };
         if now.0 >= FAULTS_US || self.random.chance(CERTAIN_PPM / 4) {
             either!(process, it => it.requests.insert(it.started.replica.read(now), pending));
             return self.drain(id);
@@ -36,9 +36,9 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
         } else {
             New::CAPABILITIES.has_sessions()
         };
-        pending.is_of_session = has_sessions && random.below(2) == 0;
+        pending.has_session = has_sessions && random.below(2) == 0;
         let is_retry =
-            pending.is_of_session && !self.session_commands.is_empty() && random.below(2) == 0;
+            pending.has_session && !self.session_commands.is_empty() && random.below(2) == 0;
         let mut session = SessionId::new(floor, random.next_u64());
         if is_retry {
             (session, pending.command) = self.session_commands
@@ -55,10 +55,10 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
             };
             pending.command = command.map_err(stopped(id))?;
             self.session_commands
-                .extend(pending.is_of_session.then(|| (session, pending.command.clone())));
+                .extend(pending.has_session.then(|| (session, pending.command.clone())));
         }
         let conditions =
-            Conditions { session: pending.is_of_session.then_some((session, 1)), term: None };
+            Conditions { session: pending.has_session.then_some((session, 1)), term: None };
         let command = pending.command.clone();
         let is_old = pending.is_old;
         match either!(process, it => propose(it, now, pending, conditions)) {
@@ -100,7 +100,7 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
             }
             (
                 Reply::Write(Err(Failure::Unsupported)),
-                Some(Pending { is_old: true, is_of_session: false, command, .. }),
+                Some(Pending { is_old: true, has_session: false, command, .. }),
             ) => {
                 let command = Old::Command::decode(&command).map_err(stopped(id))?;
                 return Err(Violation::Upgrade(format!(
@@ -110,7 +110,7 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
                     opaque_paths::<Old>()
                 )));
             }
-            (Reply::Write(Err(failure)), Some(pending)) if failure.is_certainly_not_done() => {
+            (Reply::Write(Err(failure)), Some(pending)) if failure.is_certainly_not_executed() => {
                 self.checker.count(&pending.command, -1);
             }
             (Reply::Read(Ok(())), Some(Pending { floor, .. })) => {

@@ -84,22 +84,22 @@ async fn health_of(options: &Options, endpoint: String) -> Health {
     let began = Instant::now();
     let range = RangeRequest { key: "health".into(), ..RangeRequest::default() };
     let read = async |channel| KvClient::new(channel).range(range.clone()).await;
-    let mut error = connection::request_of(options, &endpoint, read).await.err();
+    let mut error = connection::request_at(options, &endpoint, read).await.err();
     let took = began.elapsed();
     // As in etcdctl, "permission denied" counts as a successful read.
     error = error.filter(|error| *error != ApiError::PermissionDenied.to_string());
     if error.is_none() {
         let list =
             async |channel| MaintenanceClient::new(channel).alarm(AlarmRequest::default()).await;
-        error = match connection::request_of(options, &endpoint, list).await {
+        error = match connection::request_at(options, &endpoint, list).await {
             Err(_) => Some("Unable to fetch the alarm list".to_owned()),
-            Ok(response) => of_alarms(&response.into_inner().alarms),
+            Ok(response) => describe_alarms(&response.into_inner().alarms),
         };
     }
     Health { endpoint, took, error }
 }
 
-fn of_alarms(alarms: &[AlarmMember]) -> Option<String> {
+fn describe_alarms(alarms: &[AlarmMember]) -> Option<String> {
     let name = |alarm: &AlarmMember| match alarm.alarm() {
         AlarmType::Nospace => "NOSPACE ",
         AlarmType::Corrupt => "CORRUPT ",
@@ -116,7 +116,7 @@ pub(crate) async fn status(options: &Options, arguments: &StatusArguments) -> Re
     let mut last_error = None;
     for endpoint in endpoints(options, arguments.cluster).await? {
         let call = async |channel| MaintenanceClient::new(channel).status(StatusRequest {}).await;
-        match connection::request_of(options, &endpoint, call).await {
+        match connection::request_at(options, &endpoint, call).await {
             Ok(response) => {
                 responses.push(EndpointResponse { endpoint, response: response.into_inner() });
             }
@@ -139,7 +139,7 @@ pub(crate) async fn hash(options: &Options, arguments: &HashArguments) -> Result
     for endpoint in endpoints(options, arguments.cluster).await? {
         let request = HashKvRequest { revision: arguments.rev };
         let call = async |channel| MaintenanceClient::new(channel).hash_kv(request).await;
-        match connection::request_of(options, &endpoint, call).await {
+        match connection::request_at(options, &endpoint, call).await {
             Ok(response) => {
                 responses.push(EndpointResponse { endpoint, response: response.into_inner() });
             }

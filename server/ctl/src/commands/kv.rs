@@ -16,7 +16,7 @@ use crate::{Failure, exit, print, quote};
 
 /// The delay before `del a b` deletes a range, which lets the user cancel the command, as in
 /// etcdctl.
-const SECOND_THOUGHT: Duration = Duration::from_secs(2);
+const RANGE_DELETE_DELAY: Duration = Duration::from_secs(2);
 
 /// Arguments of `compact`.
 #[derive(Clone, Debug, clap::Args)]
@@ -75,7 +75,7 @@ pub(crate) async fn get(options: &Options, arguments: GetArguments) -> Result<()
     let call = async |channel| {
         let mut client = client(options, channel);
         if in_chunks {
-            put_together(client.range_stream(request.clone()).await?.into_inner()).await
+            join_chunks(client.range_stream(request.clone()).await?.into_inner()).await
         } else {
             Ok(client.range(request.clone()).await?.into_inner())
         }
@@ -86,7 +86,7 @@ pub(crate) async fn get(options: &Options, arguments: GetArguments) -> Result<()
 
 /// Joins the chunks of a streamed range into one response. The key-values are concatenated, and the
 /// other fields come from the last chunk.
-async fn put_together(mut chunks: Streaming<RangeStreamResponse>) -> Result<RangeResponse, Status> {
+async fn join_chunks(mut chunks: Streaming<RangeStreamResponse>) -> Result<RangeResponse, Status> {
     let mut whole = RangeResponse::default();
     while let Some(chunk) = chunks.message().await? {
         let RangeResponse { header, kvs, more, count } = chunk.range_response.unwrap_or_default();
@@ -110,7 +110,7 @@ pub(crate) async fn del(options: &Options, arguments: DelArguments) -> Result<()
              Please interrupt the command within next 2 seconds to cancel. \
              You can provide `--range` flag to avoid the delay."
         );
-        tokio::time::sleep(SECOND_THOUGHT).await;
+        tokio::time::sleep(RANGE_DELETE_DELAY).await;
     }
     let call = async |channel| client(options, channel).delete_range(request.clone()).await;
     let response = connection::request(options, Kind::Write, call).await?;
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn a_request_beyond_the_limit_is_not_sent() {
-        let options = Options { max_request_bytes: 10, ..Options::usual() };
+        let options = Options { max_request_bytes: 10, ..Options::from_defaults() };
         let request = |value: &'static str| PutRequest {
             key: "k".into(),
             value: value.into(),

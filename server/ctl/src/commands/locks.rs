@@ -75,7 +75,7 @@ pub(crate) async fn lock(options: &Options, arguments: LockArguments) -> Result<
     let hold = async {
         let request = LockRequest { name, lease };
         let take = async |channel| LockClient::new(channel).lock(request.clone()).await;
-        let key = connection::persist(options, take).await?.into_inner().key;
+        let key = connection::retry_while_unavailable(options, take).await?.into_inner().key;
         let held = get(options, key).await?;
         if command.is_empty() {
             print(&printer.get(&held))?;
@@ -142,7 +142,7 @@ async fn campaign(
     let lead = async {
         let request = CampaignRequest { name, lease, value };
         let win = async |channel| ElectionClient::new(channel).campaign(request.clone()).await;
-        let won = connection::persist(options, win).await?.into_inner();
+        let won = connection::retry_while_unavailable(options, win).await?.into_inner();
         let key = won.leader.unwrap_or_default().key;
         print(&printer.get(&get(options, key).await?))?;
         pending::<Result<(), Failure>>().await
@@ -154,7 +154,7 @@ async fn campaign(
 async fn listen(options: &Options, name: Bytes, printer: KvPrinter) -> Result<(), Failure> {
     let request = LeaderRequest { name };
     let mut last_revision = 0;
-    connection::persist(options, async |channel| {
+    connection::retry_while_unavailable(options, async |channel| {
         let mut leaders = ElectionClient::new(channel).observe(request.clone()).await?.into_inner();
         while let Some(leader) = leaders.message().await? {
             // After a failover, the new endpoint first sends the leader that was already reported.

@@ -85,7 +85,7 @@ pub(crate) async fn defragment(
         let call = async |connection| {
             MaintenanceClient::new(connection).defragment(DefragmentRequest {}).await
         };
-        match connection::request_of(options, &endpoint, call).await {
+        match connection::request_at(options, &endpoint, call).await {
             Ok(_) => {
                 let took = began.elapsed();
                 print(

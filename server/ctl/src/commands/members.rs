@@ -288,7 +288,7 @@ pub(crate) async fn move_leader(
     let target_id = parse_id(&arguments.id)?;
     for endpoint in options.endpoints()? {
         let call = async |channel| MaintenanceClient::new(channel).status(StatusRequest {}).await;
-        let Ok(status) = connection::request_of(options, endpoint, call).await else { continue };
+        let Ok(status) = connection::request_at(options, endpoint, call).await else { continue };
         let status = status.into_inner();
         let leader = status.leader;
         if status.header.unwrap_or_default().member_id != leader {
@@ -296,7 +296,7 @@ pub(crate) async fn move_leader(
         }
         let request = MoveLeaderRequest { target_id };
         let call = async |channel| MaintenanceClient::new(channel).move_leader(request).await;
-        let moved = connection::request_of(options, endpoint, call).await;
+        let moved = connection::request_at(options, endpoint, call).await;
         moved.map_err(|error| Failure::new(exit::ERROR, error))?;
         return print(&printer.moved_leader(leader, target_id));
     }

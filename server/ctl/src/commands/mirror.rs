@@ -16,7 +16,7 @@ use tenure_api::pb::mvccpb::{Event, KeyValue};
 
 use crate::commands::kv::client;
 use crate::commands::watch::follow;
-use crate::connection::Lasting;
+use crate::connection::RetryingConnection;
 use crate::destination::DestinationOptions;
 use crate::operations::key_range;
 use crate::options::Options;
@@ -24,7 +24,7 @@ use crate::reading::{read_pages, transactions};
 use crate::{Failure, exit, print};
 
 /// The maximum number of keys in one page of the initial copy.
-const PAGE_KEYS: i64 = 1000;
+const MAX_PAGE_KEYS: i64 = 1000;
 /// The interval at which the number of copied changes is printed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -77,7 +77,7 @@ impl Prefixes {
 
 struct Mirror<'a> {
     destination: &'a Options,
-    connection: Lasting<'a>,
+    connection: RetryingConnection<'a>,
     prefixes: Prefixes,
     max_txn_ops: usize,
     copied: &'a Cell<u64>,
@@ -108,7 +108,7 @@ pub(crate) async fn make_mirror(
     let at = arguments.at.options(endpoints, options);
     let mut mirror = Mirror {
         destination: &at,
-        connection: Lasting::begin(&at).await?,
+        connection: RetryingConnection::connect(&at).await?,
         prefixes: Prefixes { source: prefix, destination },
         max_txn_ops: arguments.max_txn_ops as usize,
         copied: &copied,
@@ -138,7 +138,7 @@ async fn report(copied: &Cell<u64>) -> Result<(), Failure> {
 impl Mirror<'_> {
     /// Copies all keys in `range` as of one revision, and returns that revision.
     async fn copy_all(&mut self, source: &Options, range: &RangeRequest) -> Result<i64, Failure> {
-        let request = RangeRequest { limit: PAGE_KEYS, ..range.clone() };
+        let request = RangeRequest { limit: MAX_PAGE_KEYS, ..range.clone() };
         let copy = async |pairs| {
             for pair in pairs {
                 self.write(vec![self.put(pair)]).await?;

@@ -25,7 +25,7 @@ use tenure_api::pb::mvccpb::KeyValue;
 use tonic::{Code, Status};
 
 use crate::commands::kv::{check_size, client};
-use crate::connection::{Lasting, describe};
+use crate::connection::{RetryingConnection, describe};
 use crate::operations::{NO_END, prefix_end};
 use crate::options::Options;
 use crate::reading::read_pages;
@@ -38,7 +38,7 @@ const MAX_BYTES: usize = 512 << 10;
 
 /// How keys are put back.
 #[derive(Clone, Copy, Debug, Args)]
-pub struct PutBack {
+pub struct KeyRestore {
     /// Make the changes, instead of only showing them
     #[arg(long, requires = "prefix")]
     apply: bool,
@@ -84,9 +84,9 @@ impl Action {
 type Change = (Action, KeyValue, Option<KeyValue>);
 
 struct Writer<'a> {
-    how: PutBack,
+    how: KeyRestore,
     options: &'a Options,
-    connection: Lasting<'a>,
+    connection: RetryingConnection<'a>,
     /// A cache of whether each lease still exists, by lease id.
     leases: BTreeMap<i64, bool>,
     /// The writes that have not been sent yet.
@@ -98,7 +98,7 @@ struct Writer<'a> {
     counts: BTreeMap<Action, u64>,
 }
 
-impl PutBack {
+impl KeyRestore {
     /// Compares the cluster's keys under `prefix` with the backup, and prints the differences. With
     /// `--apply`, also restores the keys.
     ///
@@ -111,7 +111,7 @@ impl PutBack {
         old: &mut dyn Iterator<Item = Result<KeyValue, String>>,
     ) -> Result<(), String> {
         let run = async {
-            let connection = Lasting::begin(options).await?;
+            let connection = RetryingConnection::connect(options).await?;
             let mut writer = Writer {
                 how: self,
                 options,

@@ -28,7 +28,7 @@ use crate::operations::{DelArguments, GetArguments, PutArguments};
 use crate::options::Options;
 use crate::output::KvPrinter;
 use crate::quote::unquote_prefix;
-use crate::stdout::tell;
+use crate::stdout::print_line;
 use crate::{Failure, exit, print};
 
 /// Arguments of `txn`.
@@ -59,7 +59,7 @@ pub(crate) async fn txn(options: &Options, arguments: &TxnArguments) -> Result<(
     let printer = KvPrinter::new(options)?;
     let prompt = |part: &str| {
         if arguments.interactive {
-            tell(part);
+            print_line(part);
         }
     };
     let request = read_txn(&mut std::io::stdin().lock(), prompt)?;

@@ -113,7 +113,7 @@ pub(crate) async fn follow(
     mut take: impl AsyncFnMut(&WatchResponse) -> Result<(), Failure>,
 ) -> Result<String, Failure> {
     let wants_progress = std::mem::replace(&mut request.progress_notify, true);
-    connection::persist(options, async |channel| {
+    connection::retry_while_unavailable(options, async |channel| {
         let (requests, mut responses) = open(channel, request.clone()).await?;
         loop {
             let response = tokio::select! {

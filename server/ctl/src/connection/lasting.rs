@@ -9,18 +9,18 @@ use crate::Failure;
 use crate::options::Options;
 
 /// A connection that fails over from one endpoint to the next.
-pub(crate) struct Lasting<'a> {
+pub(crate) struct RetryingConnection<'a> {
     options: &'a Options,
     connection: Connection,
     /// The number of attempts to reconnect so far, which selects the next endpoint.
     replaced: usize,
 }
 
-impl Lasting<'_> {
+impl RetryingConnection<'_> {
     /// Connects to the first endpoint that responds.
-    pub(crate) async fn begin(options: &Options) -> Result<Lasting<'_>, Failure> {
+    pub(crate) async fn connect(options: &Options) -> Result<RetryingConnection<'_>, Failure> {
         let connection = request(options, Kind::Read, async |connection| Ok(connection)).await?;
-        Ok(Lasting { options, connection, replaced: 0 })
+        Ok(RetryingConnection { options, connection, replaced: 0 })
     }
 
     /// Sends a request, and retries it on one endpoint after another until it gets a response. The
@@ -39,7 +39,7 @@ impl Lasting<'_> {
     ) -> Result<Result<T, Status>, Failure> {
         loop {
             match with_deadline(self.options.command_timeout, call(self.connection.clone())).await {
-                Err(status) if is_passing(&status) => self.replace().await?,
+                Err(status) if is_transient(&status) => self.replace().await?,
                 response => return Ok(response),
             }
         }
@@ -52,7 +52,7 @@ impl Lasting<'_> {
         match open(self.options, &endpoints[self.replaced % endpoints.len()]).await {
             Ok(connection) => self.connection = connection,
             // Keep the old connection, which may recover.
-            Err(status) if is_passing(&status) => {}
+            Err(status) if is_transient(&status) => {}
             Err(status) => return Err(failure(&status)),
         }
         Ok(())
@@ -65,7 +65,7 @@ fn failure(status: &Status) -> Failure {
 
 /// Whether the error is transient. This includes `Unauthenticated`, because an auth token becomes
 /// invalid when its server restarts, and reconnecting obtains a new token.
-fn is_passing(status: &Status) -> bool {
+fn is_transient(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Unauthenticated)
         || std::error::Error::source(status).is_some()
         || is_timeout(status)

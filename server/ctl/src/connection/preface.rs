@@ -38,7 +38,7 @@ impl AsyncRead for Observed {
         let start = buffer.filled().len();
         let read = ready!(Pin::new(&mut self.stream).poll_read(context, buffer));
         let Some(sender) = self.sender.take() else { return Poll::Ready(read) };
-        let read = read.map_err(tenure_tls::in_words);
+        let read = read.map_err(tenure_tls::explain_error);
         let _ = sender.send(match (&read, buffer.filled().get(start)) {
             (Err(error), _) if error.kind() != io::ErrorKind::ConnectionReset => {
                 Err(error.to_string())

@@ -65,7 +65,10 @@ impl UnaryService<()> for Member {
 }
 
 fn options_for(endpoints: &[&str]) -> Options {
-    Options { endpoints: endpoints.iter().map(ToString::to_string).collect(), ..Options::usual() }
+    Options {
+        endpoints: endpoints.iter().map(ToString::to_string).collect(),
+        ..Options::from_defaults()
+    }
 }
 
 async fn put(options: &Options) -> Result<Response<PutResponse>, Failure> {
@@ -143,10 +146,12 @@ async fn commands_that_retry_fail_if_no_endpoint_speaks_http2() {
     {
         let options = options_for(&[&other_server(response).await]);
         let call = async |channel| KvClient::new(channel).range(RangeRequest::default()).await;
-        let failure = tokio::time::timeout(Duration::from_secs(30), persist(&options, call)).await;
+        let failure =
+            tokio::time::timeout(Duration::from_secs(30), retry_while_unavailable(&options, call))
+                .await;
         let failure = failure.expect("it gives up").expect_err("nobody responds").to_string();
         assert!(failure.contains(reason), "{failure}");
-        assert!(Lasting::begin(&options).await.is_err());
+        assert!(RetryingConnection::connect(&options).await.is_err());
     }
 }
 

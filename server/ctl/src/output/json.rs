@@ -146,7 +146,7 @@ pub(super) fn members(
 }
 
 pub(super) fn status(responses: &[EndpointResponse<StatusResponse>]) -> String {
-    of_endpoints(responses, "Status", |response| {
+    per_endpoint(responses, "Status", |response| {
         let downgrade = response.downgrade_info.as_ref().map(|info| {
             let object = Object::new().flag("enabled", info.enabled);
             object.text("targetVersion", &info.target_version).done()
@@ -183,7 +183,7 @@ pub(super) fn health(responses: &[Health]) -> String {
 }
 
 pub(super) fn hash(responses: &[EndpointResponse<HashKvResponse>]) -> String {
-    of_endpoints(responses, "HashKV", |response| {
+    per_endpoint(responses, "HashKV", |response| {
         Object::new()
             .field("header", response.header.as_ref().map(plain_header))
             .number("hash", response.hash)
@@ -302,7 +302,7 @@ fn event(event: &Event) -> Json {
         .done()
 }
 
-fn of_endpoints<T>(
+fn per_endpoint<T>(
     responses: &[EndpointResponse<T>],
     name: &str,
     to_json: impl Fn(&T) -> Json,

@@ -26,7 +26,7 @@ const HEADER_HEX_FIELDS: &str = "\"ClusterID\" : 48276a8f75b6a87\n\"MemberID\" :
                                  \"Revision\" : 14\n\"RaftTerm\" : 2\n";
 
 fn options(write_out: Format, hex: bool) -> Options {
-    Options { write_out, hex, ..Options::usual() }
+    Options { write_out, hex, ..Options::from_defaults() }
 }
 
 fn kv_printer(write_out: Format, hex: bool) -> KvPrinter {

@@ -40,7 +40,7 @@ impl Credentials {
     }
 
     /// Extracts the credentials from a request that a handler has received.
-    pub(crate) fn of<T>(request: &Request<T>) -> Credentials {
+    pub(crate) fn from_request<T>(request: &Request<T>) -> Credentials {
         let common_name = request.extensions().get::<CommonName>().map(|name| name.0.clone());
         Credentials::new(request.metadata().as_ref(), common_name)
     }

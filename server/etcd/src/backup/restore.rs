@@ -41,18 +41,18 @@ const MAX_TERM: u64 = 1 << 61;
 pub struct RestoreOptions {
     /// Whether to skip the verification of the checksum. A file that was copied from a data
     /// directory has none.
-    pub skips_hash_check: bool,
+    pub skip_hash_check: bool,
     /// Whether the cluster continues at the snapshot's revision, with its history, instead of
     /// [beginning a timeline](tenure_store::Store::begin_timeline). Clients may then see a revision
     /// twice.
-    pub keeps_revisions: bool,
+    pub keep_revisions: bool,
     /// Whether restored leases can be renewed. If so, a client may keep holding a lock that the
     /// snapshot does not contain.
     pub keep_leases: bool,
     /// The amount that is added to the snapshot's revision, before the other options are applied.
     pub bump_revision: u64,
-    /// Whether the history is compacted up to the bumped revision, even with `keeps_revisions`.
-    pub marks_compacted: bool,
+    /// Whether the history is compacted up to the bumped revision, even with `keep_revisions`.
+    pub mark_compacted: bool,
 }
 
 /// An error from restoring a snapshot.
@@ -126,12 +126,12 @@ impl ValueFile for LargeValues {
 /// Fails if the file is unreadable or corrupt, if it lacks a required checksum, or if
 /// `bump_revision` is too large.
 pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<(Kv, u64), RestoreError> {
-    if !options.skips_hash_check {
+    if !options.skip_hash_check {
         verify_checksum(&file)?;
     }
     let mut records = Vec::new();
     read(&file, ZNODES_BUCKET, |_, record| records.push(record))?;
-    let tree = Tree::restored(records, !options.keeps_revisions)
+    let tree = Tree::restored(records, !options.keep_revisions)
         .ok_or(RestoreError::Record { bucket: ZNODES_BUCKET })?;
     let mut term = Some(0);
     read(&file, "meta", |key, value| {
@@ -141,11 +141,11 @@ pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<(Kv, u64), R
         }
     })?;
     let term = term.ok_or(RestoreError::Record { bucket: "meta" })?;
-    let begins_timeline = !options.keeps_revisions;
+    let begin_timeline = !options.keep_revisions;
     // Beginning a timeline compacts the history anyway, so the history is not imported.
     let options =
-        RestoreOptions { marks_compacted: options.marks_compacted || begins_timeline, ..options };
-    Ok((load(file, options, Imported { tree, begins_timeline, ..Imported::default() })?, term))
+        RestoreOptions { mark_compacted: options.mark_compacted || begin_timeline, ..options };
+    Ok((load(file, options, Imported { tree, begin_timeline, ..Imported::default() })?, term))
 }
 
 /// Reads the state, including the alarms, from the database of an etcd member. `applied_index` is
@@ -211,7 +211,7 @@ fn load(file: File, options: RestoreOptions, rest: Imported) -> Result<Kv, Resto
     if options.bump_revision > 0 && now > MAX_BUMPED_REVISION {
         return Err(RestoreError::Bump);
     }
-    if options.marks_compacted {
+    if options.mark_compacted {
         compact_revision = now;
     }
     let records = compacted(records, compact_revision);
@@ -273,7 +273,7 @@ fn record(key: &[u8], value: Bytes, is_small_state: bool) -> Option<(Revision, E
     {
         value.to_vec().into()
     } else {
-        Value::Stored(StoredValue { reference: ValueRef::of(revision, &value), file: None })
+        Value::Stored(StoredValue { reference: ValueRef::new(revision, &value), file: None })
     };
     let kv = tenure_store::KeyValue { key, create_revision, mod_revision, version, value, lease };
     Some((revision, Event { kind, kv }))

@@ -15,7 +15,7 @@ use tenure_api::pb::authpb::Permission;
 use tenure_api::pb::etcdserverpb::SnapshotResponse;
 use tenure_bolt::{Bucket, File, Pairs};
 use tenure_kv::UnreadableValue;
-use tenure_service::admission::blocking_pool::{BlockingPool, run_alone};
+use tenure_service::admission::blocking_pool::{BlockingPool, spawn_low_priority};
 use tenure_service::admission::memory_budget::Reservation;
 use tenure_service::admission::stall_timeout::{MAX_STALL, StallTimeout};
 use tenure_service::{Error, Limit};
@@ -53,7 +53,7 @@ pub(crate) fn stream(
     let final_status = chunks.clone().try_reserve_owned().map_err(|_| Error::STOPPED)?;
     let runtime = Handle::current();
     let client = Reservation::for_current_client();
-    let started = run_alone("snapshot", move || {
+    let started = spawn_low_priority("snapshot", move || {
         let mut timeout = StallTimeout::new(Instant::now(), MAX_STALL).with_min_rate();
         let send = |chunk: SnapshotResponse| {
             let bytes = chunk.blob.len();

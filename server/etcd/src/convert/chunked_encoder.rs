@@ -23,7 +23,7 @@ pub(crate) const MAX_MESSAGE_BYTES: usize = i32::MAX as usize;
 const LONG_VALUE_BYTES: usize = 16 << 10;
 /// Maximum number of pairs that a range in a transaction retains until they are sent. A range with
 /// more pairs is run again when it is sent.
-const FEW_PAIRS: usize = 256;
+const MAX_RETAINED_PAIRS: usize = 256;
 
 // Protobuf field numbers.
 const RANGE_KVS: u32 = 2;
@@ -86,7 +86,7 @@ impl Chunks {
         responder: Responder,
         selection: store::Selection,
     ) -> Result<Chunks, EncodeError> {
-        Chunks::of_selection(responder.header(selection.revision), selection).bounded()
+        Chunks::from_selection(responder.header(selection.revision), selection).bounded()
     }
 
     /// Encodes a Range response without its header. Returns `None` if the result would be longer
@@ -96,7 +96,7 @@ impl Chunks {
         max_bytes: usize,
         read: Read<'_>,
     ) -> Option<Bytes> {
-        let mut chunks = Chunks::of_selection(pb::ResponseHeader::default(), selection);
+        let mut chunks = Chunks::from_selection(pb::ResponseHeader::default(), selection);
         let Some(Segment::Encoded(header)) = chunks.segments.pop_front() else {
             unreachable!("a header comes first")
         };
@@ -131,7 +131,7 @@ impl Chunks {
         responder: Responder,
         response: store::DeleteRangeResponse,
     ) -> Result<Chunks, EncodeError> {
-        Chunks::of_delete(responder.header(response.revision), response).bounded()
+        Chunks::from_delete(responder.header(response.revision), response).bounded()
     }
 
     /// Prepares the response to a transaction. Runs the transaction's deferred reads to compute the
@@ -141,7 +141,7 @@ impl Chunks {
         response: store::TxnResponse,
         is_over: &dyn Fn() -> bool,
     ) -> Result<Chunks, EncodeError> {
-        Chunks::of_txn(responder.header(response.revision), response, is_over)
+        Chunks::from_txn(responder.header(response.revision), response, is_over)
     }
 
     /// Encodes an arbitrary message at once.
@@ -201,7 +201,7 @@ impl Chunks {
                     }
                 }
                 Segment::Deferred { deferred, len } => {
-                    let range = Chunks::of_deferred(deferred).map_err(store::Rejection::from)?;
+                    let range = Chunks::from_deferred(deferred).map_err(store::Rejection::from)?;
                     assert_eq!(range.len, *len, "a state that is kept shows the same again");
                     self.segments.pop_front();
                     range
@@ -234,19 +234,19 @@ impl Chunks {
         }
     }
 
-    fn of_deferred(deferred: &store::DeferredRange) -> Result<Chunks, ValueError> {
+    fn from_deferred(deferred: &store::DeferredRange) -> Result<Chunks, ValueError> {
         let selection = deferred.select()?;
         let header = pb::ResponseHeader { revision: selection.revision, ..Default::default() };
-        Ok(Chunks::of_selection(header, selection))
+        Ok(Chunks::from_selection(header, selection))
     }
 
     /// Runs a deferred range to compute its length. Keeps the pairs if there are at most
-    /// `FEW_PAIRS`, since finding them may have taken a long scan; otherwise the range stays
-    /// deferred.
-    fn of_deferred_or_few(deferred: store::DeferredRange) -> Result<Chunks, ValueError> {
-        let chunks = Chunks::of_deferred(&deferred)?;
+    /// `MAX_RETAINED_PAIRS`, since finding them may have taken a long scan; otherwise the range
+    /// stays deferred.
+    fn from_deferred_or_few(deferred: store::DeferredRange) -> Result<Chunks, ValueError> {
+        let chunks = Chunks::from_deferred(&deferred)?;
         let is_many = |segment: &Segment| match segment {
-            Segment::Pairs { pairs, .. } => pairs.len() > FEW_PAIRS,
+            Segment::Pairs { pairs, .. } => pairs.len() > MAX_RETAINED_PAIRS,
             Segment::Encoded(_) | Segment::Deferred { .. } => false,
         };
         if !chunks.segments.iter().any(is_many) {
@@ -256,7 +256,7 @@ impl Chunks {
         Ok(Chunks { segments: VecDeque::from([Segment::Deferred { deferred, len }]), len })
     }
 
-    fn of_selection(header: pb::ResponseHeader, selection: store::Selection) -> Chunks {
+    fn from_selection(header: pb::ResponseHeader, selection: store::Selection) -> Chunks {
         let store::Selection { revision: _, more, count, pairs } = selection;
         let mut chunks = Chunks::default();
         chunks.push(&pb::RangeResponse { header: Some(header), ..Default::default() });
@@ -265,7 +265,7 @@ impl Chunks {
         chunks
     }
 
-    fn of_range(header: pb::ResponseHeader, response: store::RangeResponse) -> Chunks {
+    fn from_range(header: pb::ResponseHeader, response: store::RangeResponse) -> Chunks {
         let store::RangeResponse { revision: _, kvs, more, count } = response;
         let mut chunks = Chunks::default();
         chunks.push(&pb::RangeResponse { header: Some(header), ..Default::default() });
@@ -274,7 +274,7 @@ impl Chunks {
         chunks
     }
 
-    fn of_delete(header: pb::ResponseHeader, response: store::DeleteRangeResponse) -> Chunks {
+    fn from_delete(header: pb::ResponseHeader, response: store::DeleteRangeResponse) -> Chunks {
         let store::DeleteRangeResponse { revision: _, deleted, prev_kvs } = response;
         let mut chunks = Chunks::default();
         chunks.push(&pb::DeleteRangeResponse {
@@ -286,14 +286,14 @@ impl Chunks {
         chunks
     }
 
-    fn of_put(header: pb::ResponseHeader, response: store::PutResponse) -> Chunks {
+    fn from_put(header: pb::ResponseHeader, response: store::PutResponse) -> Chunks {
         let mut chunks = Chunks::default();
         chunks.push(&pb::PutResponse { header: Some(header), prev_kv: None });
         chunks.push_pairs(PUT_PREV_KV, Vec::from_iter(response.prev_kv).into());
         chunks
     }
 
-    fn of_txn(
+    fn from_txn(
         header: pb::ResponseHeader,
         response: store::TxnResponse,
         is_over: &dyn Fn() -> bool,
@@ -302,7 +302,7 @@ impl Chunks {
         let mut chunks = Chunks::default();
         chunks.push(&pb::TxnResponse { header: Some(header), succeeded, responses: Vec::new() });
         for response in responses {
-            chunks.append(Chunks::of_op(response, is_over)?.within(TXN_RESPONSES));
+            chunks.append(Chunks::from_op(response, is_over)?.within(TXN_RESPONSES));
             // Stop as soon as the response is too long, without running the remaining reads.
             chunks = chunks.bounded()?;
         }
@@ -311,27 +311,27 @@ impl Chunks {
 
     /// Prepares the response to one operation of a transaction. Its header contains only the
     /// revision.
-    fn of_op(
+    fn from_op(
         response: store::ResponseOp,
         is_over: &dyn Fn() -> bool,
     ) -> Result<Chunks, EncodeError> {
         let header = |revision| pb::ResponseHeader { revision, ..Default::default() };
         Ok(match response {
             store::ResponseOp::Range(response) => {
-                Chunks::of_range(header(response.revision), response).within(OP_RANGE)
+                Chunks::from_range(header(response.revision), response).within(OP_RANGE)
             }
             store::ResponseOp::Deferred(_) if is_over() => return Err(EncodeError::TooMuchWork),
-            store::ResponseOp::Deferred(deferred) => Chunks::of_deferred_or_few(deferred)
+            store::ResponseOp::Deferred(deferred) => Chunks::from_deferred_or_few(deferred)
                 .map_err(EncodeError::Unreadable)?
                 .within(OP_RANGE),
             store::ResponseOp::Put(response) => {
-                Chunks::of_put(header(response.revision), response).within(OP_PUT)
+                Chunks::from_put(header(response.revision), response).within(OP_PUT)
             }
             store::ResponseOp::DeleteRange(response) => {
-                Chunks::of_delete(header(response.revision), response).within(OP_DELETE_RANGE)
+                Chunks::from_delete(header(response.revision), response).within(OP_DELETE_RANGE)
             }
             store::ResponseOp::Txn(response) => {
-                Chunks::of_txn(header(response.revision), response, is_over)?.within(OP_TXN)
+                Chunks::from_txn(header(response.revision), response, is_over)?.within(OP_TXN)
             }
         })
     }

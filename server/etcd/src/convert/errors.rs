@@ -212,7 +212,7 @@ mod tests {
             // Clients decide by the text whether to retry a write: "timed out" must appear exactly
             // if the outcome is unknown.
             let says_unknown = error.message().contains("timed out");
-            assert_eq!(says_unknown, !failure.is_certainly_not_done(), "{failure:?}");
+            assert_eq!(says_unknown, !failure.is_certainly_not_executed(), "{failure:?}");
         }
     }
 

@@ -58,7 +58,7 @@ pub(crate) struct Cancellation {
 impl Cancellation {
     /// Reads the conditions from the metadata of a call. Returns `None` if there are none, and
     /// fails if `grpc-timeout` is malformed.
-    pub(crate) fn of(
+    pub(crate) fn from_headers(
         headers: &HeaderMap,
         leader_loss: &LeaderLoss,
     ) -> Result<Option<Cancellation>, Status> {
@@ -244,8 +244,10 @@ mod tests {
     ) -> (watch::Sender<Leadership>, Sender<Result<Bytes, Status>>, Body) {
         let (leader, leadership) = watch::channel(leadership(1));
         let headers = HeaderMap::from_iter([(name, HeaderValue::from_static(value))]);
-        let cancellation =
-            Cancellation::of(&headers, &LeaderLoss { leadership, grace_period: GRACE_PERIOD });
+        let cancellation = Cancellation::from_headers(
+            &headers,
+            &LeaderLoss { leadership, grace_period: GRACE_PERIOD },
+        );
         let (sender, data) = channel(4);
         let response =
             Response::new(Body::new(axum::body::Body::from_stream(ReceiverStream::new(data))));

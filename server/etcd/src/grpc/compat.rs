@@ -58,7 +58,7 @@ pub(crate) async fn as_grpc_go<B, F>(
 where
     F: Future<Output = Response<Body>>,
 {
-    if let Err(status) = answer_as_asked(request.headers_mut()) {
+    if let Err(status) = match_request_encoding(request.headers_mut()) {
         return status.into_http();
     }
     let path = request.uri().path().to_owned();
@@ -70,7 +70,7 @@ where
     if status.code() == Code::Unimplemented && status.message().is_empty() {
         return unknown_method(&path).into_http();
     }
-    oversize::in_etcds_words(&status).map_or(response, Status::into_http)
+    oversize::to_etcd_status(&status).map_or(response, Status::into_http)
 }
 
 /// Rewrites `grpc-accept-encoding` so that the response is compressed exactly if the request is.
@@ -78,7 +78,7 @@ where
 ///
 /// This is grpc-go's rule. tonic would compress whenever the client accepts compression, and so
 /// spend CPU time on clients that never requested it.
-fn answer_as_asked(headers: &mut HeaderMap) -> Result<(), Status> {
+fn match_request_encoding(headers: &mut HeaderMap) -> Result<(), Status> {
     let encoding = headers.get(GRPC_ENCODING).map(HeaderValue::as_bytes);
     match encoding {
         None | Some(b"" | b"identity") => {
@@ -178,7 +178,7 @@ mod tests {
             if let Some(encoding) = encoding {
                 headers.insert(GRPC_ENCODING, HeaderValue::from_static(encoding));
             }
-            answer_as_asked(&mut headers).map(|()| headers.remove(GRPC_ACCEPT_ENCODING))
+            match_request_encoding(&mut headers).map(|()| headers.remove(GRPC_ACCEPT_ENCODING))
         };
         assert_eq!(accepted(None).expect("taken"), None);
         assert_eq!(accepted(Some("identity")).expect("taken"), None);

@@ -29,7 +29,7 @@ pub(crate) fn max_message_bytes(max_request_bytes: usize) -> usize {
 
 /// Translates tonic's error for an oversized message into the error that etcd sends. Returns `None`
 /// for any other status.
-pub(crate) fn in_etcds_words(status: &Status) -> Option<Status> {
+pub(crate) fn to_etcd_status(status: &Status) -> Option<Status> {
     let unpacked =
         status.message().strip_prefix(UNPACKED).and_then(|rest| rest.strip_suffix(EXCEEDED));
     if let Some(limit) = unpacked {

@@ -179,7 +179,7 @@ mod tests {
                 Streaming::new_request(decoder, in_chunks(bytes, 99), None, Some(MAX_BYTES));
             let expected = match library.message().await {
                 Ok(message) => message.ok_or(Code::Internal),
-                Err(status) => Err(oversize::in_etcds_words(&status).unwrap_or(status).code()),
+                Err(status) => Err(oversize::to_etcd_status(&status).unwrap_or(status).code()),
             };
             for chunk_bytes in 1..20 {
                 let admit = |length| oversize::check(length, MAX_BYTES);

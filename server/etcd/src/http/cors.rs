@@ -29,7 +29,7 @@ pub(crate) struct Cors {
 
 /// The value of `Access-Control-Allow-Origin` for a response, or `None` if the request's origin may
 /// not read the response.
-pub(crate) struct Readers(Option<HeaderValue>);
+pub(crate) struct AllowedOrigin(Option<HeaderValue>);
 
 impl Cors {
     pub(crate) fn new(origins: &[Url], hosts: &[String]) -> Cors {
@@ -50,7 +50,7 @@ impl Cors {
         &self,
         request: &Request<B>,
         is_encrypted: bool,
-    ) -> Result<Readers, Box<Response<Body>>> {
+    ) -> Result<AllowedOrigin, Box<Response<Body>>> {
         // Browsers speak HTTP/2 only with TLS, and its `:authority` is masked (`authority.rs`).
         if !is_encrypted && !self.hosts.is_empty() && request.version() != Version::HTTP_2 {
             let host = host(authority(request));
@@ -58,7 +58,7 @@ impl Cors {
                 return Err(Box::new(misdirected(host)));
             }
         }
-        let readers = Readers(self.readers(request.headers().get(header::ORIGIN)));
+        let readers = AllowedOrigin(self.readers(request.headers().get(header::ORIGIN)));
         if request.method() == Method::OPTIONS {
             Err(Box::new(readers.mark(Response::default())))
         } else {
@@ -98,7 +98,7 @@ impl Cors {
     }
 }
 
-impl Readers {
+impl AllowedOrigin {
     /// Adds the CORS headers to a response, if the request's origin is allowed.
     pub(crate) fn mark(self, mut response: Response<Body>) -> Response<Body> {
         if let Some(origin) = self.0 {

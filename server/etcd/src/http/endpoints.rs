@@ -12,7 +12,7 @@ use tenure_api::ApiError;
 
 use crate::grpc::compat;
 use crate::handle::Handle;
-use crate::metrics::{self, Moment};
+use crate::metrics::{self, ScrapeInput};
 use crate::services::alarms;
 use crate::version::{API_VERSION, VERSION, storage_version};
 
@@ -120,7 +120,7 @@ async fn metrics(State(handle): State<Handle>) -> Response {
             let clients = service.memory().usage();
             let refusals = service.refusals();
             let cached_bytes = service.values().cached_bytes();
-            let text = handle.metrics.text(&Moment {
+            let text = handle.metrics.text(&ScrapeInput {
                 cached_bytes,
                 status,
                 auth_revision,

@@ -165,7 +165,7 @@ impl Drop for Call {
         }
         if took > method.slow
             && let Some(times) =
-                method.slow_calls.lock().unwrap_or_else(PoisonError::into_inner).again()
+                method.slow_calls.lock().unwrap_or_else(PoisonError::into_inner).record()
         {
             tracing::warn!(call = method.path, ?took, code = ?self.code, times, "request stats");
         }

@@ -32,7 +32,7 @@ fn family<'a>(name: &str, kind: &'a str) -> (String, &'a str) {
     }
 }
 
-fn line_of(text: &mut String, line: fmt::Arguments<'_>) {
+fn push_line(text: &mut String, line: fmt::Arguments<'_>) {
     writeln!(text, "{line}").expect("a String takes everything");
 }
 
@@ -48,13 +48,13 @@ fn from_open_metrics(open_metrics: &str) -> String {
         {
             let (name, kind) = family(name, kind);
             if let Some(help) = help.take() {
-                line_of(&mut text, format_args!("# HELP {name} {}", help.replace('\\', "\\\\")));
+                push_line(&mut text, format_args!("# HELP {name} {}", help.replace('\\', "\\\\")));
             }
-            line_of(&mut text, format_args!("# TYPE {name} {kind}"));
+            push_line(&mut text, format_args!("# TYPE {name} {kind}"));
         } else if !line.starts_with('#') {
             // Strip an exemplar, which the older format does not have.
             let sample = line.split_once(" # {").map_or(line, |(sample, _)| sample);
-            line_of(&mut text, format_args!("{sample}"));
+            push_line(&mut text, format_args!("{sample}"));
         }
     }
     text

@@ -15,7 +15,7 @@ use tenure_store::OperationCounts;
 use crate::version::{API_VERSION, CLUSTER_VERSION, VERSION};
 
 /// The member's status at the time of a scrape, from which the gauges are computed.
-pub(crate) struct Moment {
+pub(crate) struct ScrapeInput {
     /// The size of the value cache, in bytes.
     pub(crate) cached_bytes: usize,
     pub(crate) status: tenure_kv::Status,
@@ -34,7 +34,7 @@ pub(crate) struct Moment {
 #[derive(Default)]
 struct Gauges(Registry);
 
-pub(super) fn of(moment: &Moment, watches: &WatchGauges, local_ranges: u64) -> Registry {
+pub(super) fn collect(moment: &ScrapeInput, watches: &WatchGauges, local_ranges: u64) -> Registry {
     let mut gauges = Gauges::default();
     gauges.identity(&moment.status);
     gauges.consensus(&moment.status);
@@ -68,7 +68,7 @@ impl Gauges {
     }
 
     /// Registers the gauges of the continuous backup, if this member has one.
-    fn backup(&mut self, Moment { backup, unix_time, .. }: &Moment) {
+    fn backup(&mut self, ScrapeInput { backup, unix_time, .. }: &ScrapeInput) {
         let Some(ages) = backup.ages(*unix_time) else { return };
         if let verified_s @ 1.. = backup.verified_us.get() / 1_000_000 {
             self.one(
@@ -163,7 +163,7 @@ impl Gauges {
         );
     }
 
-    fn state(&mut self, Moment { status, auth_revision, .. }: &Moment) {
+    fn state(&mut self, ScrapeInput { status, auth_revision, .. }: &ScrapeInput) {
         let bytes = status.replica.state_bytes;
         let quota = status.replica.quota_bytes.unwrap_or(0);
         self.one(
@@ -248,7 +248,7 @@ impl Gauges {
 
     fn load(
         &mut self,
-        Moment { status, writes, clients, cached_bytes, .. }: &Moment,
+        ScrapeInput { status, writes, clients, cached_bytes, .. }: &ScrapeInput,
         gauges: &WatchGauges,
     ) {
         let WatchGauges { watches, streams, cursors, queued_bytes, deleted_file_bytes } = gauges;

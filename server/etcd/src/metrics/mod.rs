@@ -19,7 +19,7 @@ use tenure_service::Service;
 use self::calls::CallMetrics;
 pub(crate) use self::calls::Metered;
 pub(crate) use self::exposition::CONTENT_TYPE;
-pub(crate) use self::gauges::Moment;
+pub(crate) use self::gauges::ScrapeInput;
 use self::process::ProcessMetrics;
 use crate::options::Options;
 
@@ -40,7 +40,7 @@ impl Metrics {
         let mut all = Metrics {
             calls: CallMetrics::register(
                 &mut registry,
-                options.are_calls_timed,
+                options.extensive_metrics,
                 options.slow_request,
             ),
             registry,
@@ -201,8 +201,8 @@ impl Metrics {
     }
 
     /// Renders all metrics in the Prometheus text format, with gauges computed from `moment`.
-    pub(crate) fn text(&self, moment: &Moment) -> String {
-        exposition::text(&gauges::of(
+    pub(crate) fn text(&self, moment: &ScrapeInput) -> String {
+        exposition::text(&gauges::collect(
             moment,
             &self.service.watches,
             self.service.local_ranges.get(),

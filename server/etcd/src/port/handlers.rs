@@ -159,7 +159,9 @@ impl<'a> ServerStreamingService<Bytes> for Bound<'a> {
     fn call(&mut self, mut request: Request<Bytes>) -> Self::Future {
         let Bound { handlers, path, method } = *self;
         Box::pin(async move {
-            match identify(&handlers.handle.service, path, &Credentials::of(&request)).await? {
+            match identify(&handlers.handle.service, path, &Credentials::from_request(&request))
+                .await?
+            {
                 Some(caller) => request.extensions_mut().insert(Arc::new(caller)),
                 None => request.extensions_mut().remove(),
             };

@@ -68,9 +68,9 @@ pub(crate) struct Services {
     leader_loss: LeaderLoss,
     /// Whether a client without a token is authenticated as the user that its certificate's common
     /// name names.
-    is_certificate_a_user: bool,
+    client_cert_auth: bool,
     /// Whether the JSON gateway is enabled.
-    is_json_served: bool,
+    enable_grpc_gateway: bool,
 }
 
 impl Services {
@@ -111,8 +111,8 @@ impl Services {
                 leadership: handle.service.leadership().clone(),
                 grace_period: Duration::from_millis(3 * options.election_timeout_ms),
             },
-            is_certificate_a_user: options.is_certificate_a_user,
-            is_json_served: options.is_json_served,
+            client_cert_auth: options.client_cert_auth,
+            enable_grpc_gateway: options.enable_grpc_gateway,
         }
     }
 
@@ -148,7 +148,7 @@ impl Services {
         request: Request<Input>,
     ) -> Call {
         let counted = self.handle.metrics.calls.begin(request.uri().path());
-        let cancellation = Cancellation::of(request.headers(), &self.leader_loss);
+        let cancellation = Cancellation::from_headers(request.headers(), &self.leader_loss);
         let is_stream = matches!(service, Service::Watch(_)) || request.uri().path() == KEEP_ALIVE;
         let mut request = request.map(|body| {
             let body = Counted::new(body, reserved, self.max_message_bytes);
@@ -266,7 +266,7 @@ async fn still_identified<T>(
     if identified_at.is_some_and(|at| at.elapsed() > PROMPTLY) {
         // All KV methods have the same access rule, so any of their paths will do. The future is
         // boxed to keep that of the usual request small.
-        let credentials = Credentials::of(request);
+        let credentials = Credentials::from_request(request);
         match Box::pin(async move {
             identify(&handle.service, "/etcdserverpb.KV/Range", &credentials).await
         })
@@ -324,7 +324,7 @@ impl ConnectionServices {
         slot: Arc<ConnectionSlot>,
         client: Arc<Client>,
     ) -> ConnectionServices {
-        let certificate = services.is_certificate_a_user.then(|| stream.certificate()).flatten();
+        let certificate = services.client_cert_auth.then(|| stream.certificate()).flatten();
         // As in etcd, a certificate without a common name identifies a user without roles, who has
         // more rights than an anonymous caller.
         let common_name = certificate.as_ref().map(|it| it.common_name().unwrap_or_default());
@@ -366,9 +366,9 @@ impl ConnectionServices {
 
     /// Responds to a request that is not a gRPC call: one for the JSON gateway or for an HTTP
     /// endpoint.
-    fn serve_page(&self, reserved: Arc<Reservation>, request: Request<Incoming>) -> Call {
+    fn serve_http(&self, reserved: Arc<Reservation>, request: Request<Incoming>) -> Call {
         let services = self.services.clone();
-        if services.is_json_served && gateway::is_for(request.uri().path()) {
+        if services.enable_grpc_gateway && gateway::is_for(request.uri().path()) {
             if websocket::is_requested(&request) {
                 let response = self.open_websocket(reserved, request);
                 return Box::pin(async { Ok(response) });
@@ -403,11 +403,11 @@ impl ConnectionServices {
             );
         }
         if self.scope == Scope::Probes {
-            return self.serve_page(reserved, request);
+            return self.serve_http(reserved, request);
         }
         match self.services.cors.admit(&request, self.is_encrypted) {
             Ok(readers) => {
-                let response = self.serve_page(reserved, request);
+                let response = self.serve_http(reserved, request);
                 Box::pin(async { Ok(readers.mark(response.await?)) })
             }
             Err(response) => Box::pin(async { Ok(*response) }),

@@ -33,7 +33,7 @@ impl AuthService {
         self.handle.admit(request)?;
         Ok(Some(
             self.handle
-                .of(request)
+                .for_request(request)
                 .execute(command, request.get_ref().encoded_len())
                 .await?
                 .header(),
@@ -59,7 +59,8 @@ impl Auth for AuthService {
         request: Request<pb::AuthEnableRequest>,
     ) -> Result<Response<pb::AuthEnableResponse>, Status> {
         self.handle.admit(&request)?;
-        let revision = self.handle.of(&request).service.enable_auth().await.map_err(to_status)?;
+        let revision =
+            self.handle.for_request(&request).service.enable_auth().await.map_err(to_status)?;
         let header = Some(self.handle.header(revision));
         Ok(Response::new(pb::AuthEnableResponse { header }))
     }
@@ -117,7 +118,7 @@ impl Auth for AuthService {
     ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
         let (state, header) = self.read(&request).await?;
         let name = &request.get_ref().name;
-        let handle = self.handle.of(&request);
+        let handle = self.handle.for_request(&request);
         let is_own =
             matches!(handle.service.caller(), Some(Caller::User { name: own, .. }) if own == name);
         handle.permit(&state, if is_own { Access::AnyUser } else { Access::Root })?;
@@ -138,7 +139,7 @@ impl Auth for AuthService {
         };
         let is_long =
             |state: &Snapshot| lists::are_long(state.users().users().map(|(name, _)| name.len()));
-        lists::respond(&self.handle.of(&request), Access::Root, is_long, list).await
+        lists::respond(&self.handle.for_request(&request), Access::Root, is_long, list).await
     }
 
     async fn user_delete(
@@ -195,7 +196,7 @@ impl Auth for AuthService {
     ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
         let (state, header) = self.read(&request).await?;
         let role = &request.get_ref().role;
-        let handle = self.handle.of(&request);
+        let handle = self.handle.for_request(&request);
         let is_own = match handle.service.caller() {
             Some(Caller::User { name, .. }) => {
                 state.users().user(name).is_some_and(|user| user.roles.contains(role))
@@ -225,7 +226,7 @@ impl Auth for AuthService {
         };
         let is_long =
             |state: &Snapshot| lists::are_long(state.users().roles().map(|(name, _)| name.len()));
-        lists::respond(&self.handle.of(&request), Access::Root, is_long, list).await
+        lists::respond(&self.handle.for_request(&request), Access::Root, is_long, list).await
     }
 
     async fn role_delete(
@@ -287,6 +288,6 @@ impl AuthService {
     async fn permit_root<T>(&self, request: &Request<T>) -> Result<(), Status> {
         self.handle.admit(request)?;
         let state = self.handle.read().await?.state;
-        self.handle.of(request).permit(&state, Access::Root)
+        self.handle.for_request(request).permit(&state, Access::Root)
     }
 }

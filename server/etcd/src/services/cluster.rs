@@ -17,7 +17,11 @@ use crate::handle::Handle;
 /// Returns all members of a configuration as protobuf messages, ordered by id.
 fn list(configuration: &Configuration) -> Vec<pb::Member> {
     let member = |id: NodeId| {
-        response::member(id, MemberInfo::of(configuration, id), !configuration.is_voter(id))
+        response::member(
+            id,
+            MemberInfo::from_configuration(configuration, id),
+            !configuration.is_voter(id),
+        )
     };
     configuration.members().map(member).collect()
 }
@@ -34,21 +38,21 @@ const VOTES: &str = "tenure-votes";
 const REPLACES: &str = "tenure-replaces";
 
 /// Tenure's additional options for a membership change, from the request's metadata.
-struct Extras {
+struct ChangeOptions {
     force: bool,
     votes: Option<u32>,
     replaces: Option<NodeId>,
 }
 
-impl Extras {
-    fn of<T>(request: &Request<T>) -> Result<Extras, Status> {
+impl ChangeOptions {
+    fn from_request<T>(request: &Request<T>) -> Result<ChangeOptions, Status> {
         let text =
             |name| request.metadata().get(name).map(|value| value.to_str().unwrap_or_default());
         let invalid = |name, what| Status::invalid_argument(format!("{name} must be {what}"));
         let votes = text(VOTES).map(|votes| votes.parse().ok().filter(|&votes| votes > 0));
         let replaces =
             text(REPLACES).map(|id| u64::from_str_radix(id, 16).ok().and_then(NodeId::new));
-        Ok(Extras {
+        Ok(ChangeOptions {
             force: text(FORCE) == Some("true"),
             votes: votes
                 .map(|votes| votes.ok_or_else(|| invalid(VOTES, "a number of votes")))
@@ -112,7 +116,7 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
         self.handle.admit(&request)?;
-        let Extras { force, votes, .. } = Extras::of(&request)?;
+        let ChangeOptions { force, votes, .. } = ChangeOptions::from_request(&request)?;
         let pb::MemberAddRequest { peer_urls: texts, is_learner } = request.get_ref().clone();
         let peer_urls = peer_urls(&texts)?;
         // A random id is unique in practice. etcd derives its ids from a hash that includes the
@@ -121,7 +125,7 @@ impl Cluster for ClusterService {
         let learner =
             if is_learner { Learner::Waits } else { Learner::Joins { votes: votes.unwrap_or(1) } };
         let change = MemberChange::Add { id, peer_urls: peer_urls.clone(), learner };
-        let (header, members) = make(&self.handle.of(&request), change, force).await?;
+        let (header, members) = make(&self.handle.for_request(&request), change, force).await?;
         let member = pb::Member { id: id.as_u64(), peer_urls, is_learner, ..pb::Member::default() };
         Ok(Response::new(pb::MemberAddResponse {
             header: Some(header),
@@ -135,10 +139,10 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
         self.handle.admit(&request)?;
-        let Extras { force, .. } = Extras::of(&request)?;
+        let ChangeOptions { force, .. } = ChangeOptions::from_request(&request)?;
         let id = node_id(request.get_ref().id)?;
         let (header, members) =
-            make(&self.handle.of(&request), MemberChange::Remove { id }, force).await?;
+            make(&self.handle.for_request(&request), MemberChange::Remove { id }, force).await?;
         Ok(Response::new(pb::MemberRemoveResponse { header: Some(header), members }))
     }
 
@@ -151,7 +155,7 @@ impl Cluster for ClusterService {
         // etcd accepts any text here, but a member with an invalid URL would be unreachable for its
         // peers.
         let change = MemberChange::Update { id: node_id(id)?, peer_urls: peer_urls(&texts)? };
-        let (header, members) = make(&self.handle.of(&request), change, false).await?;
+        let (header, members) = make(&self.handle.for_request(&request), change, false).await?;
         Ok(Response::new(pb::MemberUpdateResponse { header: Some(header), members }))
     }
 
@@ -160,9 +164,9 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
         self.handle.admit(&request)?;
-        let Extras { force, votes, replaces } = Extras::of(&request)?;
+        let ChangeOptions { force, votes, replaces } = ChangeOptions::from_request(&request)?;
         let change = MemberChange::Promote { id: node_id(request.get_ref().id)?, votes, replaces };
-        let (header, members) = make(&self.handle.of(&request), change, force).await?;
+        let (header, members) = make(&self.handle.for_request(&request), change, force).await?;
         Ok(Response::new(pb::MemberPromoteResponse { header: Some(header), members }))
     }
 }

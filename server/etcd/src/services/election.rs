@@ -5,7 +5,7 @@ use tenure_api::ApiError;
 use tenure_api::pb::v3electionpb as pb;
 use tenure_api::pb::v3electionpb::election_server::Election;
 use tenure_kv::{ReadPoint, lock};
-use tenure_service::Held;
+use tenure_service::HeldLock;
 use tenure_store::watch::{WatchBody, WatchRequest};
 use tenure_store::{KeyValue, PutRequest, RequestOp, Snapshot};
 use tokio::sync::mpsc;
@@ -32,9 +32,9 @@ impl Election for ElectionService {
         request: Request<pb::CampaignRequest>,
     ) -> Result<Response<pb::CampaignResponse>, Status> {
         self.handle.admit(&request)?;
-        let handle = self.handle.of(&request);
+        let handle = self.handle.for_request(&request);
         let pb::CampaignRequest { name, lease, value } = request.into_inner();
-        let Held { claim, revision } =
+        let HeldLock { claim, revision } =
             handle.service.lock(name.clone(), lease, value).await.map_err(lock_status)?;
         let header = Some(handle.responder_now().header(revision));
         let leader =
@@ -47,7 +47,7 @@ impl Election for ElectionService {
         request: Request<pb::ProclaimRequest>,
     ) -> Result<Response<pb::ProclaimResponse>, Status> {
         self.handle.admit(&request)?;
-        let handle = self.handle.of(&request);
+        let handle = self.handle.for_request(&request);
         let pb::ProclaimRequest { leader, value } = request.into_inner();
         let pb::LeaderKey { key, rev, .. } = leader.ok_or_else(no_leader_field)?;
         let put =
@@ -69,7 +69,8 @@ impl Election for ElectionService {
     ) -> Result<Response<pb::LeaderResponse>, Status> {
         self.handle.admit(&request)?;
         let ReadPoint { state, raft_term, .. } = self.handle.read().await?;
-        let leader = holder(&self.handle.of(&request), &state, &request.get_ref().name).await?;
+        let leader =
+            holder(&self.handle.for_request(&request), &state, &request.get_ref().name).await?;
         let leader = leader.ok_or_else(|| Status::unknown("election: no leader"))?;
         let header = Some(self.handle.responder(raft_term).header(state.revision()));
         let leader = self.handle.service.values().load(leader).await.map_err(to_status)?;
@@ -83,7 +84,7 @@ impl Election for ElectionService {
         request: Request<pb::LeaderRequest>,
     ) -> Result<Response<Self::ObserveStream>, Status> {
         self.handle.admit(&request)?;
-        let handle = self.handle.of(&request);
+        let handle = self.handle.for_request(&request);
         let name = request.into_inner().name;
         let (responses, stream) = mpsc::channel(MAX_RESPONSES);
         let first = self.handle.read().await?.state;
@@ -99,7 +100,7 @@ impl Election for ElectionService {
         request: Request<pb::ResignRequest>,
     ) -> Result<Response<pb::ResignResponse>, Status> {
         self.handle.admit(&request)?;
-        let handle = self.handle.of(&request);
+        let handle = self.handle.for_request(&request);
         let pb::LeaderKey { key, rev, .. } =
             request.into_inner().leader.ok_or_else(no_leader_field)?;
         let resigned =

@@ -6,7 +6,7 @@ use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::kv_server::Kv;
 use tenure_kv::ReadPoint;
-use tenure_service::AT_ONCE;
+use tenure_service::MAX_INLINE_READ;
 use tenure_service::admission::fair_queue::Permit;
 use tenure_store::{
     Access, HasValues, RangeRequest, Rejection, Selection, Snapshot, SortTarget, TxnRequest,
@@ -40,8 +40,8 @@ impl KvService {
     }
 
     /// Returns a copy of this service that acts for the caller of `request`.
-    fn of<T>(&self, request: &Request<T>) -> KvService {
-        KvService { handle: self.handle.of(request), ranges: self.ranges.clone() }
+    fn for_request<T>(&self, request: &Request<T>) -> KvService {
+        KvService { handle: self.handle.for_request(request), ranges: self.ranges.clone() }
     }
 
     /// Loads the on-disk values of a small response into memory.
@@ -102,7 +102,7 @@ impl Kv for KvService {
         } else {
             self.handle.admit(&request)?;
         }
-        let service = self.of(&request);
+        let service = self.for_request(&request);
         let request = request.into_inner();
         let is_serializable = request.serializable;
         let request = request.into_store();
@@ -116,7 +116,7 @@ impl Kv for KvService {
             ));
         }
         // Boxed, so that the futures of the many small ranges need no space for this path.
-        Box::pin(service.range_at_length(request, is_serializable, state, responder)).await
+        Box::pin(service.large_range(request, is_serializable, state, responder)).await
     }
 
     type RangeStreamStream = ChunkStream;
@@ -126,7 +126,7 @@ impl Kv for KvService {
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
         self.handle.admit(&request)?;
-        let service = self.of(&request);
+        let service = self.for_request(&request);
         let request = request.into_inner();
         let is_serializable = request.serializable;
         let request = request.into_store();
@@ -167,7 +167,7 @@ impl Kv for KvService {
     ) -> Result<Response<pb::PutResponse>, Status> {
         self.handle.admit(&request)?;
         let serial = session::serial(&request)?;
-        let service = self.of(&request);
+        let service = self.for_request(&request);
         let request = request.into_inner();
         let size_bytes = request.encoded_len();
         let Executed { response, responder, .. } =
@@ -181,12 +181,12 @@ impl Kv for KvService {
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
         self.handle.admit(&request)?;
         let serial = session::serial(&request)?;
-        let service = self.of(&request);
+        let service = self.for_request(&request);
         let request = request.into_inner();
         let size_bytes = request.encoded_len();
         let Executed { response, responder, .. } =
             service.handle.execute_once(request.into_store(), size_bytes, serial).await?;
-        if response.size_bytes() <= AT_ONCE.bytes {
+        if response.size_bytes() <= MAX_INLINE_READ.bytes {
             return Ok(Response::new(responder.delete_range(self.load_executed(response).await?)));
         }
         Box::pin(self.respond_in_chunks(move |_| Chunks::delete_range(responder, response))).await
@@ -198,7 +198,7 @@ impl Kv for KvService {
     ) -> Result<Response<pb::TxnResponse>, Status> {
         self.handle.admit(&request)?;
         let serial = session::serial(&request)?;
-        let service = self.of(&request);
+        let service = self.for_request(&request);
         let request = request.into_inner();
         let size_bytes = request.encoded_len();
         let request = request.into_store();
@@ -207,7 +207,7 @@ impl Kv for KvService {
         }
         let Executed { response, responder, .. } =
             service.handle.execute_once(request, size_bytes, serial).await?;
-        if response.size_bytes() <= AT_ONCE.bytes {
+        if response.size_bytes() <= MAX_INLINE_READ.bytes {
             return Ok(Response::new(responder.txn(self.load_executed(response).await?)));
         }
         Box::pin(self.respond_in_chunks(move |is_over| Chunks::txn(responder, response, is_over)))
@@ -220,7 +220,7 @@ impl Kv for KvService {
     ) -> Result<Response<pb::CompactionResponse>, Status> {
         self.handle.admit(&request)?;
         let Executed { revision, responder, .. } =
-            self.handle.of(&request).execute(request.into_inner().into_store(), 0).await?;
+            self.handle.for_request(&request).execute(request.into_inner().into_store(), 0).await?;
         Ok(Response::new(responder.compaction(revision)))
     }
 }
@@ -236,20 +236,22 @@ impl KvService {
             .metrics()
             .local_ranges
             .inc_by(request.success.len().max(request.failure.len()) as u64);
-        let response = if state.reads_from_disk(&request, AT_ONCE.keys) {
+        let response = if state.reads_from_disk(&request, MAX_INLINE_READ.keys) {
             None
         } else {
-            state.read_txn_lazily(&request, AT_ONCE.keys).map_err(rejected)?
+            state.read_txn_lazily(&request, MAX_INLINE_READ.keys).map_err(rejected)?
         };
-        if let Some(response) = response.filter(|response| response.size_bytes() <= AT_ONCE.bytes) {
+        if let Some(response) =
+            response.filter(|response| response.size_bytes() <= MAX_INLINE_READ.bytes)
+        {
             return Ok(Response::new(responder.txn(self.load(response).await?)));
         }
-        Box::pin(self.read_txn_at_length(request, state, responder)).await
+        Box::pin(self.large_read_txn(request, state, responder)).await
     }
 
     /// Serves a range that is too large to run inline: selects and encodes it on the blocking pool,
     /// and sends it in chunks. Identical concurrent requests share one encoded response.
-    async fn range_at_length(
+    async fn large_range(
         &self,
         request: RangeRequest,
         is_serializable: bool,
@@ -287,7 +289,7 @@ impl KvService {
 
     /// Serves a read-only transaction on the blocking pool, because its comparisons or results are
     /// large, or it reads from disk.
-    async fn read_txn_at_length(
+    async fn large_read_txn(
         &self,
         request: TxnRequest,
         state: Snapshot,
@@ -361,7 +363,7 @@ fn select_at_once(state: &Snapshot, request: &RangeRequest) -> Result<Option<Sel
     if request.sort_target == SortTarget::Value {
         Ok(None)
     } else {
-        state.select_within(request, AT_ONCE).map_err(rejected)
+        state.select_within(request, MAX_INLINE_READ).map_err(rejected)
     }
 }
 

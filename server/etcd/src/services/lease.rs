@@ -42,7 +42,7 @@ impl Lease for LeaseService {
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
         self.handle.admit(&request)?;
         let serial = session::serial(&request)?;
-        let handle = self.handle.of(&request);
+        let handle = self.handle.for_request(&request);
         let pb::LeaseGrantRequest { ttl, id } = request.into_inner();
         let granted = handle.service.grant(id, ttl, serial).await.map_err(to_status)?;
         let (id, ttl) = granted.response;
@@ -57,7 +57,7 @@ impl Lease for LeaseService {
         self.handle.admit(&request)?;
         let serial = session::serial(&request)?;
         let revoke = LeaseCommand::Revoke { id: request.get_ref().id };
-        let revoked = self.handle.of(&request).execute_once(revoke, 0, serial).await?;
+        let revoked = self.handle.for_request(&request).execute_once(revoke, 0, serial).await?;
         Ok(Response::new(pb::LeaseRevokeResponse { header: Some(revoked.header()) }))
     }
 
@@ -69,9 +69,9 @@ impl Lease for LeaseService {
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         self.handle.admit(&request)?;
         let (responses, stream) = mpsc::channel(MAX_RESPONSES);
-        let renewing = Renewing {
+        let renewing = KeepAliveStream {
             handle: self.handle.clone(),
-            credentials: Credentials::of(&request),
+            credentials: Credentials::from_request(&request),
             in_flight: VecDeque::new(),
         };
         memory_budget::spawn(renewing.run(request.into_inner(), responses));
@@ -83,7 +83,7 @@ impl Lease for LeaseService {
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
         self.handle.admit(&request)?;
-        let caller = self.handle.of(&request);
+        let caller = self.handle.for_request(&request);
         let handle = self.handle.clone();
         let pb::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
         let access = if keys { Access::KeysOfLease(id) } else { Access::AnyUser };
@@ -122,12 +122,13 @@ impl Lease for LeaseService {
             pb::LeaseLeasesResponse { header, leases }
         };
         let is_long = |state: &Snapshot| lists::are_long(state.leases().map(|_| 0));
-        lists::respond(&self.handle.of(&request), Access::KeysOfAllLeases, is_long, list).await
+        lists::respond(&self.handle.for_request(&request), Access::KeysOfAllLeases, is_long, list)
+            .await
     }
 }
 
 /// The state of one keep-alive stream. Renewals are answered in the order of their requests.
-struct Renewing {
+struct KeepAliveStream {
     handle: Handle,
     credentials: Credentials,
     in_flight: VecDeque<(i64, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
@@ -135,7 +136,7 @@ struct Renewing {
 
 type Responses = mpsc::Sender<Result<pb::LeaseKeepAliveResponse, Status>>;
 
-impl Renewing {
+impl KeepAliveStream {
     /// Serves the stream until the client's last request is answered, an error occurs, or the
     /// client disconnects.
     async fn run(mut self, requests: Streaming<pb::LeaseKeepAliveRequest>, responses: Responses) {

@@ -7,7 +7,7 @@
 use prost::Message;
 use tenure_api::ApiError;
 use tenure_kv::ReadPoint;
-use tenure_service::AT_ONCE;
+use tenure_service::MAX_INLINE_READ;
 use tenure_store::{Access, Snapshot};
 use tonic::{Response, Status};
 
@@ -24,7 +24,7 @@ pub(crate) fn are_long(names: impl Iterator<Item = usize>) -> bool {
     let mut bytes = 0;
     names.into_iter().any(|length| {
         bytes += length + ITEM_BYTES;
-        bytes > AT_ONCE.bytes
+        bytes > MAX_INLINE_READ.bytes
     })
 }
 

@@ -22,7 +22,7 @@ impl Lock for LockService {
         request: Request<pb::LockRequest>,
     ) -> Result<Response<pb::LockResponse>, Status> {
         self.handle.admit(&request)?;
-        let handle = self.handle.of(&request);
+        let handle = self.handle.for_request(&request);
         let pb::LockRequest { name, lease } = request.into_inner();
         let held = handle.service.lock(name, lease, Bytes::new()).await.map_err(lock_status)?;
         let header = Some(handle.responder_now().header(held.revision));
@@ -36,7 +36,7 @@ impl Lock for LockService {
         request: Request<pb::UnlockRequest>,
     ) -> Result<Response<pb::UnlockResponse>, Status> {
         self.handle.admit(&request)?;
-        let handle = self.handle.of(&request);
+        let handle = self.handle.for_request(&request);
         let key = request.into_inner().key;
         let size_bytes = key.len();
         let delete = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };

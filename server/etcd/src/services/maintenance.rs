@@ -52,7 +52,7 @@ impl Maintenance for MaintenanceService {
         // Only root may see the names of arbitrary keys.
         if status.has_lost_values
             && self.handle.service.knows_users()
-            && self.handle.of(&request).service.permit_here(Access::Root).await.is_ok()
+            && self.handle.for_request(&request).service.permit_here(Access::Root).await.is_ok()
         {
             errors.extend(
                 self.handle
@@ -98,7 +98,7 @@ impl Maintenance for MaintenanceService {
         // Take the permit first, so that a queued request keeps no old state in memory.
         let pool = self.handle.service.pool();
         let permit = pool.hash_permit().await.map_err(to_status)?;
-        let (state, responder) = self.handle.of(&request).state_for_root().await?;
+        let (state, responder) = self.handle.for_request(&request).state_for_root().await?;
         let store_revision = state.revision();
         if let Some(hash) = self.handle.service.compaction_hash(revision).await {
             return Ok(Response::new(responder.hash_kv(store_revision, hash)));
@@ -119,7 +119,7 @@ impl Maintenance for MaintenanceService {
         request: Request<pb::HashRequest>,
     ) -> Result<Response<pb::HashResponse>, Status> {
         self.handle.admit(&request)?;
-        let (state, responder) = self.handle.of(&request).state_for_root().await?;
+        let (state, responder) = self.handle.for_request(&request).state_for_root().await?;
         let header = Some(responder.header(state.revision()));
         Ok(Response::new(pb::HashResponse { header, hash: state.state_hash().0 as u32 }))
     }
@@ -142,7 +142,7 @@ impl Maintenance for MaintenanceService {
         if !leadership.borrow().is_leader {
             return Err(ApiError::NotLeader.into());
         }
-        self.handle.of(&request).permit(&self.handle.read().await?.state, Access::Root)?;
+        self.handle.for_request(&request).permit(&self.handle.read().await?.state, Access::Root)?;
         let target =
             NodeId::new(request.get_ref().target_id).ok_or(ApiError::BadLeaderTransferee)?;
         self.handle.service.member().transfer_leadership(Some(target)).await.map_err(
@@ -169,7 +169,9 @@ impl Maintenance for MaintenanceService {
         request: Request<pb::AlarmRequest>,
     ) -> Result<Response<pb::AlarmResponse>, Status> {
         self.handle.admit(&request)?;
-        Ok(Response::new(alarms::alarm(&self.handle.of(&request), request.get_ref()).await?))
+        Ok(Response::new(
+            alarms::alarm(&self.handle.for_request(&request), request.get_ref()).await?,
+        ))
     }
 
     type SnapshotStream = SnapshotStream;
@@ -179,7 +181,7 @@ impl Maintenance for MaintenanceService {
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<SnapshotStream>, Status> {
         self.handle.admit_at_learner(&request)?;
-        let (state, responder) = self.handle.of(&request).state_for_root().await?;
+        let (state, responder) = self.handle.for_request(&request).state_for_root().await?;
         let state = self.handle.service.without_lost_history(state).await.map_err(to_status)?;
         let state = state.map_err(|lost| {
             Status::failed_precondition(format!(
@@ -202,6 +204,6 @@ impl Maintenance for MaintenanceService {
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
         self.handle.admit(&request)?;
-        Ok(Response::new(downgrade(&self.handle.of(&request), request.get_ref()).await?))
+        Ok(Response::new(downgrade(&self.handle.for_request(&request), request.get_ref()).await?))
     }
 }

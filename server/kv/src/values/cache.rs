@@ -76,7 +76,7 @@ mod tests {
     #[test]
     fn a_recently_used_value_is_not_evicted() {
         let value = Bytes::from(vec![7; 1_000]);
-        let reference = |main| ValueRef::of(Revision { main, sub: 0 }, &value);
+        let reference = |main| ValueRef::new(Revision { main, sub: 0 }, &value);
         let mut cache = ValueCache::new(10_000);
         for main in 0..100 {
             cache.insert(reference(main), value.clone());

@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     fn reference(position: usize, value: &[u8]) -> ValueRef {
-        ValueRef::of(Revision { main: position as i64 + 2, sub: 0 }, value)
+        ValueRef::new(Revision { main: position as i64 + 2, sub: 0 }, value)
     }
 
     fn encode(values: &[Bytes]) -> Vec<u8> {

@@ -12,7 +12,7 @@ use super::file::File;
 
 /// An open value file, with its liveness and damage status.
 #[derive(Clone, Debug)]
-pub(super) struct Listed {
+pub(super) struct OpenFile {
     /// The main revisions of the file's first and last value.
     span: (i64, i64),
     pub(super) file: Arc<File>,
@@ -32,11 +32,11 @@ pub(super) struct Listed {
     pub(super) is_stuck: bool,
 }
 
-impl Listed {
-    pub(super) fn new(file: File, len_bytes: u64) -> Listed {
+impl OpenFile {
+    pub(super) fn new(file: File, len_bytes: u64) -> OpenFile {
         let span = file.table.span;
         let plain_bytes = file.table.plain_bytes;
-        Listed {
+        OpenFile {
             span,
             file: Arc::new(file),
             len_bytes,
@@ -71,19 +71,19 @@ impl Listed {
 /// A value file that could not be opened. It stays in the checkpoint while any values are missing,
 /// because the error may be transient.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Lost {
+pub(super) struct LostFile {
     pub(super) info: FileInfo,
     kind: io::ErrorKind,
     errno: Option<i32>,
 }
 
-impl Lost {
-    pub(super) fn new(info: FileInfo, error: &io::Error) -> Lost {
-        Lost { info, kind: error.kind(), errno: error.raw_os_error() }
+impl LostFile {
+    pub(super) fn new(info: FileInfo, error: &io::Error) -> LostFile {
+        LostFile { info, kind: error.kind(), errno: error.raw_os_error() }
     }
 }
 
-impl ValueFile for Lost {
+impl ValueFile for LostFile {
     fn id(&self) -> u64 {
         self.info.id.0
     }
@@ -103,8 +103,8 @@ impl ValueFile for Lost {
 pub(super) struct FileSet {
     /// The open files, newest first. If several files have a value, the copy in the newest file is
     /// used.
-    pub(super) open: Vec<Listed>,
-    pub(super) lost: Vec<Lost>,
+    pub(super) open: Vec<OpenFile>,
+    pub(super) lost: Vec<LostFile>,
 }
 
 impl FileSet {

@@ -16,7 +16,7 @@ use tenure_store::{
 };
 
 use super::file::{self, File};
-use super::file_set::{FileSet, Listed, Lost};
+use super::file_set::{FileSet, LostFile, OpenFile};
 
 /// Divisor that sets how often the records are scanned for live values: a scan is due when
 /// compactions have dropped 1/`SCAN_FRACTION` of the state's size.
@@ -48,7 +48,7 @@ pub struct ValueOptions {
     /// files grow beyond `file_bytes` to stay within this number.
     pub max_files: usize,
     /// Whether values are compressed.
-    pub compresses: bool,
+    pub compress: bool,
 }
 
 impl Default for ValueOptions {
@@ -58,7 +58,7 @@ impl Default for ValueOptions {
             small_state_bytes: 16 << 20,
             file_bytes: 64 << 20,
             max_files: usize::MAX,
-            compresses: true,
+            compress: true,
         }
     }
 }
@@ -377,9 +377,9 @@ impl Storage {
     fn next_rewrites(&self) -> Vec<usize> {
         let candidates =
             || self.files.open.iter().enumerate().filter(|(_, it)| !it.is_stuck && it.is_live());
-        let is_small = |it: &Listed| it.live_bytes < self.full_file_bytes() / SMALL_FRACTION;
+        let is_small = |it: &OpenFile| it.live_bytes < self.full_file_bytes() / SMALL_FRACTION;
         let merges = candidates().filter(|(_, it)| is_small(it)).count() >= MAX_SMALL_FILES;
-        let is_sparse = |it: &Listed| it.live_bytes < it.plain_bytes - it.plain_bytes / 3;
+        let is_sparse = |it: &OpenFile| it.live_bytes < it.plain_bytes - it.plain_bytes / 3;
         let mut due: Vec<_> = candidates()
             .filter(|(_, it)| it.is_damaged || is_sparse(it) || merges && is_small(it))
             .collect();
@@ -428,7 +428,7 @@ impl Storage {
             let cursor = Cursor::from(some[some.len() - 1].revision.main).into();
             let mut count = 0;
             let id = files.create(cursor, &mut |out| {
-                file::write(out, some, self.options.compresses, &mut get)
+                file::write(out, some, self.options.compress, &mut get)
                     .map(|written| count = written)
             })?;
             if count == 0 {
@@ -462,9 +462,9 @@ impl Storage {
             match opened {
                 Ok(file) => {
                     new.extend((!was_lost).then_some(set.open.len()));
-                    set.open.push(Listed::new(file, info.len_bytes));
+                    set.open.push(OpenFile::new(file, info.len_bytes));
                 }
-                Err(error) => set.lost.push(Lost::new(info, &error)),
+                Err(error) => set.lost.push(LostFile::new(info, &error)),
             }
         }
         if !new.is_empty() {

@@ -13,7 +13,7 @@ use tenure_store::znodes::{
 };
 
 pub use self::renewal::Renewal;
-use super::reads::Reading;
+use super::reads::ReadContext;
 use super::request::{Output, QUEUED_BYTES, Read, Request, Response};
 use super::watches::Watches;
 
@@ -120,13 +120,13 @@ pub struct Processor<T> {
     watches: Watches,
     ready: BTreeSet<u64>,
     event_bytes: usize,
-    are_reads_linearizable: bool,
+    linearizable_reads: bool,
 }
 
 impl<T> Processor<T> {
-    /// Creates a processor without connections. If `are_reads_linearizable`, each read is served as
+    /// Creates a processor without connections. If `linearizable_reads`, each read is served as
     /// if it followed a sync.
-    pub fn new(tree: Tree, are_reads_linearizable: bool) -> Processor<T> {
+    pub fn new(tree: Tree, linearizable_reads: bool) -> Processor<T> {
         Processor {
             tree: Arc::new(tree),
             connections: BTreeMap::new(),
@@ -134,7 +134,7 @@ impl<T> Processor<T> {
             watches: Watches::default(),
             ready: BTreeSet::new(),
             event_bytes: 0,
-            are_reads_linearizable,
+            linearizable_reads,
         }
     }
 
@@ -248,7 +248,7 @@ impl<T> Processor<T> {
         let age_us = now.since_us(connection.renewed_at);
         let grace_us = grace_us(session.timeout_ms);
         let is_local = |pending: &Pending<T>| {
-            age_us < grace_us && pending.request.is_local(self.are_reads_linearizable)
+            age_us < grace_us && pending.request.is_local(self.linearizable_reads)
         };
         let mut has_served = false;
         // Reads at the front of the queue are ordered before the writes in flight, so they need not
@@ -426,7 +426,7 @@ impl<T> Processor<T> {
                 connection.send(Output::Response {
                     tag,
                     zxid: *zxid,
-                    result: Response::of_write(result),
+                    result: Response::from_write(result),
                 });
             }
             Effect::Barrier(tree) => {
@@ -464,7 +464,7 @@ impl<T> Processor<T> {
                 + (watches.len() - 1) * QUEUED_BYTES
                 + node.acl_bytes() / ACL_DISCOUNT;
             // As in ZooKeeper, a one-shot watch is consumed even if the ACL denies the event.
-            if readers.get_or_insert_with(|| Readers::of(node)).include(&connection.identities) {
+            if readers.get_or_insert_with(|| Readers::new(node)).include(&connection.identities) {
                 connection.send(output);
             }
             connection.event_bytes += bytes;
@@ -506,7 +506,7 @@ impl<T> Connection<T> {
         let session = self.session.map_or(0, |session| session.id);
         let checked_bytes = access.checked_bytes();
         let mut reading =
-            Reading { tree, watches, connection: id, session, access, missed: Vec::new() };
+            ReadContext { tree, watches, connection: id, session, access, missed: Vec::new() };
         let result = reading.serve(read);
         self.output_bytes += reading.access.checked_bytes() - checked_bytes;
         for (event, path) in reading.missed {

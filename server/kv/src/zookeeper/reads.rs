@@ -9,7 +9,7 @@ use super::request::{Read, Response, SetWatches};
 use super::watches::{WatchKinds, Watches};
 
 /// The context in which one read is served.
-pub(super) struct Reading<'a, 'b> {
+pub(super) struct ReadContext<'a, 'b> {
     pub(super) tree: &'a Arc<Tree>,
     pub(super) watches: &'a mut Watches,
     pub(super) connection: u64,
@@ -19,7 +19,7 @@ pub(super) struct Reading<'a, 'b> {
     pub(super) missed: Vec<(EventType, Bytes)>,
 }
 
-impl Reading<'_, '_> {
+impl ReadContext<'_, '_> {
     pub(super) fn serve(&mut self, read: Read) -> Result<Response, Code> {
         Ok(match read {
             Read::Exists { path, watch } => {
@@ -54,11 +54,11 @@ impl Reading<'_, '_> {
                 self.watch_if(true, &path, kind);
                 Response::Empty
             }
-            Read::CheckWatches { path, kinds, removes } => {
+            Read::CheckWatches { path, kinds, remove } => {
                 if !self.watches.has(self.connection, &path, kinds) {
                     return Err(Code::NoWatcher);
                 }
-                if removes {
+                if remove {
                     self.watches.remove(self.connection, &path, kinds);
                 }
                 Response::Empty

@@ -22,10 +22,10 @@ pub enum Request {
 impl Request {
     /// Whether the request can be served without a log entry, provided that its session was renewed
     /// recently.
-    pub(super) fn is_local(&self, are_reads_linearizable: bool) -> bool {
+    pub(super) fn is_local(&self, linearizable_reads: bool) -> bool {
         match self {
             Request::Write(_) | Request::Read(Read::Sync) => false,
-            Request::Read(read) => !are_reads_linearizable || matches!(read, Read::Reply(_)),
+            Request::Read(read) => !linearizable_reads || matches!(read, Read::Reply(_)),
         }
     }
 }
@@ -51,9 +51,9 @@ pub enum Read {
     Multi(Vec<Read>),
     /// Sets a persistent or a recursive watch.
     AddWatch { path: Bytes, kind: WatchKinds },
-    /// Fails unless the connection has a watch of one of these kinds on `path`. If `removes` is
+    /// Fails unless the connection has a watch of one of these kinds on `path`. If `remove` is
     /// set, also removes the matching watches.
-    CheckWatches { path: Bytes, kinds: WatchKinds, removes: bool },
+    CheckWatches { path: Bytes, kinds: WatchKinds, remove: bool },
     /// Restores the watches that the client had on an earlier connection.
     SetWatches(Box<SetWatches>),
     /// Waits until this member has applied everything that was committed before the request.
@@ -117,7 +117,7 @@ impl Response {
         }
     }
 
-    pub(super) fn of_write(result: &WriteResult) -> Result<Response, Code> {
+    pub(super) fn from_write(result: &WriteResult) -> Result<Response, Code> {
         let one = |node: &Option<Node>| node.clone().map_or(Response::Empty, Response::Node);
         match result {
             WriteResult::One(result) => result.as_ref().map(one).map_err(|code| *code),

@@ -82,7 +82,7 @@ fn write_alone(cluster: &mut Cluster, writes: u64) -> u64 {
 /// Restarts the member from `disks`, checks that the acknowledged writes have survived, and writes
 /// one more key.
 fn come_back(disks: &Disks, acknowledged: u64) -> Cluster {
-    let mut cluster = Cluster::of(0, options());
+    let mut cluster = Cluster::with_size(0, options());
     cluster.resize(1);
     cluster
         .boot(1, disks.clone())
@@ -112,7 +112,7 @@ fn cut_everywhere(which: fn(&Disks) -> &MemoryDisk, writes: u64, at_least: u64) 
     for changes in 0.. {
         let disks = Disks::default();
         which(&disks).fail_power_after(changes);
-        let mut cluster = Cluster::of(0, options());
+        let mut cluster = Cluster::with_size(0, options());
         cluster.resize(1);
         let acknowledged = match cluster.boot(1, disks.clone()) {
             Ok(()) => write_alone(&mut cluster, writes),
@@ -221,7 +221,7 @@ fn survives_power_loss_while_the_log_is_reset_to_a_checkpoint() {
 /// Returns the disks of a single member that has run two steps of the workload.
 fn used_disks() -> Disks {
     let disks = Disks::default();
-    let mut cluster = Cluster::of(0, options());
+    let mut cluster = Cluster::with_size(0, options());
     cluster.resize(1);
     cluster.boot(1, disks.clone()).unwrap();
     assert_eq!(write_alone(&mut cluster, 2), 2);
@@ -230,7 +230,7 @@ fn used_disks() -> Disks {
 
 /// Returns the message of the error with which a member refuses to start from `disks`.
 fn refusal(disks: Disks) -> String {
-    let mut cluster = Cluster::of(0, options());
+    let mut cluster = Cluster::with_size(0, options());
     cluster.resize(1);
     cluster.boot(1, disks).unwrap_err().to_string()
 }
@@ -258,7 +258,7 @@ fn a_member_whose_log_has_no_segment_left_does_not_start() {
 #[test]
 fn restart_tolerates_a_reset_monotonic_clock() {
     let disks = Disks::default();
-    let mut cluster = Cluster::of(0, options());
+    let mut cluster = Cluster::with_size(0, options());
     cluster.resize(1);
     cluster.now = Time(1 << 40);
     cluster.boot(1, disks.clone()).unwrap();

@@ -289,7 +289,7 @@ fn an_unanswered_write_is_unknown_but_a_rejected_one_is_not() {
         panic!("it was lost")
     };
     assert_eq!(failure, Failure::TimedOut);
-    assert!(!failure.is_certainly_not_done());
+    assert!(!failure.is_certainly_not_executed());
 
     let captured = capture(&mut cluster, 0);
     let request = cluster.put(follower, "key", "given back");
@@ -309,6 +309,6 @@ fn an_unanswered_write_is_unknown_but_a_rejected_one_is_not() {
     let Reply::Write(Err(failure)) = cluster.await_reply(follower, request) else {
         panic!("it never left")
     };
-    assert!(failure.is_certainly_not_done(), "{failure:?}");
+    assert!(failure.is_certainly_not_executed(), "{failure:?}");
     assert_eq!(cluster.get(follower, "key"), None);
 }

@@ -71,7 +71,7 @@ fn wait(cluster: &mut Cluster, milliseconds: u64) {
 #[test]
 fn members_on_full_disks_read_delete_compact_restart_and_continue() {
     for size in [1, 3] {
-        let mut cluster = Cluster::of(size, options());
+        let mut cluster = Cluster::with_size(size, options());
         (1..=size).for_each(|number| limit(&cluster, number));
         cluster.await_leader();
         let puts = fill(&mut cluster, 1);
@@ -109,7 +109,7 @@ fn members_on_full_disks_read_delete_compact_restart_and_continue() {
 fn log_that_is_held_for_a_dead_bucket_is_released_without_refusing_a_put() {
     let options =
         Options { max_unarchived_bytes: 1 << 30, catch_up_bytes: RESERVE_BYTES, ..options() };
-    let mut cluster = Cluster::of(1, options);
+    let mut cluster = Cluster::with_size(1, options);
     cluster.members[&1].disks.log.set_capacity_bytes(Some(10 * (16 << 10)));
     cluster.await_leader();
     for key in 0..400 {
@@ -119,7 +119,7 @@ fn log_that_is_held_for_a_dead_bucket_is_released_without_refusing_a_put() {
 
 #[test]
 fn a_checkpoint_that_runs_out_of_space_is_removed_and_retried() {
-    let mut cluster = Cluster::of(1, options());
+    let mut cluster = Cluster::with_size(1, options());
     cluster.await_leader();
     (0..15).for_each(|key| assert_eq!(put(&mut cluster, 1, key), Ok(())));
     // Other files take all the space, including the reserve.
@@ -232,7 +232,7 @@ fn too_many_open_files_while_a_checkpoint_is_taken_stop_nobody() {
     use tenure_disk::{Fault, FaultKind, Operation};
     for operation in [Operation::Create, Operation::Read] {
         for after in 0..6 {
-            let mut cluster = Cluster::of(1, options());
+            let mut cluster = Cluster::with_size(1, options());
             cluster.await_leader();
             wait(&mut cluster, 10);
             let disk = cluster.members[&1].disks.snap.clone();
@@ -253,7 +253,7 @@ fn too_many_open_files_while_a_checkpoint_is_taken_stop_nobody() {
 #[test]
 fn other_files_cannot_use_the_reserved_space() {
     // The reserve is allocated on the disk, so other files cannot take its space.
-    let mut cluster = Cluster::of(1, options());
+    let mut cluster = Cluster::with_size(1, options());
     cluster.await_leader();
     wait(&mut cluster, 10);
     let disk = cluster.members[&1].disks.snap.clone();

@@ -61,7 +61,7 @@ pub(crate) fn url(number: u64) -> Vec<String> {
 fn first_configuration(size: u64) -> Configuration {
     let info = |number| MemberInfo { peer_urls: url(number), ..MemberInfo::default() };
     let context = (1..=size).map(|number| (id(number), info(number).encode())).collect();
-    Configuration { context, ..Configuration::of_voters((1..=size).map(id)) }
+    Configuration { context, ..Configuration::from_voters((1..=size).map(id)) }
 }
 
 fn log_options() -> tenure_wal::Options {
@@ -188,10 +188,10 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(options: Options) -> Cluster {
-        Cluster::of(3, options)
+        Cluster::with_size(3, options)
     }
 
-    pub(crate) fn of(size: u64, options: Options) -> Cluster {
+    pub(crate) fn with_size(size: u64, options: Options) -> Cluster {
         Cluster::with_machine(size, options, machine())
     }
 
@@ -226,7 +226,7 @@ impl Cluster {
 
     /// Makes the stopped member that owns `disks` the only member of its cluster, as
     /// `--force-new-cluster` does.
-    pub(crate) fn go_on_alone(&self, disks: &Disks) -> Result<(), Box<dyn Error>> {
+    pub(crate) fn force_new_cluster(&self, disks: &Disks) -> Result<(), Box<dyn Error>> {
         let how = how(MemberRecord::load(&disks.member)?.ok_or("it has never run")?, &self.options);
         let mut state = State::new(machine(), Index(0));
         recover(&how, &mut state, disks.log.clone(), disks.snap.clone())?
@@ -369,7 +369,7 @@ impl Cluster {
 
     /// Returns the information about member `of` in the applied configuration of member `at`.
     pub(crate) fn info(&self, at: u64, of: u64) -> MemberInfo {
-        MemberInfo::of(self.members[&at].replica.applied_configuration(), id(of))
+        MemberInfo::from_configuration(self.members[&at].replica.applied_configuration(), id(of))
     }
 
     pub(crate) fn await_reply(&mut self, at: u64, request: RequestId) -> Reply {
@@ -421,5 +421,5 @@ impl Cluster {
 /// Creates a state machine without value compression, so that tests can fill a disk with repetitive
 /// values.
 pub(crate) fn machine() -> Kv {
-    Kv::default().with_values(tenure_kv::ValueOptions { compresses: false, ..Default::default() })
+    Kv::default().with_values(tenure_kv::ValueOptions { compress: false, ..Default::default() })
 }

@@ -198,7 +198,7 @@ fn a_member_that_was_removed_and_added_again_is_a_member() {
     let (mut cluster, leader) = cluster();
     let again = follower_of(leader);
     let change_to = |cluster: &mut Cluster, members: &[u64]| {
-        let target = Configuration::of_voters(members.iter().copied().map(id));
+        let target = Configuration::from_voters(members.iter().copied().map(id));
         let now = cluster.now;
         let replica = &mut cluster.members.get_mut(&leader).expect("it runs").replica;
         replica.change_membership(now, &target, true).expect("nothing else changes");
@@ -253,7 +253,7 @@ fn one_member_takes_the_place_of_another_in_one_step() {
     assert_eq!(change(&mut cluster, at, promote(4, Some(old)), false), Ok(()));
     cluster.members.remove(&old);
     let others = [at, leader, 4];
-    await_configuration(&mut cluster, &Configuration::of_voters(others.map(id)).to_string());
+    await_configuration(&mut cluster, &Configuration::from_voters(others.map(id)).to_string());
     put(&mut cluster, 4, "after");
     cluster.assert_equal_states();
 }
@@ -404,7 +404,7 @@ fn cluster_with_a_dead_member() -> (Cluster, [u64; 3]) {
     let alive = follower_of(dead);
     cluster.cut_off = Some(dead);
     cluster.run_until("the dead one is noticed", |cluster| {
-        let target = Configuration::of_voters([id(leader), id(dead)]);
+        let target = Configuration::from_voters([id(leader), id(dead)]);
         let mut probe = cluster.members[&leader].replica.node().clone();
         probe.change_membership(cluster.now, &target, false).is_err()
     });
@@ -439,7 +439,7 @@ fn a_learner_dropped_during_a_voter_change_is_recorded_as_removed() {
     let (mut cluster, leader) = cluster();
     assert_eq!(change(&mut cluster, leader, add(4, Learner::Waits), false), Ok(()));
     let gone = follower_of(leader);
-    let target = Configuration::of_voters((1..=3).filter(|&number| number != gone).map(id));
+    let target = Configuration::from_voters((1..=3).filter(|&number| number != gone).map(id));
     let now = cluster.now;
     let member = cluster.members.get_mut(&leader).unwrap();
     member.replica.change_membership(now, &target, false).unwrap();
@@ -522,7 +522,7 @@ fn a_follower_that_is_asked_to_remove_itself_answers_under_load() {
         usize::from(to != leader || !is_late)
     });
     let request = cluster.change_members(gone, MemberChange::Remove { id: id(gone) }, false);
-    let wanted = Configuration::of_voters([id(leader), id(other)]);
+    let wanted = Configuration::from_voters([id(leader), id(other)]);
     cluster.run_until("C-new is appended", |cluster| {
         cluster.members[&leader].replica.node().configuration().has_same_members(&wanted)
     });

@@ -86,7 +86,7 @@ fn a_survivor_keeps_all_that_was_acknowledged_and_takes_in_new_members() {
         cluster.members.clear();
         term
     };
-    cluster.go_on_alone(&disks).unwrap();
+    cluster.force_new_cluster(&disks).unwrap();
     assert_alone(&mut cluster, survivor, disks);
     let term = cluster.members[&survivor].replica.node().current_term();
     assert!(
@@ -117,7 +117,7 @@ fn survives_power_loss_during_force_new_cluster() {
         for changes in 0.. {
             let disks = disks.fork();
             which(&disks).fail_power_after(changes);
-            let result = cluster.go_on_alone(&disks);
+            let result = cluster.force_new_cluster(&disks);
             let through = !which(&disks).has_power_failed();
             assert!(result.is_ok() || !through, "only the power stops it: {result:?}");
             for how in crashes(3) {
@@ -132,7 +132,7 @@ fn survives_power_loss_during_force_new_cluster() {
                 assert!(members == 1 || result.is_err() && members == 3, "{members} members");
                 if members > 1 {
                     befores += 1;
-                    cluster.go_on_alone(&disks).unwrap();
+                    cluster.force_new_cluster(&disks).unwrap();
                 }
                 assert_alone(&mut cluster, survivor, disks);
                 cluster.members.clear();
@@ -151,7 +151,7 @@ fn force_new_cluster_fails_on_a_server_that_has_not_joined() {
     let disks = Disks::default();
     cluster.boot(4, disks.clone()).unwrap();
     cluster.members.clear();
-    let error = cluster.go_on_alone(&disks).unwrap_err();
+    let error = cluster.force_new_cluster(&disks).unwrap_err();
     assert!(matches!(error.downcast_ref(), Some(RecoveryError::NotAMember)), "{error}");
 }
 
@@ -162,6 +162,6 @@ fn restore_fails_if_the_state_does_not_fit_on_disk() {
     disk.set_capacity_bytes(Some(10));
     let mut store = Store::new();
     store.apply_nothing(1);
-    let result = begin_with(disk, Kv::new(store), Term(0), Configuration::of_voters([id(1)]));
+    let result = begin_with(disk, Kv::new(store), Term(0), Configuration::from_voters([id(1)]));
     assert!(matches!(result, Err(RecoveryError::DiskFull { .. })), "{result:?}");
 }

@@ -122,8 +122,8 @@ fn q3_without_a_majority_no_write_is_acknowledged() {
     let Reply::Write(Err(second)) = cluster.await_reply(leader, in_no_log) else {
         panic!("no majority, no response")
     };
-    assert_eq!((first, first.is_certainly_not_done()), (Failure::TimedOut, false));
-    assert_eq!((second, second.is_certainly_not_done()), (Failure::NoLeader, true));
+    assert_eq!((first, first.is_certainly_not_executed()), (Failure::TimedOut, false));
+    assert_eq!((second, second.is_certainly_not_executed()), (Failure::NoLeader, true));
 }
 
 #[test]
@@ -366,7 +366,7 @@ fn watch_transfers(cluster: &mut Cluster) -> Transfers {
             return 1;
         };
         begun.borrow_mut().insert(snapshot.last_included);
-        usize::from(chunk.is_question() || arrive.get())
+        usize::from(chunk.is_probe() || arrive.get())
     });
     transfers
 }

@@ -228,7 +228,7 @@ fn a_forward_that_the_leader_cannot_execute_is_certainly_not_done() {
         let Reply::Write(Err(failure)) = cluster.await_reply(follower, request) else {
             panic!("it cannot be done")
         };
-        assert_eq!((failure, failure.is_certainly_not_done()), (Failure::Unsupported, true));
+        assert_eq!((failure, failure.is_certainly_not_executed()), (Failure::Unsupported, true));
         assert_eq!(last(&cluster), before, "nothing of it is in the log");
     }
     let request = cluster.put(follower, "key", "value");

@@ -12,7 +12,7 @@ fn put_in_file(cluster: &mut Cluster, key: &str, value: &str) {
     let request = cluster.put(leader, key, value);
     cluster.await_reply(leader, request);
     cluster.assert_equal_states();
-    cluster.members.values_mut().for_each(|member| member.replica.ask_for_checkpoint());
+    cluster.members.values_mut().for_each(|member| member.replica.request_checkpoint());
     cluster.run_until("the value is saved", |cluster| {
         cluster.members.values().all(|member| member.replica.value_status().unsaved_bytes == 0)
     });

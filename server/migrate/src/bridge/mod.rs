@@ -45,7 +45,7 @@ pub struct Options {
     pub rules: Rules,
     /// Maximum time without a leader, in microseconds, during which the member waits for the
     /// running etcd members to elect one. Afterwards it allows the switch to Tenure's protocol.
-    pub patience_us: u64,
+    pub max_leaderless_us: u64,
 }
 
 /// Translates between a replica and the etcd members of its cluster, and decides when the replica
@@ -149,7 +149,7 @@ impl Bridge {
     fn update_switch(&self, now: Time, replica: &mut Replica) {
         let may_be_etcd =
             |id| self.presence.get(&id).is_none_or(|&presence| presence == Presence::Etcd);
-        let is_hopeless = replica.node().leaderless_us(now) >= self.options.patience_us;
+        let is_hopeless = replica.node().leaderless_us(now) >= self.options.max_leaderless_us;
         let is_allowed = is_hopeless || !other_voters(replica).any(may_be_etcd);
         replica.allow_switch(now, is_allowed && !self.is_installing && !self.needs_etcd(replica));
     }

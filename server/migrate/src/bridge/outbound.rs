@@ -143,7 +143,7 @@ fn forward_writes(
     let mut requests = Vec::new();
     let mut attempts = Vec::new();
     forward.commands.retain(|bytes| {
-        let id = ProposalId::of(bytes).expect("the replica has encoded it");
+        let id = ProposalId::from_payload(bytes).expect("the replica has encoded it");
         let command = command_bytes(bytes).and_then(|bytes| Command::decode(&bytes).ok());
         let request =
             command.and_then(|command| translate::proposal(id, command, replica.store().users()));
@@ -174,7 +174,7 @@ fn change_members(
 ) {
     let ChangeMembers { term, boot, number, change, .. } = request;
     let response = if let MemberChange::Publish { id, info } = change {
-        let known = MemberInfo::of(replica.node().configuration(), id);
+        let known = MemberInfo::from_configuration(replica.node().configuration(), id);
         if (&known.name, &known.client_urls) != (&info.name, &info.client_urls) {
             transport(proposal(id, leader, term, vec![translate::publication(id, info)]));
             return;

@@ -52,8 +52,8 @@ pub fn check(
     max_learners: usize,
     memory_budget_bytes: Option<u64>,
 ) -> Result<Report, MigrateError> {
-    if !layout.is_etcds() {
-        let why = if layout.is_tenures() {
+    if !layout.belongs_to_etcd() {
+        let why = if layout.belongs_to_tenure() {
             "it is already a Tenure data directory"
         } else {
             "it contains no etcd data"
@@ -114,7 +114,7 @@ pub(super) fn load(
         cluster_id: source.cluster_id,
         member_id: source.member_id,
         minor: source.database.minor,
-        members: Members::of(&source.snapshot.configuration),
+        members: Members::from_configuration(&source.snapshot.configuration),
         revision: store.revision(),
         keys: store.key_count(),
         leases: store.lease_count(),

@@ -36,7 +36,7 @@ const TERMS: u64 = 100_000_000;
 
 /// A summary of a completed export. Its `Display` output is the report for the operator.
 #[derive(Clone, Debug)]
-pub struct Exported {
+pub struct ExportReport {
     output: PathBuf,
     name: String,
     member_id: NodeId,
@@ -62,9 +62,9 @@ pub fn export(
     wal_dir: Option<&Path>,
     member: Option<&str>,
     output: &Path,
-) -> Result<Exported, MigrateError> {
+) -> Result<ExportReport, MigrateError> {
     let refused = |why: String| Err(MigrateError::Refused(why));
-    if !Layout::new(data_dir, wal_dir).is_tenures() {
+    if !Layout::new(data_dir, wal_dir).belongs_to_tenure() {
         return refused(format!("{} is not a Tenure data directory", data_dir.display()));
     }
     if output.read_dir().is_ok_and(|mut entries| {
@@ -86,7 +86,7 @@ pub fn export(
             "a membership change is in progress: start the cluster, and let it finish".to_owned(),
         );
     }
-    let members = Members::of(&configuration);
+    let members = Members::from_configuration(&configuration);
     let is_wanted =
         |id, name: &str| member.map_or(id == identity.member_id, |wanted| wanted == name);
     let Some((&member_id, own)) =
@@ -110,7 +110,7 @@ pub fn export(
         .map_err(failed("rename", &staging))?;
     let output = output.to_owned();
     let name = own.info.name.clone();
-    Ok(Exported {
+    Ok(ExportReport {
         output,
         name,
         member_id,
@@ -223,7 +223,7 @@ fn own_pairs(
     }
 }
 
-impl fmt::Display for Exported {
+impl fmt::Display for ExportReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { output, name, member_id, cluster_id, revision, applied_index, term, znodes } =
             self;

@@ -50,7 +50,7 @@ impl Layout {
     }
 
     /// Creates the layout of a member with these options.
-    pub fn of(options: &Options) -> Layout {
+    pub fn from_options(options: &Options) -> Layout {
         Layout::new(&options.data_dir, options.log_dir.as_deref())
     }
 
@@ -97,17 +97,17 @@ impl Layout {
     }
 
     /// Whether the data directory belongs to Tenure, that is, has Tenure's identity file.
-    pub fn is_tenures(&self) -> bool {
+    pub fn belongs_to_tenure(&self) -> bool {
         self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE).exists()
     }
 
     /// Whether the data directory contains etcd's data and has not been taken over yet.
-    pub fn is_etcds(&self) -> bool {
+    pub fn belongs_to_etcd(&self) -> bool {
         let has = |directory: &Path, is_data: fn(&str) -> bool| {
             self.etcd_files(directory).iter().any(|(name, _)| is_data(name))
         };
         let has_log = |directory: &Path| has(directory, |name| extension(name) == "wal");
-        !self.is_tenures()
+        !self.belongs_to_tenure()
             && (has_log(&self.log_dir)
                 || has_log(&self.default_log_dir())
                 || has(&self.snap_dir(), |name| name == "db"))
@@ -211,7 +211,7 @@ impl Layout {
     /// directory, or if the backup of the WAL is missing or belongs to another member. Also fails
     /// if a file cannot be read or removed.
     pub fn remove_backups(&self) -> Result<u64, MigrateError> {
-        if !self.is_tenures() {
+        if !self.belongs_to_tenure() {
             return Err(MigrateError::Refused(format!(
                 "Tenure has not taken over {}: nothing is removed",
                 self.data_dir.display()

@@ -65,7 +65,7 @@ pub(crate) fn read(options: &Options) -> Result<Source, MigrateError> {
         "taking over the data directory of etcd"
     );
     with_progress("reading etcd's WAL", None, || {
-        Source::read(&Layout::of(options), Rules::of(options))
+        Source::read(&Layout::from_options(options), Rules::from_options(options))
     })
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn convert(
     source: Source,
     memory_budget_bytes: Option<u64>,
 ) -> Result<(), MigrateError> {
-    let layout = Layout::of(options);
+    let layout = Layout::from_options(options);
     let started = Instant::now();
     let (machine, report) = with_progress("reading etcd's database", None, || {
         load(&layout, &source, memory_budget_bytes)
@@ -106,7 +106,7 @@ pub(crate) fn convert(
 /// Fails if the received database is damaged or unsupported, or if a file cannot be read, written
 /// or removed.
 pub fn finish_snapshot(options: &Options) -> Result<(), MigrateError> {
-    let layout = Layout::of(options);
+    let layout = Layout::from_options(options);
     layout.finish()?;
     let (database_path, message_path) = layout.received_snapshot();
     // An unreadable message file was still being written at a crash, so the state is unchanged.
@@ -145,7 +145,7 @@ pub fn finish_snapshot(options: &Options) -> Result<(), MigrateError> {
 }
 
 fn write_state(options: &Options, state: InheritedState<Kv>) -> Result<(), MigrateError> {
-    let directory = Layout::of(options).snap_dir();
+    let directory = Layout::from_options(options).snap_dir();
     Ok(with_progress("writing the checkpoint", Some(&directory), || {
         inherit::write_state(options, state)
     })?)

@@ -68,12 +68,12 @@ pub(crate) fn hex(id: NodeId) -> String {
 
 impl Members {
     /// Returns the members of a Raft configuration. The list of removed members is empty.
-    pub fn of(configuration: &Configuration) -> Members {
+    pub fn from_configuration(configuration: &Configuration) -> Members {
         let member = |id| {
             (
                 id,
                 Member {
-                    info: MemberInfo::of(configuration, id),
+                    info: MemberInfo::from_configuration(configuration, id),
                     is_learner: !configuration.is_voter(id),
                 },
             )
@@ -87,7 +87,7 @@ impl Members {
             self.by_id.iter().filter(move |(_, it)| it.is_learner == is_learner).map(|(&id, _)| id)
         };
         Configuration {
-            voters: Voters::of(ids(false)),
+            voters: Voters::from_ids(ids(false)),
             old_voters: None,
             learners: ids(true).map(|id| (id, Learner::Waits)).collect(),
             context: self.by_id.iter().map(|(&id, member)| (id, member.info.encode())).collect(),

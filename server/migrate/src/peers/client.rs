@@ -87,7 +87,7 @@ impl Client {
         request: Request<Body>,
         limit: Duration,
     ) -> io::Result<Response<Bytes>> {
-        timeout(limit, async { whole(self.send(url, request).await?).await }).await?
+        timeout(limit, async { read_body(self.send(url, request).await?).await }).await?
     }
 
     async fn connect(&self, url: &Url) -> io::Result<SendRequest<Body>> {
@@ -105,7 +105,7 @@ impl Client {
 }
 
 /// Reads the whole body of a response, up to `MAX_RESPONSE_BYTES`.
-pub(super) async fn whole(response: Response<Incoming>) -> io::Result<Response<Bytes>> {
+pub(super) async fn read_body(response: Response<Incoming>) -> io::Result<Response<Bytes>> {
     let (head, body) = response.into_parts();
     Ok(Response::from_parts(
         head,

@@ -48,9 +48,10 @@ impl Driver {
         options: &Options,
         recovered: &Recovered<Kv>,
     ) -> Driver {
-        let patience_us = (MAX_LEADERLESS_TIMEOUTS * options.election_timeout).as_micros() as u64;
+        let max_leaderless_us =
+            (MAX_LEADERLESS_TIMEOUTS * options.election_timeout).as_micros() as u64;
         let bridge = Bridge::new(
-            bridge::Options { rules: Rules::of(options), patience_us },
+            bridge::Options { rules: Rules::from_options(options), max_leaderless_us },
             recovered.replica(),
         );
         let (events, dialed, tasks) = Default::default();
@@ -99,7 +100,11 @@ impl Driver {
         } else {
             self.contacts.clone()
         };
-        members.extend(configuration.members().map(|id| (id, MemberInfo::of(configuration, id))));
+        members.extend(
+            configuration
+                .members()
+                .map(|id| (id, MemberInfo::from_configuration(configuration, id))),
+        );
         members.remove(&self.shared.member_id);
         let urls = |info: &MemberInfo| -> Vec<Url> {
             info.peer_urls.iter().filter_map(|url| url.parse().ok()).collect()

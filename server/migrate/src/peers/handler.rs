@@ -167,7 +167,7 @@ async fn raft(
         return refused("cluster ID mismatch");
     }
     if !shared.is_following() {
-        if let Some(times) = lock(&shared.stranded).again() {
+        if let Some(times) = lock(&shared.stranded).record() {
             let peer = text(&head.headers, "x-server-from");
             tracing::warn!(
                 peer,

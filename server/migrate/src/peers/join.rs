@@ -68,8 +68,8 @@ async fn check_versions(client: &Client, urls: &[Url]) -> Result<(), MigrateErro
     Ok(())
 }
 
-/// Takes over a data directory that [belongs to etcd](Layout::is_etcds). This blocks the async
-/// runtime while it reads and writes files.
+/// Takes over a data directory that [belongs to etcd](Layout::belongs_to_etcd). This blocks the
+/// async runtime while it reads and writes files.
 ///
 /// # Errors
 ///
@@ -90,7 +90,7 @@ pub async fn take_over(
 /// Fails if `--name` is the name of another member than the one that owns the files. A name that no
 /// member has is accepted, because etcd permits renaming a member.
 fn check_name(options: &Options, source: &Source) -> Result<(), MigrateError> {
-    let members = Members::of(&source.snapshot.configuration).by_id;
+    let members = Members::from_configuration(&source.snapshot.configuration).by_id;
     match members.get(&source.member_id).map(|own| &own.info.name) {
         Some(own)
             if *own != options.name && members.values().any(|it| it.info.name == options.name) =>
@@ -98,7 +98,7 @@ fn check_name(options: &Options, source: &Source) -> Result<(), MigrateError> {
             let why = format!(
                 "the WAL in {} belongs to member {own}, not to {}: check --name, --data-dir and \
                  --wal-dir",
-                Layout::of(options).log_dir().display(),
+                Layout::from_options(options).log_dir().display(),
                 options.name
             );
             Err(MigrateError::Unsupported { why })
@@ -110,7 +110,7 @@ fn check_name(options: &Options, source: &Source) -> Result<(), MigrateError> {
 /// Fails if a running peer has an unsupported version, or if all peers that respond belong to
 /// another cluster.
 async fn check_peers(options: &Options, source: &Source) -> Result<(), MigrateError> {
-    let members = Members::of(&source.snapshot.configuration)
+    let members = Members::from_configuration(&source.snapshot.configuration)
         .by_id
         .into_iter()
         .filter(|(id, _)| *id != source.member_id);
@@ -201,7 +201,7 @@ pub async fn join(options: &Options) -> Result<(), MigrateError> {
                 contacts,
             };
             inherit::claim::<Kv>(options, inherited)?;
-            return Layout::of(options).keep_etcd_out();
+            return Layout::from_options(options).keep_etcd_out();
         }
         if Instant::now() >= deadline {
             return Err(MigrateError::Refused(format!(

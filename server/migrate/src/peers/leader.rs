@@ -127,7 +127,7 @@ impl Predecessor for Shared {
                 .send(Event::Login { user: user.to_owned(), prefix: prefix.clone() })
                 .await
                 .ok()?;
-            timeout(self.client.timeout, self.tokens.made(&prefix)).await.ok()
+            timeout(self.client.timeout, self.tokens.wait_for(&prefix)).await.ok()
         }))
     }
 

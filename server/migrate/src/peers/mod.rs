@@ -156,7 +156,7 @@ impl Migration {
         let shared = Arc::new(Shared {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,
-            layout: Layout::of(options),
+            layout: Layout::from_options(options),
             client: Client::new(recovered.tls().clone(), options.election_timeout),
             request_timeout: options.request_timeout + 2 * options.election_timeout,
             events,

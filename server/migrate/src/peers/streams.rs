@@ -152,7 +152,7 @@ pub(super) async fn dial(shared: Arc<Shared>, peer: NodeId, urls: Vec<Url>) {
             }
             Ok(None) => Presence::Tenure,
             Err(error) => {
-                let text = tenure_tls::in_words(error).to_string();
+                let text = tenure_tls::explain_error(error).to_string();
                 if !logged.contains(&text) && logged.len() < MAX_LOGGED_ERRORS {
                     tracing::info!(
                         peer = hex(peer),
@@ -203,7 +203,7 @@ async fn open(shared: &Shared, peer: NodeId, url: &Url) -> io::Result<Option<Rea
         }
         return Ok(Some(Reader::new(Body::new(response.into_body()))));
     }
-    let response = timeout(shared.client.timeout, client::whole(response)).await??;
+    let response = timeout(shared.client.timeout, client::read_body(response)).await??;
     if is_tenure {
         return Ok(None);
     }

@@ -74,7 +74,7 @@ impl Tokens {
     }
 
     /// Waits until there is a token with this prefix, and returns it.
-    pub(super) async fn made(&self, prefix: &str) -> String {
+    pub(super) async fn wait_for(&self, prefix: &str) -> String {
         let mut logins = self.logins.subscribe();
         loop {
             if let Some(token) = lock(&self.by_prefix).get(prefix) {
@@ -110,7 +110,7 @@ mod tests {
                 TokenEvent::Login { user: user.into(), prefix: user.to_uppercase() },
             );
         }
-        assert_eq!(tokens.made("ANN").await, "ANN.4");
+        assert_eq!(tokens.wait_for("ANN").await, "ANN.4");
         assert_eq!([tokens.user_of("ANN.5"), tokens.user_of("AN.5")], [Some("ann".into()), None]);
         tokens.apply(Index(8), TokenEvent::Logout(Some("ann".into())));
         for _ in 0..2 {

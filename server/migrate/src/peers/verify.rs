@@ -128,7 +128,7 @@ impl Verifier {
                 }
                 Verdict::LeaderDiffers(revision) => {
                     self.trusted_revision = revision;
-                    if leader_errors.again().is_some() {
+                    if leader_errors.record().is_some() {
                         tracing::error!(
                             leader,
                             "the keys of etcd's leader differ from those of this member and of \

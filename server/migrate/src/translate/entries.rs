@@ -44,7 +44,7 @@ impl Default for Rules {
 
 impl Rules {
     /// Returns the rules that an etcd member with the same flags would use.
-    pub fn of(options: &Options) -> Rules {
+    pub fn from_options(options: &Options) -> Rules {
         // As in etcd: 1.5 election timeouts, in whole heartbeat intervals, rounded up to seconds.
         let heartbeat_ms = options.heartbeat_interval.as_millis().max(1);
         let min_ttl_ms =
@@ -308,7 +308,7 @@ pub fn translate(
             encode_command::<Kv>(id, &Proposal(command)).unwrap_or_else(|| encode_unknown(id)),
         ),
         Meaning::Member(id, event) => {
-            let mut members = Members::of(configuration);
+            let mut members = Members::from_configuration(configuration);
             event.apply(&mut members, id, rules.max_learners);
             let next = members.configuration();
             if next == *configuration {

@@ -28,7 +28,7 @@ pub(crate) enum Role {
 
 /// The ways in which an etcd member's database differs from the result of executing its log.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Oddity {
+pub(crate) struct Divergence {
     /// Whether the database has a wrong value for the first put.
     pub(crate) has_wrong_value: bool,
     /// The seconds by which this member's flags raise the minimum lease TTL above the default.
@@ -57,7 +57,7 @@ pub(crate) struct Etcd {
     /// The index that must be applied before another membership change may be proposed.
     pending_change: u64,
     transferee: Option<u64>,
-    pub(crate) oddity: Oddity,
+    pub(crate) divergence: Divergence,
     pub(crate) outbox: Vec<Message>,
 }
 
@@ -81,7 +81,7 @@ impl Etcd {
             heard: BTreeSet::new(),
             pending_change: 0,
             transferee: None,
-            oddity: Oddity::default(),
+            divergence: Divergence::default(),
             outbox: Vec::new(),
         }
     }

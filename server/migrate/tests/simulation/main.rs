@@ -30,7 +30,7 @@ fn play(seed: u64) -> World {
     world.kept_entries = world.random.pick(&[0, 20]);
     for number in 1..=voters {
         let extra_ttl_s = world.random.pick(&[1_000, 1_000, 2_000, 3_000]);
-        world.etcd(number).expect("it runs").oddity.extra_ttl_s =
+        world.etcd(number).expect("it runs").divergence.extra_ttl_s =
             extra_ttl_s * i64::from(!seed.is_multiple_of(3));
     }
     let mut spares = voters + 1..=voters + 2;

@@ -54,7 +54,7 @@ fn diverged_lease_ttls_converge() {
     world.grant(3, 1);
     fill(&mut world, 10);
     for number in 1..=3 {
-        world.etcd(number).expect("it runs").oddity.extra_ttl_s = 1_000 * number as i64;
+        world.etcd(number).expect("it runs").divergence.extra_ttl_s = 1_000 * number as i64;
     }
     world.finish();
 }
@@ -64,7 +64,7 @@ fn a_wrong_value_is_repaired_on_any_member() {
     for odd in 1..=3 {
         let mut world = led_by_three();
         fill(&mut world, 10);
-        world.etcd(odd).expect("it runs").oddity.has_wrong_value = true;
+        world.etcd(odd).expect("it runs").divergence.has_wrong_value = true;
         world.finish();
     }
 }
@@ -73,7 +73,7 @@ fn a_wrong_value_is_repaired_on_any_member() {
 fn two_members_with_different_keys_serve_nothing_until_the_third_is_there() {
     let mut world = led_by_three();
     fill(&mut world, 10);
-    world.etcd(1).expect("it runs").oddity.has_wrong_value = true;
+    world.etcd(1).expect("it runs").divergence.has_wrong_value = true;
     world.crash(3);
     world.replace(1);
     world.replace(2);
@@ -92,7 +92,7 @@ fn wrong_leader_and_lagging_follower(kept_entries: u64) -> World {
     fill(&mut world, 10);
     world.crash(1);
     fill(&mut world, 40);
-    world.etcd(3).expect("it runs").oddity.has_wrong_value = true;
+    world.etcd(3).expect("it runs").divergence.has_wrong_value = true;
     world.kept_entries = kept_entries;
     world.crash(2);
     world.replace(3);
@@ -134,7 +134,7 @@ fn a_late_member_is_compared_before_a_snapshot_overwrites_it() {
             world.step();
         }
         assert!(world.tenure(3).expect("it runs").replica.node().log().start().term > Term::FENCE);
-        world.etcd_files(2).oddity.has_wrong_value = is_wrong;
+        world.etcd_files(2).divergence.has_wrong_value = is_wrong;
         world.replace(2);
         world.run(300);
         let expected = if is_wrong { Settlement::Settled } else { Settlement::Disputed };

@@ -14,12 +14,12 @@ use tenure_raft::{Configuration, Entry, HardState, Index, NodeId, Snapshot, Term
 use tenure_replica::identity::InitialState;
 use tenure_replica::inherit::{InheritedLog, InheritedState, write_log, write_state};
 use tenure_replica::{
-    Begun, CheckpointWorker, Job, LogJob, LogWorker, MemberRecord, PeerMessage, Reply, RequestId,
-    Start, Started, State,
+    CheckpointWorker, Job, LogJob, LogWorker, MemberRecord, PeerMessage, Reply, RequestId, Start,
+    Started, StartedJob, State,
 };
 use tenure_testkit::Random;
 
-use crate::etcd::{Etcd, Oddity};
+use crate::etcd::{Divergence, Etcd};
 
 const LOG_OPTIONS: tenure_wal::Options = tenure_wal::Options {
     first_segment_bytes: 64 << 10,
@@ -54,7 +54,7 @@ pub(crate) struct Tenure {
     checkpoints: CheckpointWorker<MemoryDisk>,
     jobs: VecDeque<LogJob>,
     /// The log write that has begun and is not synced yet.
-    pub(crate) begun: Option<Begun>,
+    pub(crate) begun: Option<StartedJob>,
     /// The key numbers of the puts that wait for a response, by request id.
     pub(crate) puts: BTreeMap<RequestId, u64>,
     pub(crate) acknowledged: Vec<u64>,
@@ -68,7 +68,7 @@ pub(crate) fn id(number: u64) -> NodeId {
 /// Returns the state of an etcd member's database after the entries up to `applied`, and the
 /// translation of that member's whole log.
 fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedState<Kv>, Vec<Entry>) {
-    let Oddity { mut has_wrong_value, extra_ttl_s } = etcd.oddity;
+    let Divergence { mut has_wrong_value, extra_ttl_s } = etcd.divergence;
     let own_rules = Rules {
         min_lease_ttl_s: Rules::default().min_lease_ttl_s + extra_ttl_s,
         ..Rules::default()
@@ -170,7 +170,7 @@ impl Disks {
         )
         .expect("it recovers");
         let bridge = Bridge::new(
-            bridge::Options { rules: Rules::default(), patience_us: 4_000_000 },
+            bridge::Options { rules: Rules::default(), max_leaderless_us: 4_000_000 },
             &replica,
         );
         let (jobs, puts, acknowledged, outbox) = Default::default();

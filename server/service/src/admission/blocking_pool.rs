@@ -70,12 +70,12 @@ impl BlockingPool {
     ///
     /// If a thread cannot be spawned.
     pub fn start() -> io::Result<Arc<BlockingPool>> {
-        BlockingPool::on(&Host::default())
+        BlockingPool::start_on(&Host::default())
     }
 
     /// Starts the pool on `host`. A simulated host counts as having two cores, and runs the work in
     /// tasks.
-    pub(crate) fn on(host: &Host) -> io::Result<Arc<BlockingPool>> {
+    pub(crate) fn start_on(host: &Host) -> io::Result<Arc<BlockingPool>> {
         let cores = if host.is_simulated() {
             2
         } else {
@@ -251,7 +251,7 @@ fn run_on<T: Send + 'static>(
 /// # Errors
 ///
 /// If the thread cannot be spawned.
-pub fn run_alone(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+pub fn spawn_low_priority(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let thread = thread::Builder::new().name(name.to_owned());
     thread.spawn(|| {
         let _ = rustix::process::nice(NICENESS);

@@ -159,7 +159,7 @@ impl Connections {
             tracing::debug!(address = %remote, "evicted a connection that had sent no request");
             return;
         }
-        let times = self.evictions.lock().unwrap_or_else(PoisonError::into_inner).again();
+        let times = self.evictions.lock().unwrap_or_else(PoisonError::into_inner).record();
         if let Some(times) = times {
             tracing::warn!(
                 address = %remote,
@@ -186,7 +186,7 @@ impl Connections {
             .failed_handshakes
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .again(error.to_string());
+            .record(error.to_string());
         if let Some(times) = times {
             tracing::warn!(
                 address = %remote,
@@ -222,7 +222,7 @@ impl Acceptor {
                         break (socket, remote, permit);
                     }
                     connections.metrics.over_limit.inc();
-                    if let Some(times) = full.again() {
+                    if let Some(times) = full.record() {
                         tracing::warn!(
                             limit = connections.limit,
                             times,
@@ -235,7 +235,7 @@ impl Acceptor {
                     }
                 }
                 Err(error) => {
-                    if let Some(times) = failed.again() {
+                    if let Some(times) = failed.record() {
                         tracing::warn!(%error, times, "cannot accept a client connection");
                     }
                     sleep(RETRY).await;

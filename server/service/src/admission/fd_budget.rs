@@ -72,7 +72,7 @@ impl FdBudget {
         if current.is_some_and(|current| current < wanted) {
             let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
         }
-        let shares = Self::share(getrlimit(Resource::Nofile).current.unwrap_or(MAX_LIMIT))?;
+        let shares = Self::from_limit(getrlimit(Resource::Nofile).current.unwrap_or(MAX_LIMIT))?;
         tracing::debug!(?shares, "descriptors");
         Ok(shares)
     }
@@ -82,7 +82,7 @@ impl FdBudget {
     /// # Errors
     ///
     /// If `limit` is too low to run a member.
-    pub fn share(limit: u64) -> Result<FdBudget, TooFewDescriptors> {
+    pub fn from_limit(limit: u64) -> Result<FdBudget, TooFewDescriptors> {
         if limit < MIN_LIMIT {
             return Err(TooFewDescriptors { limit });
         }
@@ -110,19 +110,19 @@ mod tests {
     fn fd_limit_covers_all_uses_or_is_rejected() {
         for limit in MIN_LIMIT..5000 {
             let FdBudget { clients, peers, unknown_peers, .. } =
-                FdBudget::share(limit).expect("enough");
+                FdBudget::from_limit(limit).expect("enough");
             assert!(
                 clients >= 48 && peers >= 24 && unknown_peers >= 12,
                 "{limit}: {clients} {peers} {unknown_peers}"
             );
             assert!((clients + peers + unknown_peers) as u64 + RESERVED + limit / 8 < limit);
         }
-        let few = FdBudget::share(MIN_LIMIT - 1).expect_err("too few");
+        let few = FdBudget::from_limit(MIN_LIMIT - 1).expect_err("too few");
         assert!(
             few.to_string().starts_with("this process may open 191 files and sockets"),
             "{few}"
         );
-        let many = FdBudget::share(u64::MAX).expect("enough");
+        let many = FdBudget::from_limit(u64::MAX).expect("enough");
         assert_eq!((many.clients, many.peers, many.unknown_peers), (1 << 20, 256, 128));
     }
 

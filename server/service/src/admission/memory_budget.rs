@@ -143,14 +143,14 @@ pub struct Client {
 
 impl Default for MemoryBudget {
     fn default() -> MemoryBudget {
-        MemoryBudget::within(MAX_BYTES)
+        MemoryBudget::new(MAX_BYTES)
     }
 }
 
 impl MemoryBudget {
     /// Creates a budget of `bytes`, clamped to between 64 MiB, which the largest requests need, and
     /// 512 MiB.
-    pub fn within(bytes: usize) -> MemoryBudget {
+    pub fn new(bytes: usize) -> MemoryBudget {
         MemoryBudget {
             max_bytes: bytes.clamp(RESERVED_BYTES, MAX_BYTES),
             reserved_bytes: AtomicUsize::new(0),
@@ -252,7 +252,7 @@ impl MemoryBudget {
             connected.leaving.push(Arc::downgrade(&client));
         }
         let connections = connected.leaving.len();
-        if let Some(times) = connected.told.again() {
+        if let Some(times) = connected.told.record() {
             let host = largest.map_or_else(|| "this machine".to_owned(), |host| host.to_string());
             tracing::warn!(
                 %host,

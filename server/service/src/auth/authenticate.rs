@@ -9,7 +9,7 @@ use std::time::Duration;
 use tenure_store::{Caller, Proof, Users};
 
 use super::jwt::Claims;
-use super::tokens::{Issued, Token, is_signed, secret_of};
+use super::tokens::{Timestamp, Token, is_signed, secret_of};
 
 /// A token that a client has presented, with the results of the checks that do not need the users.
 pub(crate) enum Presented<'a> {
@@ -21,7 +21,7 @@ pub(crate) enum Presented<'a> {
     Jwt(Option<Claims>),
     /// A token that was issued through etcd's log during a migration. The user name is `None` if no
     /// applied entry has issued this token.
-    Predecessors(Option<String>),
+    Predecessor(Option<String>),
 }
 
 /// The result of checking a token.
@@ -43,7 +43,7 @@ pub(crate) enum Identified {
 pub(crate) fn authenticate(
     token: Presented<'_>,
     users: &Users,
-    read_at: Option<Issued>,
+    read_at: Option<Timestamp>,
     idle_time: Duration,
 ) -> Identified {
     if !users.is_enabled() {
@@ -54,7 +54,7 @@ pub(crate) fn authenticate(
             Presented::Jwt(claims) => {
                 claims.is_some_and(|claims| claims.revision >= users.revision())
             }
-            Presented::Predecessors(_) => true,
+            Presented::Predecessor(_) => true,
         };
         return if may_be_newer && read_at.is_none() {
             Identified::NeedsFreshState
@@ -76,7 +76,7 @@ pub(crate) fn authenticate(
             })
             .map(Token::caller)
             .filter(|caller| users.permit(Some(caller), false).is_ok()),
-        (Presented::Predecessors(name), Some(_)) => name.and_then(|name| {
+        (Presented::Predecessor(name), Some(_)) => name.and_then(|name| {
             let proof = Proof::Credential(users.user(&name)?.credential);
             Some(Caller::User { name, proof })
         }),

@@ -36,14 +36,14 @@ pub(crate) struct Token {
     /// The user's credential number, which changes whenever the password changes.
     pub(crate) credential: u64,
     /// The time at which the token was issued.
-    pub(crate) issued: Issued,
+    pub(crate) issued: Timestamp,
     /// The user's name.
     pub(crate) name: String,
 }
 
 /// A point in time by both cluster time and the wall clock, with the Raft term at that point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Issued {
+pub(crate) struct Timestamp {
     term: u64,
     /// The cluster time, in microseconds.
     cluster_us: u64,
@@ -51,11 +51,11 @@ pub(crate) struct Issued {
     unix_us: u64,
 }
 
-impl Issued {
+impl Timestamp {
     /// Returns the time of a linearizable read that has just completed. `unix_time` is the current
     /// wall-clock time.
-    pub(crate) fn at(read: &ReadPoint, unix_time: Duration) -> Issued {
-        Issued {
+    pub(crate) fn at(read: &ReadPoint, unix_time: Duration) -> Timestamp {
+        Timestamp {
             term: read.raft_term,
             cluster_us: read.time.0,
             unix_us: unix_time.as_micros() as u64,
@@ -69,7 +69,7 @@ impl Issued {
     /// the larger of the differences in cluster time and wall-clock time counts. A member with a
     /// wrong wall clock may then reject tokens from earlier terms early, but never a token of the
     /// current term.
-    pub(crate) fn age(self, now: Issued) -> Duration {
+    pub(crate) fn age(self, now: Timestamp) -> Duration {
         let by_cluster_us = now.cluster_us.saturating_sub(self.cluster_us);
         let by_wall_us = if now.term == self.term { 0 } else { now.unix_us.abs_diff(self.unix_us) };
         Duration::from_micros(by_cluster_us.max(by_wall_us))
@@ -78,7 +78,7 @@ impl Issued {
 
 impl Token {
     fn contents(&self) -> String {
-        let Token { changes, credential, issued: Issued { term, cluster_us, unix_us }, name } =
+        let Token { changes, credential, issued: Timestamp { term, cluster_us, unix_us }, name } =
             self;
         format!("{changes:x}.{credential:x}.{term:x}.{cluster_us:x}.{unix_us:x}.{name}")
     }
@@ -99,7 +99,7 @@ impl Token {
         let mut number = || u64::from_str_radix(parts.next()?, 16).ok();
         let changes = number()?;
         let credential = number()?;
-        let issued = Issued { term: number()?, cluster_us: number()?, unix_us: number()? };
+        let issued = Timestamp { term: number()?, cluster_us: number()?, unix_us: number()? };
         Some(Token { changes, credential, issued, name: parts.next()?.to_owned() })
     }
 
@@ -197,8 +197,8 @@ mod tests {
         }
     }
 
-    fn issued(term: u64, cluster_s: u64, unix_s: u64) -> Issued {
-        Issued { term, cluster_us: cluster_s * 1_000_000, unix_us: unix_s * 1_000_000 }
+    fn issued(term: u64, cluster_s: u64, unix_s: u64) -> Timestamp {
+        Timestamp { term, cluster_us: cluster_s * 1_000_000, unix_us: unix_s * 1_000_000 }
     }
 
     #[test]

@@ -160,7 +160,7 @@ impl ValueReader {
     /// Reports an unreadable value to the member so that it is repaired, and returns the error for
     /// the client.
     pub fn on_unreadable(&self, error: ValueError) -> Error {
-        if let Some(times) = self.0.failures.lock().unwrap_or_else(PoisonError::into_inner).again()
+        if let Some(times) = self.0.failures.lock().unwrap_or_else(PoisonError::into_inner).record()
         {
             tracing::warn!(
                 error = %UnreadableValue(error),

@@ -9,7 +9,7 @@ use tenure_store::{Caller, UserCommand, Users};
 use tokio::time::timeout;
 
 use crate::auth::authenticate::{Identified, Presented, authenticate};
-use crate::auth::tokens::{Issued, Token, secret_of};
+use crate::auth::tokens::{Timestamp, Token, secret_of};
 use crate::error::{AuthError, Error};
 use crate::service::{Executed, Service, Shared};
 
@@ -75,7 +75,7 @@ impl Service {
             return Err(AuthError::NoPassword.into());
         }
         let (hash, credential) = user.unwrap_or_default();
-        if !self.shared.uses_tokens
+        if !self.shared.accept_tokens
             || !self.shared.passwords.matches(password, hash.clone()).await?
         {
             return Err(AuthError::WrongPassword.into());
@@ -111,7 +111,7 @@ impl Service {
             Token {
                 changes: users.changes(),
                 credential,
-                issued: Issued::at(&now, self.host().unix_time()),
+                issued: Timestamp::at(&now, self.host().unix_time()),
                 name,
             }
             .sign(&secret)
@@ -140,13 +140,13 @@ impl Service {
     /// Checks a token against the users of `read`, or against this member's possibly stale users if
     /// `read` is `None`.
     fn identify(&self, text: &str, read: Option<&ReadPoint>) -> Identified {
-        let Shared { jwt, tokens, uses_tokens, users, .. } = &*self.shared;
+        let Shared { jwt, tokens, accept_tokens, users, .. } = &*self.shared;
         // Do this before locking the users, because verifying a JWT's signature is slow.
         let foreign = match (jwt, self.predecessor()) {
             (Some(jwt), _) => Some(Presented::Jwt(jwt.check(text))),
-            (None, _) if !uses_tokens && self.is_auth_enabled() => return Identified::Invalid,
+            (None, _) if !accept_tokens && self.is_auth_enabled() => return Identified::Invalid,
             (None, predecessor) => {
-                predecessor.map(|predecessor| Presented::Predecessors(predecessor.user_of(text)))
+                predecessor.map(|predecessor| Presented::Predecessor(predecessor.user_of(text)))
             }
         };
         let is_own = foreign.is_none();
@@ -159,7 +159,7 @@ impl Service {
         };
         let Some(read) = read else { return decide(&users.borrow(), None) };
         let identified =
-            decide(read.state.users(), Some(Issued::at(read, self.host().unix_time())));
+            decide(read.state.users(), Some(Timestamp::at(read, self.host().unix_time())));
         if is_own && let Identified::Caller(Some(caller)) = &identified {
             tokens.accept(text, read.state.users().secret(), caller);
         }

@@ -41,7 +41,7 @@ struct LockWaiter {
 }
 
 /// A lock that a client has acquired.
-pub struct Held {
+pub struct HeldLock {
     /// The claim that holds the lock, with its key, lease and fencing token.
     pub claim: Claim,
     /// The revision at which the claim became the holder.
@@ -68,7 +68,7 @@ impl Service {
     ///
     /// [`Error::LockExpired`] if the lease ends during the wait, or the error of a write or read
     /// that has failed.
-    pub async fn lock(&self, name: Bytes, lease: i64, value: Bytes) -> Result<Held, Error> {
+    pub async fn lock(&self, name: Bytes, lease: i64, value: Bytes) -> Result<HeldLock, Error> {
         let has_own_lease = lease == 0;
         let (response, outcome) = oneshot::channel();
         let reserved = Reservation::for_current_client();
@@ -93,8 +93,8 @@ impl Service {
 impl LockWaiter {
     async fn hold(
         &mut self,
-        response: &mut oneshot::Sender<Result<Held, Error>>,
-    ) -> Result<Held, Error> {
+        response: &mut oneshot::Sender<Result<HeldLock, Error>>,
+    ) -> Result<HeldLock, Error> {
         if self.has_own_lease {
             (self.lease, _) = self.service.grant(0, OWN_LEASE_TTL_S, None).await?.response;
         }
@@ -127,7 +127,7 @@ impl LockWaiter {
 
     /// Writes the claim, and retries if the outcome is unknown, so that the client does not leave
     /// behind a claim that it does not know about.
-    async fn claim_surely(&self) -> Result<Held, Error> {
+    async fn claim_surely(&self) -> Result<HeldLock, Error> {
         match self.claim().await {
             Err(error) if is_unknown(&error) => self.with_retries(|| self.claim()).await,
             outcome => outcome,
@@ -135,18 +135,18 @@ impl LockWaiter {
     }
 
     /// Writes the claim once. An existing claim keeps its position in the queue.
-    async fn claim(&self) -> Result<Held, Error> {
+    async fn claim(&self) -> Result<HeldLock, Error> {
         let written = self
             .service
             .execute_for_lock(lock::enqueue(&self.name, self.lease, self.value.clone()))
             .await?;
         let revision = written.revision;
-        Ok(Held { claim: Claim::of(written.response, revision), revision })
+        Ok(HeldLock { claim: Claim::from_response(written.response, revision), revision })
     }
 
     /// Waits until no older claim is left, and ensures that no other call can withdraw this claim.
     /// Returns false if the claim itself is gone.
-    async fn turn(&self, Held { claim, revision }: &mut Held) -> Result<bool, Error> {
+    async fn turn(&self, HeldLock { claim, revision }: &mut HeldLock) -> Result<bool, Error> {
         // A serializable read suffices at first, because this member has applied the claim. If
         // there was no older claim then, this claim has been the holder from the start.
         let (mut state, _) = self.service.state().await?;

@@ -9,7 +9,7 @@ use crate::service::Service;
 ///
 /// A larger read is queued, runs on the blocking pool, and is sent in chunks. A request's `limit`
 /// does not make a read small, because all keys in the range still have to be counted.
-pub const AT_ONCE: Budget = Budget { keys: 1024, bytes: 256 << 10 };
+pub const MAX_INLINE_READ: Budget = Budget { keys: 1024, bytes: 256 << 10 };
 
 impl Service {
     /// Returns the first key-value pair that `request` selects in `state`. A large range is read on
@@ -25,7 +25,7 @@ impl Service {
         request: RangeRequest,
     ) -> Result<Option<KeyValue>, Error> {
         self.permit(state, Access::Range { key: &request.key, range_end: &request.range_end })?;
-        if let Some(mut selection) = state.select_within(&request, AT_ONCE)? {
+        if let Some(mut selection) = state.select_within(&request, MAX_INLINE_READ)? {
             return Ok(selection.pairs.next());
         }
         let permit = self.pool().read_permit().await?;

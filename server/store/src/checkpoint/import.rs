@@ -37,7 +37,7 @@ pub struct Imported {
     pub applied_index: u64,
     /// Whether the store [begins a timeline](Store::begin_timeline) at the next entry, which is the
     /// first entry of the new cluster's first leader.
-    pub begins_timeline: bool,
+    pub begin_timeline: bool,
 }
 
 /// Builds a store at `revision` from the changes in `records`, as if one log entry had made all of
@@ -68,7 +68,7 @@ pub fn import(
     }
     restoring.end_part()?;
     let mut state = restoring.into_state();
-    state.tables.cluster.awaits_timeline = rest.begins_timeline;
+    state.tables.cluster.awaits_timeline = rest.begin_timeline;
     let Imported { leases, roles, users, is_auth_enabled, auth_revision, alarms, tree, .. } = rest;
     state.tables.tree = tree;
     for alarm in alarms {

@@ -99,7 +99,7 @@ impl ItemCounts {
         *self.0.entry(table).or_default() += 1;
     }
 
-    pub(super) fn of(&self, table: u8) -> u64 {
+    pub(super) fn get(&self, table: u8) -> u64 {
         self.0.get(&table).copied().unwrap_or(0)
     }
 
@@ -164,7 +164,7 @@ impl Progress {
     pub(super) fn enter(&mut self, table: u8) -> Result<(), CheckpointError> {
         let is_in_order = self.counts.last_table().is_none_or(|last| last <= table);
         require(is_in_order, "tables are out of order")?;
-        self.position = self.counts.of(table);
+        self.position = self.counts.get(table);
         Ok(())
     }
 }

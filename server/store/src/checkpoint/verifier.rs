@@ -121,7 +121,7 @@ impl Verifier {
         require(self.rest.is_empty(), "an item is truncated")?;
         let Footer { counts, state_hash, part_crc } = Footer::parse(payload)?;
         let is_complete = self.snapshot.state().tables.all().into_iter().all(|(number, table)| {
-            table.item_count().is_none_or(|count| count == counts.of(number))
+            table.item_count().is_none_or(|count| count == counts.get(number))
         });
         require(counts == self.progress.counts && is_complete, "items are missing")?;
         require(part_crc == self.part_crc, "part checksum mismatch")?;

@@ -42,7 +42,7 @@ enum Stage {
 impl Writer {
     /// Creates a writer for the complete state of `snapshot`: a checkpoint of one part.
     pub fn new(snapshot: Snapshot) -> Self {
-        Self::of(snapshot, Cursor::default())
+        Self::from_cursor(snapshot, Cursor::default())
     }
 
     /// Creates a writer for the incremental part that turns the state at `since` into the state of
@@ -57,10 +57,10 @@ impl Writer {
             snapshot.can_build_on(since),
             "a part is written where nothing below it is missing"
         );
-        Self::of(snapshot, since)
+        Self::from_cursor(snapshot, since)
     }
 
-    fn of(snapshot: Snapshot, since: Cursor) -> Self {
+    fn from_cursor(snapshot: Snapshot, since: Cursor) -> Self {
         Self {
             snapshot: snapshot.for_part(since.revision),
             since,

@@ -73,7 +73,7 @@ pub(crate) struct Cluster {
     budgets: Arc<BTreeMap<u64, u64>>,
     alarms: Alarms,
     /// Whether the next term begins a timeline: see
-    /// [`Imported::begins_timeline`](crate::checkpoint::Imported::begins_timeline).
+    /// [`Imported::begin_timeline`](crate::checkpoint::Imported::begin_timeline).
     pub(crate) awaits_timeline: bool,
 }
 

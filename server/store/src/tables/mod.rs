@@ -291,7 +291,7 @@ impl Tables {
 
     /// Whether ending these leases, with their keys, takes more work than deleting `keys` small
     /// keys.
-    fn hangs_more(&self, leases: &[i64], keys: usize) -> bool {
+    fn is_ending_heavy(&self, leases: &[i64], keys: usize) -> bool {
         let mut work = leases.len().saturating_sub(1);
         work > keys
             || leases.iter().flat_map(|&lease| self.keys.leased_keys(lease)).any(|key| {
@@ -306,9 +306,9 @@ impl Tables {
         match command {
             Command::Keys(command) => command.is_heavy(&self.keys, keys, keeps_response),
             Command::Leases(LeaseCommand::Revoke { id }) => {
-                self.hangs_more(std::slice::from_ref(id), keys)
+                self.is_ending_heavy(std::slice::from_ref(id), keys)
             }
-            Command::Leases(LeaseCommand::Expire { ids }) => self.hangs_more(ids, keys),
+            Command::Leases(LeaseCommand::Expire { ids }) => self.is_ending_heavy(ids, keys),
             Command::Leases(LeaseCommand::Grant { .. } | LeaseCommand::Renew { .. })
             | Command::Cluster(_)
             | Command::Users(_) => false,

@@ -74,17 +74,17 @@ impl<'a> From<&'a WatchEvent> for EventRef<'a> {
 /// A change that matches some watch, as events without and with the previous pair. The responses of
 /// all watches share these events.
 #[derive(Clone, Debug)]
-pub(super) struct Found {
+pub(super) struct SharedEvent {
     pub(super) record: Record,
     plain: Arc<WatchEvent>,
     /// The event with the previous pair, if there is such a pair and some watch wants it.
     full: Option<Arc<WatchEvent>>,
 }
 
-impl Found {
-    pub(super) fn new(record: &Record, previous: Option<&Record>, values: &Values) -> Found {
+impl SharedEvent {
+    pub(super) fn new(record: &Record, previous: Option<&Record>, values: &Values) -> SharedEvent {
         let share = |previous| Arc::new(WatchEvent::new(record, previous, values));
-        Found {
+        SharedEvent {
             record: record.clone(),
             plain: share(None),
             full: previous.is_some().then(|| share(previous)),

@@ -83,7 +83,7 @@ type Tree<T> = Option<Box<Node<T>>>;
 struct Node<T> {
     start: Bytes,
     end: End,
-    who: BTreeSet<T>,
+    values: BTreeSet<T>,
     /// The height of this node's subtree; 1 for a leaf.
     height: u8,
     /// The largest end in this node and below it.
@@ -150,7 +150,7 @@ fn visit<T: Copy>(tree: Option<&Node<T>>, key: &[u8], found: &mut impl FnMut(T))
         return;
     }
     if node.end.is_behind(key) {
-        node.who.iter().for_each(|&who| found(who));
+        node.values.iter().for_each(|&who| found(who));
     }
     visit(node.right.as_deref(), key, found);
 }
@@ -160,7 +160,7 @@ fn insert<T: Ord>(tree: &mut Tree<T>, start: &Bytes, end: &End, who: T) -> bool 
         *tree = Some(Box::new(Node {
             start: start.clone(),
             end: end.clone(),
-            who: BTreeSet::from([who]),
+            values: BTreeSet::from([who]),
             height: 1,
             max_end: end.clone(),
             left: None,
@@ -169,7 +169,7 @@ fn insert<T: Ord>(tree: &mut Tree<T>, start: &Bytes, end: &End, who: T) -> bool 
         return true;
     };
     let is_new = match (start, end).cmp(&(&node.start, &node.end)) {
-        Ordering::Equal => return node.who.insert(who),
+        Ordering::Equal => return node.values.insert(who),
         Ordering::Less => insert(&mut node.left, start, end, who),
         Ordering::Greater => insert(&mut node.right, start, end, who),
     };
@@ -183,8 +183,8 @@ fn remove<T: Ord>(tree: &mut Tree<T>, start: &Bytes, end: &End, who: T) -> bool 
         Ordering::Less => remove(&mut node.left, start, end, who),
         Ordering::Greater => remove(&mut node.right, start, end, who),
         Ordering::Equal => {
-            let was_there = node.who.remove(&who);
-            if !node.who.is_empty() {
+            let was_there = node.values.remove(&who);
+            if !node.values.is_empty() {
                 return was_there;
             }
             let left = node.left.take();

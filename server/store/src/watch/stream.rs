@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::event::{Found, WatchEvent};
+use super::event::{SharedEvent, WatchEvent};
 use super::events::{Events, Source};
 use super::intervals::{Intervals, KeyRange};
 use super::large::LargeRevision;
@@ -34,14 +34,14 @@ pub(super) struct Watch {
     form: Form,
     pub(super) progress_notify: bool,
     /// Whether events were queued for the watch since progress notifications were last due.
-    pub(super) has_spoken: bool,
+    pub(super) had_events: bool,
 }
 
 impl Watch {
     pub(super) fn new(request: &WatchRequest, range: KeyRange, position: Position) -> Watch {
         let &WatchRequest { filter, prev_kv, fragment, progress_notify, .. } = request;
         let form = Form { prev_kv, fragment };
-        Watch { range, position, filter, form, progress_notify, has_spoken: false }
+        Watch { range, position, filter, form, progress_notify, had_events: false }
     }
 
     fn bytes(&self) -> usize {
@@ -69,7 +69,7 @@ struct Form {
 /// An element of a stream's queue: a response without events, or a batch of responses with events.
 #[derive(Clone, Debug)]
 enum Queued {
-    Said(WatchResponse),
+    Control(WatchResponse),
     /// A batch with one response for each of these watches, by watch id. Until the first of them is
     /// sent, later changes are added to the batch. So a client that is behind gets few large
     /// responses, and the responses for one revision stay in the order of the watches.
@@ -114,7 +114,7 @@ pub(super) struct Stream {
     /// The size of the queued events, in bytes.
     queued_bytes: usize,
     /// The number of queued responses without events.
-    queued_words: usize,
+    queued_control_responses: usize,
     pub(super) cursors: usize,
     pub(super) wants_progress: bool,
     /// The number of responses sent since the last pass over the history.
@@ -125,7 +125,7 @@ pub(super) struct Stream {
 impl Stream {
     /// Returns the id for a new watch: `wanted`, or the next free id if `wanted` is 0. Returns
     /// `None` if `wanted` is in use.
-    pub(super) fn name(&mut self, wanted: i64) -> Option<i64> {
+    pub(super) fn assign_id(&mut self, wanted: i64) -> Option<i64> {
         if wanted != 0 {
             return (!self.watches.contains_key(&wanted)).then_some(wanted);
         }
@@ -142,10 +142,10 @@ impl Stream {
     /// No limit applies here: the number of these responses depends on the client's requests, which
     /// the caller limits, and periodic progress notifications go only to streams with an empty
     /// queue.
-    pub(super) fn say(&mut self, revision: Option<i64>, watch_id: i64, body: WatchBody) {
-        self.queued_words += 1;
+    pub(super) fn push_control(&mut self, revision: Option<i64>, watch_id: i64, body: WatchBody) {
+        self.queued_control_responses += 1;
         self.queued_responses += 1;
-        self.queue.push_back(Queued::Said(WatchResponse { revision, watch_id, body }));
+        self.queue.push_back(Queued::Control(WatchResponse { revision, watch_id, body }));
     }
 
     pub(super) fn add_watch(&mut self, id: i64, watch: Watch) {
@@ -164,8 +164,8 @@ impl Stream {
     }
 
     /// The number of queued responses without events.
-    pub(super) fn words(&self) -> usize {
-        self.queued_words
+    pub(super) fn control_responses(&self) -> usize {
+        self.queued_control_responses
     }
 
     /// Whether there is anything to send: a queued response, or a cursor that can continue.
@@ -201,7 +201,7 @@ impl Stream {
     pub(super) fn push_live(
         &mut self,
         watch_id: i64,
-        found: &Found,
+        found: &SharedEvent,
         has_space: bool,
         bounds: &WatchBounds,
     ) {
@@ -222,7 +222,7 @@ impl Stream {
             self.cursors += 1;
             return;
         }
-        watch.has_spoken = true;
+        watch.had_events = true;
         let form = watch.form;
         let event = Source::List(vec![found.event(form.prev_kv).clone()]);
         self.add((watch_id, form), revision, Events(event), bounds);
@@ -250,7 +250,7 @@ impl Stream {
             let is_live = matches!(watch.position, Position::Live { from } if from <= revision);
             let Some(events) = is_live.then(|| watch.view(large)).flatten() else { continue };
             if has_space {
-                watch.has_spoken = true;
+                watch.had_events = true;
                 views.push(((id, watch.form), events));
             } else {
                 watch.position = Position::Cursor { next: revision };
@@ -307,8 +307,8 @@ impl Stream {
         let next = self.queue.pop_front()?;
         self.sent_since_pass += 1;
         match next {
-            Queued::Said(response) => {
-                self.queued_words -= 1;
+            Queued::Control(response) => {
+                self.queued_control_responses -= 1;
                 self.queued_responses -= 1;
                 Some(response)
             }
@@ -362,7 +362,7 @@ impl Stream {
     pub(super) fn respond_progress(&mut self, revision: i64) {
         if self.wants_progress && self.is_caught_up(revision) {
             self.wants_progress = false;
-            self.say(Some(revision), ALL_WATCHES, WatchBody::Progress);
+            self.push_control(Some(revision), ALL_WATCHES, WatchBody::Progress);
         }
     }
 
@@ -381,7 +381,7 @@ impl Stream {
         let mut over = Vec::new();
         for id in gone {
             over.extend(self.remove(id).map(|watch| (id, watch)));
-            self.say(None, id, WatchBody::Compacted { compact_revision });
+            self.push_control(None, id, WatchBody::Compacted { compact_revision });
         }
         let Some(from) = self.cursors().map(|(_, next)| next).min() else { return over };
         let (mut found, until) = self.search(from, changes, large, bounds);
@@ -397,7 +397,7 @@ impl Stream {
                 Position::Cursor { next: reached }
             };
             if let Some(found) = found.remove(&id) {
-                watch.has_spoken = true;
+                watch.had_events = true;
                 let form = watch.form;
                 self.add((id, form), until, found, bounds);
             }
@@ -474,7 +474,7 @@ impl Stream {
             for pairs in pairs.chunk_by(|one, next| one.1 == next.1) {
                 let record = records[pairs[0].1];
                 let is_wanted = pairs.iter().any(|((id, _), _)| self.watches[id].wants_previous());
-                let change = Found::new(
+                let change = SharedEvent::new(
                     record,
                     is_wanted.then(|| changes.previous(record)).flatten().as_ref(),
                     &changes.values,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::event::Found;
+use super::event::SharedEvent;
 use super::intervals::{Intervals, KeyRange};
 use super::matching::{LargeRevisions, Matches};
 use super::stream::{Position, Stream, Turn, Watch};
@@ -99,7 +99,7 @@ impl Watches {
     /// The number of the stream's queued responses without events. Nearly all of them respond to
     /// requests, so if there are too many, the caller should stop reading requests.
     pub fn waiting_responses(&self, stream: StreamId) -> usize {
-        self.streams.get(&stream).map_or(0, Stream::words)
+        self.streams.get(&stream).map_or(0, Stream::control_responses)
     }
 
     /// Creates a watch, and queues the response that confirms or refuses it.
@@ -107,7 +107,7 @@ impl Watches {
         let revision = Some(self.revision());
         let Some(it) = self.streams.get_mut(&stream) else { return };
         match Self::admit(it, request) {
-            Err(why) => it.say(revision, ALL_WATCHES, WatchBody::Refused(why)),
+            Err(why) => it.push_control(revision, ALL_WATCHES, WatchBody::Refused(why)),
             Ok((id, range)) => {
                 let current = self.changes.revision();
                 let position = match request.start_revision {
@@ -120,7 +120,7 @@ impl Watches {
                 };
                 self.interested.insert(&range, (stream, id));
                 it.add_watch(id, Watch::new(request, range, position));
-                it.say(revision, id, WatchBody::Created);
+                it.push_control(revision, id, WatchBody::Created);
             }
         }
         self.announce(stream);
@@ -130,7 +130,7 @@ impl Watches {
     pub fn refuse(&mut self, stream: StreamId, why: UserRejection) {
         let revision = Some(self.revision());
         let Some(it) = self.streams.get_mut(&stream) else { return };
-        it.say(revision, ALL_WATCHES, WatchBody::Refused(WatchRefusal::Denied(why)));
+        it.push_control(revision, ALL_WATCHES, WatchBody::Refused(WatchRefusal::Denied(why)));
         self.announce(stream);
     }
 
@@ -145,7 +145,7 @@ impl Watches {
         };
         let range =
             KeyRange::parse(key, request.range_end.clone()).ok_or(WatchRefusal::EmptyRange)?;
-        let id = stream.name(request.watch_id).ok_or(WatchRefusal::DuplicateId)?;
+        let id = stream.assign_id(request.watch_id).ok_or(WatchRefusal::DuplicateId)?;
         Ok((id, range))
     }
 
@@ -155,7 +155,7 @@ impl Watches {
         let Some(it) = self.streams.get_mut(&stream) else { return };
         let Some(watch) = it.remove(watch_id) else { return };
         self.interested.remove(&watch.range, (stream, watch_id));
-        it.say(revision, watch_id, WatchBody::Canceled);
+        it.push_control(revision, watch_id, WatchBody::Canceled);
         it.respond_progress(self.changes.revision());
         self.announce(stream);
     }
@@ -183,13 +183,13 @@ impl Watches {
             {
                 let is_told =
                     matches!(watch.position, Position::Live { from } if from <= revision + 1);
-                if is_told && !watch.has_spoken {
+                if is_told && !watch.had_events {
                     quiet.push(watch_id);
                 }
-                watch.has_spoken = false;
+                watch.had_events = false;
             }
             for watch_id in quiet {
-                stream.say(Some(revision), watch_id, WatchBody::Progress);
+                stream.push_control(Some(revision), watch_id, WatchBody::Progress);
                 spoken.push(id);
             }
         }
@@ -241,7 +241,7 @@ impl Watches {
         let mut found = Vec::new();
         while let Some(revision) = history.peek().map(|record| record.revision().main) {
             if matches.find(revision, &mut history, &self.interested, &self.bounds).is_none() {
-                self.tell_large(revision);
+                self.deliver_large(revision);
                 history = changes.from(revision + 1).peekable();
                 continue;
             }
@@ -252,17 +252,21 @@ impl Watches {
                 });
                 // The previous pair is looked up once, however many watches need it.
                 let record = matches.records[pairs[0].1];
-                Found::new(
+                SharedEvent::new(
                     record,
                     is_wanted.then(|| changes.previous(record)).flatten().as_ref(),
                     &changes.values,
                 )
             }));
-            self.tell(&mut matches.pairs, &mut found);
+            self.deliver(&mut matches.pairs, &mut found);
         }
     }
 
-    fn tell(&mut self, matched: &mut Vec<(WatchRef, usize)>, of_revision: &mut Vec<Found>) {
+    fn deliver(
+        &mut self,
+        matched: &mut Vec<(WatchRef, usize)>,
+        of_revision: &mut Vec<SharedEvent>,
+    ) {
         matched.sort_unstable();
         for ((stream, watch_id), position) in matched.drain(..) {
             if let Some(it) = self.streams.get_mut(&stream) {
@@ -279,7 +283,7 @@ impl Watches {
 
     /// Reports a large revision to all streams. They share its memory, so the total budget is
     /// checked once for all of them.
-    fn tell_large(&mut self, revision: i64) {
+    fn deliver_large(&mut self, revision: i64) {
         let with_previous = self.streams.values().any(Stream::wants_previous);
         let large = self.large.get(&self.changes, revision, with_previous);
         let has_space = self.queued_bytes < self.bounds.all_queues_bytes;

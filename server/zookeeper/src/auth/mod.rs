@@ -97,7 +97,7 @@ impl Auth {
     /// Handles an auth request. The digest scheme accepts any password: a wrong one just yields an
     /// id that matches no ACL.
     pub(crate) fn add(&mut self, scheme: &[u8], credentials: &[u8]) -> Result<(), Code> {
-        match Scheme::named(scheme) {
+        match Scheme::from_name(scheme) {
             Some(Scheme::Digest) => {
                 let hash = self.options.digest_algorithm.hash(credentials);
                 let id = [user_of(credentials), b":", hash.as_bytes()].concat();
@@ -173,7 +173,8 @@ impl Auth {
             entries.iter().filter(|entry| entries.len() == 1 || seen.insert(*entry))
         {
             if scheme != "auth" {
-                let scheme = Scheme::named(scheme).filter(|&scheme| self.is_valid(scheme, id))?;
+                let scheme =
+                    Scheme::from_name(scheme).filter(|&scheme| self.is_valid(scheme, id))?;
                 resolved.push(AclEntry { perms: *perms, scheme, id });
                 continue;
             }

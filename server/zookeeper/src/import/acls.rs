@@ -15,7 +15,7 @@ const UNSUPPORTED: &[u8] = b":unsupported";
 /// An id of a custom authentication provider becomes the digest id `SCHEME/ID:unsupported`, which
 /// no password matches. The znode stays protected, and the operator can see whom the entry was for.
 pub(super) fn known_id(scheme: &[u8], id: &Bytes) -> (Scheme, Bytes) {
-    if let Some(scheme) = Scheme::named(scheme) {
+    if let Some(scheme) = Scheme::from_name(scheme) {
         return (scheme, id.clone());
     }
     let user =

@@ -238,7 +238,7 @@ impl Connection {
         loop {
             let started = Instant::now();
             let usage = self.exchange();
-            self.encode(handshake.has_flag).await?;
+            self.encode(handshake.has_read_only_flag).await?;
             if started.elapsed() > TIME_SLICE {
                 tokio::task::yield_now().await;
             }
@@ -359,7 +359,7 @@ impl Connection {
                 Ok(None) => break,
                 Ok(frame) => frame,
                 Err(error) => {
-                    if let Some(times) = self.server.lock().refusals.again() {
+                    if let Some(times) = self.server.lock().refusals.record() {
                         let address = self.remote;
                         tracing::warn!(
                             %address,
@@ -433,7 +433,7 @@ impl Connection {
     }
 
     /// Encodes the next chunk of output, if the previous chunk has been sent.
-    async fn encode(&mut self, has_flag: bool) -> io::Result<()> {
+    async fn encode(&mut self, has_read_only_flag: bool) -> io::Result<()> {
         let is_sent = self.out.is_empty();
         if is_sent {
             self.unfinished.take_if(|encoder| encoder.put_next(&mut self.out));
@@ -446,15 +446,15 @@ impl Connection {
             let is_large = output.cost_bytes() > MAX_INLINE_BYTES;
             match output {
                 Output::Connected(Ok(session)) => {
-                    put_handshake(Some(session), has_flag, &mut self.out);
+                    put_handshake(Some(session), has_read_only_flag, &mut self.out);
                 }
                 Output::Connected(Err(Refusal::Expired)) => {
-                    put_handshake(None, has_flag, &mut self.out);
+                    put_handshake(None, has_read_only_flag, &mut self.out);
                 }
                 // No response is sent: the client would conclude from it that its session has
                 // expired.
                 Output::Connected(Err(refusal)) => {
-                    if let Some(times) = self.server.lock().refusals.again() {
+                    if let Some(times) = self.server.lock().refusals.record() {
                         let reason = if refusal == Refusal::Ahead {
                             "the client has seen a zxid ahead of this cluster's and must be \
                              restarted"

@@ -127,7 +127,7 @@ impl State {
 
 impl Server {
     pub(super) fn new(service: Service, options: Options, port: u16) -> Server {
-        let processor = Processor::new(Tree::default(), options.are_reads_linearizable);
+        let processor = Processor::new(Tree::default(), options.linearizable_reads);
         let (peers, last_id, latency, refusals) = Default::default();
         let state = Mutex::new(State { processor, peers, last_id, latency, refusals });
         Server { service, options: Arc::new(options), port, started: Instant::now(), state }

@@ -25,7 +25,7 @@ pub(crate) struct Handshake {
     pub(crate) password: Bytes,
     /// Whether the handshake ends with the read-only flag. Older clients do not send the flag, and
     /// expect none in the response.
-    pub(crate) has_flag: bool,
+    pub(crate) has_read_only_flag: bool,
 }
 
 impl Handshake {
@@ -41,7 +41,7 @@ impl Handshake {
             timeout_ms,
             session,
             password,
-            has_flag: reader.boolean().is_some(),
+            has_read_only_flag: reader.boolean().is_some(),
         })
     }
 }
@@ -296,7 +296,7 @@ impl Decoder<'_> {
                 ];
                 let path = reader.bytes()?;
                 let kinds = *kinds.get((reader.int()? as usize).checked_sub(1)?)?;
-                Read::CheckWatches { path, kinds, removes: tag.opcode == opcode::REMOVE_WATCHES }
+                Read::CheckWatches { path, kinds, remove: tag.opcode == opcode::REMOVE_WATCHES }
             }
             opcode::SET_WATCHES | opcode::SET_WATCHES2 => {
                 let mut it = SetWatches { zxid: reader.long()?, ..SetWatches::default() };

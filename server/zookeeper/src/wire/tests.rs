@@ -64,7 +64,10 @@ fn the_read_only_flag_of_a_handshake_is_optional() {
     for flag in [&[][..], &[0]] {
         let handshake = Handshake::decode([&old, flag].concat().into()).expect("it is complete");
         assert_eq!((handshake.last_zxid, handshake.timeout_ms, handshake.session), (9, 6_000, 5));
-        assert_eq!((&handshake.password[..], handshake.has_flag), (&[7; 16][..], !flag.is_empty()));
+        assert_eq!(
+            (&handshake.password[..], handshake.has_read_only_flag),
+            (&[7; 16][..], !flag.is_empty())
+        );
     }
     assert!(Handshake::decode(Bytes::from(old).slice(..30)).is_none());
 }

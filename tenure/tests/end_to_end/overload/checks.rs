@@ -10,7 +10,7 @@ use crate::process::{Process, tenure};
 #[tokio::test]
 #[ignore = "overload"]
 async fn check_commands_print_a_verdict_and_leave_no_keys() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::start_three().await;
     let client = cluster.members[0].client();
     let directory = TempDir::new().expect("a directory");
     let start = |name: &str, kind: &str| {

@@ -26,7 +26,7 @@ const OVER_LIMIT: &str = "tenure_client_connections_over_limit_total";
 #[tokio::test]
 #[ignore = "overload"]
 async fn idle_connections_take_no_descriptor_that_the_member_needs() {
-    let mut cluster = Cluster::of(1, &["--snapshot-count", "20"]);
+    let mut cluster = Cluster::new(1, &["--snapshot-count", "20"]);
     let command = with_limit(256, &cluster.command(0));
     cluster.members[0].launch(command);
     cluster.healthy().await;
@@ -65,7 +65,7 @@ async fn hold_all(member: &Member) -> impl Sized + use<> {
     let begin = [PREFACE, &frame(SETTINGS, 0, 0, &[]), &get_frame(1)].concat();
     let mut idle = Vec::new();
     let scraper = connect(member.client_port).await;
-    while Scrape::over(&scraper).await.sum(OVER_LIMIT, "") == 0 {
+    while Scrape::from_connection(&scraper).await.sum(OVER_LIMIT, "") == 0 {
         let connection = TcpStream::connect(("127.0.0.1", member.client_port)).await;
         let mut connection = connection.expect("it listens");
         // Wait for the response: until the member has seen the request, it would evict this
@@ -93,7 +93,7 @@ async fn respond(connection: &mut TcpStream) -> std::io::Result<()> {
 #[tokio::test]
 #[ignore = "overload"]
 async fn one_host_cannot_monopolize_connections() {
-    let mut cluster = Cluster::of(1, &[]);
+    let mut cluster = Cluster::new(1, &[]);
     let command = with_limit(256, &cluster.command(0));
     cluster.members[0].launch(command);
     cluster.healthy().await;
@@ -124,7 +124,7 @@ async fn one_host_cannot_monopolize_connections() {
 async fn silent_connections_make_space_for_clients_and_probes() {
     let probes = free_ports(1);
     let mut cluster =
-        Cluster::of(1, &["--listen-metrics-urls", &format!("http://127.0.0.1:{probes}")]);
+        Cluster::new(1, &["--listen-metrics-urls", &format!("http://127.0.0.1:{probes}")]);
     let command = with_limit(256, &cluster.command(0));
     cluster.members[0].launch(command);
     cluster.healthy().await;
@@ -147,13 +147,13 @@ async fn silent_connections_make_space_for_clients_and_probes() {
         cluster.members[0].client().put("k", &number.to_string()).await.expect("a put");
         assert_eq!(get(probes, "/livez").await.0, 200);
     }
-    assert_eq!(Scrape::of(probes).await.sum(OVER_LIMIT, ""), 0);
+    assert_eq!(Scrape::from_port(probes).await.sum(OVER_LIMIT, ""), 0);
 }
 
 #[tokio::test]
 #[ignore = "overload"]
 async fn an_unread_log_delays_neither_requests_nor_the_exit() {
-    let cluster = Cluster::of(1, &[]);
+    let cluster = Cluster::new(1, &[]);
     let mut command = cluster.command(0);
     let mut child = command.stderr(Stdio::piped()).spawn().expect("the binary starts");
     let client = cluster.members[0].client();
@@ -191,7 +191,7 @@ async fn reconnecting_unknown_peers_do_not_block_members() {
     /// The number of unknown peers per member: more than the connection limits for members and
     /// unknown peers together.
     const UNKNOWN_PEERS: u64 = 300;
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::start_three().await;
     let leader = cluster.leader().await;
     let restarted = (leader + 1) % 3;
     let headers = headers(&cluster).await;

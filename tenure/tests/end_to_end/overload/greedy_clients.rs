@@ -20,19 +20,19 @@ use tokio::time::timeout;
 use crate::cluster::{Cluster, Member};
 use crate::eventually;
 use crate::grpc::framed;
-use crate::process::resident_bytes;
+use crate::process::peak_resident_bytes;
 use crate::users::{enable, sign_in};
 
 /// The timeout for a request of a well-behaved client. It is generous, because the machine may be
 /// busy.
-const SOON: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The limit on a member's peak memory: the budget for clients (512 MiB) plus its burst (64 MiB),
 /// doubled for memory that the allocator retains and for the member itself.
 const MAX_MEMBER_BYTES: u64 = 2 * (576 << 20);
 
 /// The requests that a greedy client sends on each of its connections.
 #[derive(Clone)]
-struct Greed {
+struct GreedyClient {
     path: &'static str,
     /// The bytes that are sent as the body of each request.
     data: Bytes,
@@ -42,7 +42,7 @@ struct Greed {
     requests: usize,
 }
 
-impl Greed {
+impl GreedyClient {
     /// Starts `connections` greedy connections, each of which is reopened when it is closed.
     fn begin(&self, port: u16, connections: usize) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
@@ -107,8 +107,12 @@ async fn assert_served(member: &Member) {
     for number in 0..5 {
         for client in [&old, &member.client()] {
             let value = format!("{number}");
-            timeout(SOON, client.put("honest", &value)).await.expect("soon").expect("a put");
-            let found = timeout(SOON, client.get("honest")).await.expect("soon").expect("a get");
+            timeout(REQUEST_TIMEOUT, client.put("honest", &value))
+                .await
+                .expect("soon")
+                .expect("a put");
+            let found =
+                timeout(REQUEST_TIMEOUT, client.get("honest")).await.expect("soon").expect("a get");
             assert_eq!(found, Some(value));
         }
     }
@@ -116,21 +120,21 @@ async fn assert_served(member: &Member) {
 
 /// Lets a greedy client exhaust the memory budget for clients. Then asserts that other clients are
 /// still served, and that the member's memory stays bounded.
-async fn assert_unimpressed(cluster: &mut Cluster, greed: Greed, connections: usize) {
+async fn assert_others_are_served(cluster: &mut Cluster, greed: GreedyClient, connections: usize) {
     let member = &mut cluster.members[0];
     let mut greedy = Vec::new();
     let began = Instant::now();
     eventually("the memory is full", async || {
         // On a slow machine the first requests time out before the last ones have arrived, so keep
         // adding connections.
-        if began.elapsed() >= 3 * SOON * greedy.len() as u32 {
+        if began.elapsed() >= 3 * REQUEST_TIMEOUT * greedy.len() as u32 {
             greedy.push(greed.begin(member.client_port, connections));
         }
         (member.metric("tenure_client_memory_evictions_total", "").await > 0).then_some(())
     })
     .await;
     assert_served(member).await;
-    let bytes = resident_bytes(member.process().id());
+    let bytes = peak_resident_bytes(member.process().id());
     assert!(bytes < MAX_MEMBER_BYTES, "{} MiB", bytes >> 20);
 }
 
@@ -141,8 +145,8 @@ async fn requests_that_are_never_complete_do_not_starve_other_clients() {
     let mut data =
         framed(&PutRequest { value: vec![7; 1_500_000].into(), ..PutRequest::default() });
     data.truncate(data.len() - 1);
-    let greed = Greed { path: "/etcdserverpb.KV/Put", data, is_whole: false, requests: 50 };
-    assert_unimpressed(&mut cluster, greed, 12).await;
+    let greed = GreedyClient { path: "/etcdserverpb.KV/Put", data, is_whole: false, requests: 50 };
+    assert_others_are_served(&mut cluster, greed, 12).await;
 }
 
 #[tokio::test]
@@ -151,8 +155,9 @@ async fn idle_streams_do_not_starve_other_clients() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let create = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
     let data = framed(&WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
-    let greed = Greed { path: "/etcdserverpb.Watch/Watch", data, is_whole: false, requests: 1000 };
-    assert_unimpressed(&mut cluster, greed, 50).await;
+    let greed =
+        GreedyClient { path: "/etcdserverpb.Watch/Watch", data, is_whole: false, requests: 1000 };
+    assert_others_are_served(&mut cluster, greed, 50).await;
 }
 
 #[tokio::test]
@@ -161,8 +166,9 @@ async fn small_responses_that_nobody_reads_do_not_starve_other_clients() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     cluster.members[0].client().put("k", &"v".repeat(200_000)).await.expect("a put");
     let data = framed(&RangeRequest { key: "k".into(), ..RangeRequest::default() });
-    let greed = Greed { path: "/etcdserverpb.KV/Range", data, is_whole: true, requests: 300 };
-    assert_unimpressed(&mut cluster, greed, 15).await;
+    let greed =
+        GreedyClient { path: "/etcdserverpb.KV/Range", data, is_whole: true, requests: 300 };
+    assert_others_are_served(&mut cluster, greed, 15).await;
 }
 
 #[tokio::test]
@@ -180,7 +186,7 @@ async fn large_reads_of_one_client_do_not_starve_other_large_reads() {
         range_end: "large0".into(),
         ..RangeRequest::default()
     };
-    let greed = Greed {
+    let greed = GreedyClient {
         path: "/etcdserverpb.KV/Range",
         data: framed(&range),
         is_whole: true,
@@ -188,11 +194,13 @@ async fn large_reads_of_one_client_do_not_starve_other_large_reads() {
     };
     let _held = greed.ask(member.client_port).await;
     for _ in 0..10 {
-        let all = timeout(SOON, member.client().range("large/", "large0")).await.expect("soon");
+        let all = timeout(REQUEST_TIMEOUT, member.client().range("large/", "large0"))
+            .await
+            .expect("soon");
         assert_eq!(all.expect("a range").len(), KEYS);
     }
     assert_served(member).await;
-    assert!(resident_bytes(member.process().id()) < MAX_MEMBER_BYTES);
+    assert!(peak_resident_bytes(member.process().id()) < MAX_MEMBER_BYTES);
 }
 
 #[tokio::test]
@@ -216,10 +224,13 @@ async fn long_lists_of_one_client_do_not_starve_other_clients() {
     }
     let data = framed(&LeaseTimeToLiveRequest { id: 7, keys: true });
     let path = "/etcdserverpb.Lease/LeaseTimeToLive";
-    let _held = Greed { path, data, is_whole: true, requests: 1000 }.ask(member.client_port).await;
+    let _held =
+        GreedyClient { path, data, is_whole: true, requests: 1000 }.ask(member.client_port).await;
     assert_served(member).await;
     let list = LeaseTimeToLiveRequest { id: 7, keys: true };
-    let list = timeout(SOON, member.client().lease.lease_time_to_live(list)).await.expect("soon");
+    let list = timeout(REQUEST_TIMEOUT, member.client().lease.lease_time_to_live(list))
+        .await
+        .expect("soon");
     assert_eq!(list.expect("a list").get_ref().keys.len(), 1000 * KEYS_OF_TXN);
 }
 
@@ -230,9 +241,13 @@ async fn long_lists_of_one_client_do_not_starve_other_clients() {
 async fn requests_behind_unread_responses_do_not_starve_other_clients() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let data = framed(&LeaseKeepAliveRequest { id: 1 }).repeat(150_000).into();
-    let greed =
-        Greed { path: "/etcdserverpb.Lease/LeaseKeepAlive", data, is_whole: false, requests: 4 };
-    assert_unimpressed(&mut cluster, greed, 160).await;
+    let greed = GreedyClient {
+        path: "/etcdserverpb.Lease/LeaseKeepAlive",
+        data,
+        is_whole: false,
+        requests: 4,
+    };
+    assert_others_are_served(&mut cluster, greed, 160).await;
 }
 
 /// Without a quorum no renewal completes, so the renewals of one client pile up beyond the number
@@ -244,8 +259,12 @@ async fn lease_renewals_of_one_client_do_not_starve_other_renewals() {
     cluster.members[1..].iter_mut().for_each(Member::kill);
     let member = &cluster.members[0];
     let data = framed(&LeaseKeepAliveRequest { id: 1 }).repeat(4000).into();
-    let greed =
-        Greed { path: "/etcdserverpb.Lease/LeaseKeepAlive", data, is_whole: false, requests: 40 };
+    let greed = GreedyClient {
+        path: "/etcdserverpb.Lease/LeaseKeepAlive",
+        data,
+        is_whole: false,
+        requests: 40,
+    };
     let _held = greed.ask(member.client_port).await;
     // Another client keeps starting renewals until one of them ends.
     let mut tries = JoinSet::new();
@@ -255,7 +274,7 @@ async fn lease_renewals_of_one_client_do_not_starve_other_renewals() {
         tries.spawn(
             async move { lease.lease_keep_alive(renewal).await?.into_inner().message().await },
         );
-        timeout(SOON / 50, tries.join_next()).await.ok().flatten()
+        timeout(REQUEST_TIMEOUT / 50, tries.join_next()).await.ok().flatten()
     });
     let status = end.await.expect("it ran").expect_err("there is no quorum");
     assert_eq!(status.code(), tonic::Code::Unavailable, "{status}");
@@ -310,9 +329,13 @@ async fn a_large_write_that_cannot_be_queued_is_refused_before_its_body_arrives(
         value: vec![7; 1_400_000].into(),
         ..PutRequest::default()
     };
-    let whole =
-        Greed { path: "/etcdserverpb.KV/Put", data: framed(&put), is_whole: true, requests: 1 };
-    let begun = Greed { data: whole.data.slice(..100), is_whole: false, ..whole.clone() };
+    let whole = GreedyClient {
+        path: "/etcdserverpb.KV/Put",
+        data: framed(&put),
+        is_whole: true,
+        requests: 1,
+    };
+    let begun = GreedyClient { data: whole.data.slice(..100), is_whole: false, ..whole.clone() };
     let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
     let (sender, connection) = h2::client::handshake(stream).await.expect("it speaks HTTP/2");
     tokio::spawn(connection);
@@ -335,7 +358,7 @@ async fn password_guessing_does_not_starve_other_logins() {
     let port = cluster.members[0].client_port;
     enable(port).await;
     let guess = AuthenticateRequest { name: "root".into(), password: "guess".into() };
-    let greed = Greed {
+    let greed = GreedyClient {
         path: "/etcdserverpb.Auth/Authenticate",
         data: framed(&guess),
         is_whole: true,
@@ -343,6 +366,9 @@ async fn password_guessing_does_not_starve_other_logins() {
     };
     let _greedy = greed.begin(port, 2);
     for _ in 0..5 {
-        timeout(SOON, sign_in(port, "ann", "ann's")).await.expect("soon").expect("a token");
+        timeout(REQUEST_TIMEOUT, sign_in(port, "ann", "ann's"))
+            .await
+            .expect("soon")
+            .expect("a token");
     }
 }

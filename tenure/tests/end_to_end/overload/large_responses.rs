@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use crate::cluster::{Cluster, Member};
 use crate::grpc::framed;
-use crate::process::resident_bytes;
+use crate::process::peak_resident_bytes;
 
 const KEYS: usize = 12_800;
 const VALUE_BYTES: usize = 1_000;
@@ -85,7 +85,7 @@ async fn a_large_response_takes_little_memory_of_the_member() {
     fill(member).await;
     let port = member.client_port;
     let process = member.process().id();
-    let before = resident_bytes(process);
+    let before = peak_resident_bytes(process);
     for pause in [Duration::ZERO, Duration::from_millis(50)] {
         let mut response = Vec::new();
         read(ask(port).await, pause, |data| response.extend_from_slice(data)).await;
@@ -94,7 +94,7 @@ async fn a_large_response_takes_little_memory_of_the_member() {
         assert!(response.kvs.iter().all(|pair| pair.value.len() == VALUE_BYTES));
         assert!(response.kvs.is_sorted_by(|one, other| one.key < other.key));
     }
-    let more = resident_bytes(process) - before;
+    let more = peak_resident_bytes(process) - before;
     // Most of the growth is a one-time overhead of the allocator.
     assert!(more < RESPONSE_BYTES as u64 * 2 / 3, "{} KiB for one at a time", more >> 10);
 
@@ -105,6 +105,6 @@ async fn a_large_response_takes_little_memory_of_the_member() {
     while let Some(bytes) = readers.join_next().await {
         assert!(bytes.expect("no panics") > RESPONSE_BYTES);
     }
-    let more = resident_bytes(process) - before;
+    let more = peak_resident_bytes(process) - before;
     assert!(more < 5 * RESPONSE_BYTES as u64, "{} KiB for a hundred", more >> 10);
 }

@@ -32,8 +32,9 @@ impl Checker for AddressesUnique {
 /// Checks that no peer URL occurs twice in `configuration`.
 fn check_unique(configuration: &Configuration) -> Verdict {
     let mut seen = BTreeSet::new();
-    let mut urls =
-        configuration.members().flat_map(|id| MemberInfo::of(configuration, id).peer_urls);
+    let mut urls = configuration
+        .members()
+        .flat_map(|id| MemberInfo::from_configuration(configuration, id).peer_urls);
     let twice = urls.find(|url| !seen.insert(url.clone()));
     require(UNIQUE, twice.is_none(), || format!("two of {configuration} are reached at {twice:?}"))
 }
@@ -47,7 +48,9 @@ pub(crate) fn were_taken(
 ) -> bool {
     past.iter().any(|(_, then)| {
         let mut others = then.members().filter(|&id| id != by_others_than);
-        others.any(|id| MemberInfo::of(then, id).peer_urls.iter().any(|url| urls.contains(url)))
+        others.any(|id| {
+            MemberInfo::from_configuration(then, id).peer_urls.iter().any(|url| urls.contains(url))
+        })
     })
 }
 
@@ -69,7 +72,7 @@ mod tests {
             (node(id), MemberInfo { peer_urls: urls(port), ..MemberInfo::default() }.encode())
         });
         let voters = members.iter().map(|&(id, _)| node(id));
-        Configuration { context: context.collect(), ..Configuration::of_voters(voters) }
+        Configuration { context: context.collect(), ..Configuration::from_voters(voters) }
     }
 
     #[test]

@@ -120,9 +120,10 @@ impl Calm {
         let Calm { elections, transfers, unknown, .. } = *self;
         // The last transfer may still be in progress: the old leader may not have learned of the
         // election yet, or its successor may not have received the votes.
-        let hands_over = members.iter().any(|member| member.hands_over) || !has_leader(members);
+        let is_transferring =
+            members.iter().any(|member| member.is_transferring) || !has_leader(members);
         let is_deposed = self.is_first_contested() && elections == 2 + transfers;
-        let is_in_time = elections == 1 + transfers || (hands_over && elections == transfers);
+        let is_in_time = elections == 1 + transfers || (is_transferring && elections == transfers);
         require(CALM, is_in_time || is_deposed, || {
             format!(
                 "nothing went wrong, and there were {elections} elections and {transfers} transfers"

@@ -162,7 +162,7 @@ impl ChangeProvenance {
         // passed since.
         self.check_caught_up(&begun, moment.at_us, 2 * recent_us, |id, index| {
             let entry = history.committed.id_at(index);
-            if id == node.id() { log.matches(entry) } else { history.disks.of(id).holds(entry) }
+            if id == node.id() { log.matches(entry) } else { history.disks.log_of(id).holds(entry) }
         })
     }
 
@@ -312,7 +312,7 @@ fn votes_of(voters: &Voters) -> BTreeMap<NodeId, u32> {
 fn infos(configuration: &Configuration) -> BTreeMap<NodeId, MemberInfo> {
     let voters = configuration.voters.iter().map(|(id, _)| id);
     let members = voters.chain(configuration.learners.keys().copied());
-    members.map(|id| (id, MemberInfo::of(configuration, id))).collect()
+    members.map(|id| (id, MemberInfo::from_configuration(configuration, id))).collect()
 }
 
 /// Whether `next` differs from `before` only by automatic promotions: joining learners become

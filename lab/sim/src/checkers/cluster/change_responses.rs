@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use tenure_kv::KvReplica;
 use tenure_raft::{Configuration, Event, Index, Learner, NodeId, RoleKind};
 use tenure_replica::{
-    ChangeFailure, ChangeMembers, ChangeRefusal, Changed, MemberChange, MemberInfo, PeerMessage,
-    RequestId,
+    ChangeApplied, ChangeFailure, ChangeMembers, ChangeRefusal, MemberChange, MemberInfo,
+    PeerMessage, RequestId,
 };
 
 use super::addresses::were_taken;
@@ -26,7 +26,7 @@ const DONE: &str = "done-change-was-made";
 const REFUSAL: &str = "refusal-is-true";
 
 /// The reported outcome of a change.
-type Outcome = Result<Changed, ChangeFailure>;
+type Outcome = Result<ChangeApplied, ChangeFailure>;
 
 /// A pending request for a membership change, at the member that received it from an operator.
 #[derive(Clone, Debug)]
@@ -145,7 +145,7 @@ impl Asked {
             format!("{id} says that it has done what was done long ago")
         })?;
         let is_certain = match outcome {
-            Err(ChangeFailure::Failed(failure)) => failure.is_certainly_not_done(),
+            Err(ChangeFailure::Failed(failure)) => failure.is_certainly_not_executed(),
             Ok(_) | Err(ChangeFailure::Refused(_)) => false,
         };
         require(NOT_DONE, !(is_certain && self.is_sent), || {
@@ -219,7 +219,7 @@ fn holds(change: &MemberChange) -> impl Fn(&Configuration) -> bool + '_ {
             configuration.is_voter(*id) && replaces.is_none_or(|old| !configuration.is_member(old))
         }
         MemberChange::Update { id, peer_urls } => {
-            MemberInfo::of(configuration, *id).peer_urls == *peer_urls
+            MemberInfo::from_configuration(configuration, *id).peer_urls == *peer_urls
         }
         // Operators never request this change.
         MemberChange::Publish { .. } => false,
@@ -322,7 +322,7 @@ mod tests {
 
     fn of(ids: &[u64]) -> Configuration {
         Configuration {
-            voters: Voters::of(ids.iter().map(|&id| node(id))),
+            voters: Voters::from_ids(ids.iter().map(|&id| node(id))),
             ..Configuration::default()
         }
     }
@@ -344,7 +344,8 @@ mod tests {
     #[test]
     fn a_member_that_is_about_to_lose_its_vote_can_be_promoted() {
         let promote = MemberChange::Promote { id: node(2), votes: None, replaces: None };
-        let joint = Configuration { old_voters: Some(Voters::of([node(1), node(2)])), ..of(&[1]) };
+        let joint =
+            Configuration { old_voters: Some(Voters::from_ids([node(1), node(2)])), ..of(&[1]) };
         assert!(!is_noop(&promote, &joint, |_| true));
         assert!(is_noop(&promote, &of(&[1, 2]), |_| true));
     }

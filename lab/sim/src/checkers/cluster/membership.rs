@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     fn voters(ids: &[u64]) -> Voters {
-        Voters::of(ids.iter().filter_map(|&id| NodeId::new(id)))
+        Voters::from_ids(ids.iter().filter_map(|&id| NodeId::new(id)))
     }
 
     fn joint(new: &[u64], old: &[u64]) -> Configuration {

@@ -52,7 +52,7 @@ impl LeaseModel {
         if let Command::Leases(command) = command {
             return Ok(revision + self.execute_lease(command, caller, time_us));
         }
-        let (lease, step) = LockStep::of(command).ok_or(Misplaced::NobodySent)?;
+        let (lease, step) = LockStep::from_command(command).ok_or(Misplaced::NobodySent)?;
         let claim = self.claims.get(&lease).copied();
         let is_done = match step {
             LockStep::Claim => {

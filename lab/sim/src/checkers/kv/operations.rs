@@ -307,7 +307,7 @@ impl Operations {
 
     /// Checks a failure that a member reports instead of a result.
     fn on_failed(&mut self, id: OperationId, failure: Failure) -> Verdict {
-        if failure.is_certainly_not_done() { self.on_not_done(id, &failure) } else { Ok(()) }
+        if failure.is_certainly_not_executed() { self.on_not_done(id, &failure) } else { Ok(()) }
     }
 
     /// Checks that an operation which a member reports as certainly not executed was not executed,

@@ -108,7 +108,8 @@ impl Checker for Agreement {
             } => {
                 let node = member.node();
                 self.on_arrival(node, envelope);
-                self.arriving = Some((Before::of(node), Arriving::new(node, *from, envelope)));
+                self.arriving =
+                    Some((Before::from_node(node), Arriving::new(node, *from, envelope)));
                 Ok(())
             }
             Observation::Handled { member } => match self.arriving.take() {
@@ -131,7 +132,7 @@ impl Checker for Agreement {
 }
 
 impl Before {
-    fn of(node: &Node) -> Before {
+    fn from_node(node: &Node) -> Before {
         Before {
             hard_state: node.status().hard_state,
             commit_index: node.log().commit_index(),
@@ -164,7 +165,7 @@ fn check_known(node: &Node, disks: &Disks) -> Verdict {
         let Some(term) = log.term_at(index) else { continue };
         let entry = EntryId { index, term };
         // The leader of a later term may have made the follower truncate its log.
-        let disk = disks.of(follower);
+        let disk = disks.log_of(follower);
         let follows = disk.hard_state().current_term == node.current_term();
         require(KNOWN, !follows || disk.holds(entry), || {
             format!("{} counts {entry} on {follower}, on whose disk it is not", node.id())
@@ -297,7 +298,7 @@ mod tests {
 
     /// Creates the follower n2 in term 3, with the entries 1@1 and 2@1 (index@term).
     fn follower() -> Node {
-        let configuration = Configuration::of_voters([1, 2, 3].map(member));
+        let configuration = Configuration::from_voters([1, 2, 3].map(member));
         let restored = Restored {
             hard_state: HardState { current_term: Term(3), voted_for: None },
             snapshot: Snapshot { configuration, ..Snapshot::default() },
@@ -349,7 +350,7 @@ mod tests {
     fn committing_entries_not_received_from_the_leader_is_detected() {
         let mut agreement = Agreement::default();
         let mut node = follower();
-        let before = Before::of(&node);
+        let before = Before::from_node(&node);
         let envelope = append(EntryId::ZERO, &[id(1, 1), id(2, 1)], 2);
         node.step(Time(1), envelope.clone());
         assert_eq!(
@@ -364,7 +365,7 @@ mod tests {
     fn state_change_on_a_message_of_a_stale_term_is_detected() {
         let agreement = Agreement::default();
         let mut node = follower();
-        let before = Before::of(&node);
+        let before = Before::from_node(&node);
         agreement.on_handled(&before, &node, arriving(2, true, false)).unwrap();
         node.on_time(Time(u64::MAX / 2));
         assert_eq!(
@@ -377,7 +378,7 @@ mod tests {
     fn a_server_that_does_not_learn_of_a_later_term_is_detected() {
         let agreement = Agreement::default();
         let node = follower();
-        let before = Before::of(&node);
+        let before = Before::from_node(&node);
         agreement.on_handled(&before, &node, arriving(4, true, true)).unwrap();
         assert_eq!(
             agreement.on_handled(&before, &node, arriving(4, true, false)).unwrap_err().checker,

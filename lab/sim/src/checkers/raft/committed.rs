@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn another_entry_at_a_committed_index_is_detected() {
-        let committed = Committed::of_terms(&[1, 1, 2], Term(2));
+        let committed = Committed::from_terms(&[1, 1, 2], Term(2));
         let member = NodeId::new(1).unwrap();
         check_known(&committed, member, EntryId::new(Index(2), Term(1))).unwrap();
         assert!(check_known(&committed, member, EntryId::ZERO).is_ok(), "an empty checkpoint");

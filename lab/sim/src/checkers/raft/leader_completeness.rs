@@ -87,10 +87,10 @@ mod tests {
     fn a_leader_without_a_committed_entry_is_detected() {
         let id = NodeId::new(1).unwrap();
         let snapshot =
-            Snapshot { configuration: Configuration::of_voters([id]), ..Snapshot::default() };
+            Snapshot { configuration: Configuration::from_voters([id]), ..Snapshot::default() };
         let restored = Restored { snapshot, ..Restored::default() };
         let node = Node::new(id, Options::default(), 1, restored, Time(0));
-        let committed = Committed::of_terms(&[1, 2], Term(2));
+        let committed = Committed::from_terms(&[1, 2], Term(2));
         assert_eq!(check_elected(&committed, &node, Term(3)).unwrap_err().checker, CHECKER);
         assert!(check_elected(&committed, &node, Term(2)).is_ok(), "its votes were given before");
     }
@@ -100,7 +100,7 @@ mod tests {
         let entry = |id| Entry { id, time: ClusterTime(0), payload: Payload::Empty };
         let mut entries = Entries::default();
         entries.learn(EntryId::ZERO, &[id(1, 1), id(2, 1), id(3, 2)].map(entry));
-        let leaders = Leaders::of(BTreeMap::from([(Term(3), id(2, 1))]));
+        let leaders = Leaders::from_inherited(BTreeMap::from([(Term(3), id(2, 1))]));
         check_committed(&leaders, &entries, id(2, 1)).unwrap();
         check_committed(&leaders, &entries, id(3, 3)).unwrap();
         assert_eq!(check_committed(&leaders, &entries, id(3, 2)).unwrap_err().checker, CHECKER);

@@ -36,7 +36,7 @@ impl Checker for LogMatching {
             Observation::LogJobBegun { member, job: LogJob::Write { entries, .. }, .. } => {
                 let Some(first) = entries.first() else { return Ok(()) };
                 let prev_index = first.id.index.previous();
-                let prev_term = history.disks.of(*member).term_at(prev_index);
+                let prev_term = history.disks.log_of(*member).term_at(prev_index);
                 require(CHECKER, prev_term.is_some(), || {
                     format!("{} is written behind a hole", first.id)
                 })?;

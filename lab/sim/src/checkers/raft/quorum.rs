@@ -42,11 +42,11 @@ fn check(
     commit: EntryId,
     reporter: NodeId,
 ) -> Verdict {
-    let has_quorum = is_quorum(configuration, Quorum::Commit, |id| disks.of(id).holds(commit));
+    let has_quorum = is_quorum(configuration, Quorum::Commit, |id| disks.log_of(id).holds(commit));
     require(CHECKER, has_quorum, || {
         let holders: Vec<String> = configuration
             .members()
-            .filter(|&id| disks.of(id).holds(commit))
+            .filter(|&id| disks.log_of(id).holds(commit))
             .map(|id| id.to_string())
             .collect();
         format!(
@@ -77,7 +77,7 @@ mod tests {
     fn half_of_the_disks_is_not_a_quorum() {
         let id = |number| NodeId::new(number).unwrap();
         let mut disks = Disks::default();
-        let configuration = Configuration::of_voters((1..=4).map(id));
+        let configuration = Configuration::from_voters((1..=4).map(id));
         let entry = Entry {
             id: EntryId::new(Index(1), Term(1)),
             time: ClusterTime(0),

@@ -39,7 +39,7 @@ impl Checker for Transfers {
 /// truncated it, and then ignores the message.)
 fn check(disks: &Disks, from: &Node, to: NodeId) -> Verdict {
     let last = from.log().last();
-    let disk = disks.of(to);
+    let disk = disks.log_of(to);
     let is_over = disk.hard_state().current_term > from.current_term();
     require(CHECKER, is_over || disk.holds(last), || {
         format!("{} tells {to} to take over, but {to} lacks {last}", from.id())

@@ -29,7 +29,7 @@ impl Checker for Truncation {
         let history = moment.history;
         match observation {
             Observation::LogJobDone { member } => {
-                let disk = history.disks.of(*member);
+                let disk = history.disks.log_of(*member);
                 let term = disk.hard_state().current_term;
                 match history.disks.in_flight(*member) {
                     Some(change) if history.leaders.knows(term) => {
@@ -41,8 +41,8 @@ impl Checker for Truncation {
                 }
             }
             Observation::Started { member, recovered, .. } => {
-                let before = history.disks.of(member.id());
-                let after = DurableLog::found(recovered);
+                let before = history.disks.log_of(member.id());
+                let after = DurableLog::from_recovered(recovered);
                 let term = before.hard_state().current_term;
                 if !history.leaders.knows(term) || after.hard_state().current_term != term {
                     return Ok(());
@@ -147,7 +147,7 @@ mod tests {
             |index: Index| Some(Term([0, 1, 2].get(index.0 as usize).copied().unwrap_or(3)));
         disks.begin(member, job);
         let change = disks.in_flight(member).unwrap();
-        check_change(member, disks.of(member), change, leaders).is_ok()
+        check_change(member, disks.log_of(member), change, leaders).is_ok()
     }
 
     #[test]

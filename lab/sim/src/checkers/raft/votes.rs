@@ -105,9 +105,9 @@ mod tests {
         votes.on_self_vote(id(1), Term(5)).unwrap();
         votes.on_send(&vote(4, 1, 5)).unwrap();
         votes.on_send(&vote(5, 1, 5)).unwrap();
-        let new = Configuration::of_voters([1, 4, 5].map(id));
+        let new = Configuration::from_voters([1, 4, 5].map(id));
         votes.check_won(id(1), Term(5), &new).unwrap();
-        let old_voters = Some(Configuration::of_voters([1, 2, 3].map(id)).voters);
+        let old_voters = Some(Configuration::from_voters([1, 2, 3].map(id)).voters);
         let joint = Configuration { old_voters, ..new };
         assert_eq!(votes.check_won(id(1), Term(5), &joint).unwrap_err().checker, WON);
     }

@@ -36,7 +36,7 @@ impl Checker for WriteBeforeSend {
         require(GENUINE, envelope.from == from && envelope.to == *to, || {
             format!("{from} sends what it says {} sends", envelope.from)
         })?;
-        check(history.disks.of(from), envelope, |index| {
+        check(history.disks.log_of(from), envelope, |index| {
             history.in_leaders_log(envelope.term, index)
         })
     }
@@ -121,7 +121,7 @@ mod tests {
         disks.begin(id(1), &LogJob::Write { hard_state, entries: vec![entry], token });
         disks.finish(id(1));
         let envelope = Envelope { from: id(1), to: id(to), term: Term(term), message };
-        check(disks.of(id(1)), &envelope, |_| Some(in_leaders_log)).is_ok()
+        check(disks.log_of(id(1)), &envelope, |_| Some(in_leaders_log)).is_ok()
     }
 
     #[test]

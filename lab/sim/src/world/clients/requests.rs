@@ -39,7 +39,7 @@ impl World {
         let Request { operation, action, command, member } = request;
         let it = &mut self.members[member];
         let id = it.id;
-        let now = it.clock.shows(self.now_us);
+        let now = it.clock.time_at(self.now_us);
         let is_local = command.is_none() && !action.is_linearizable();
         let Some(process) =
             it.process.as_mut().filter(|it| !is_local || it.replica.has_caught_up())
@@ -200,7 +200,11 @@ impl World {
         let caller = self.clients.operations.caller(operation);
         let answered = Observation::Answered { member, operation, action, caller, response };
         self.observers.observe(self.now_us, &answered);
-        self.send_response(client, operation, ClientResponse::of(operation, action, response));
+        self.send_response(
+            client,
+            operation,
+            ClientResponse::from_response(operation, action, response),
+        );
     }
 
     /// Sends a response to a client over the network, which may lose it.

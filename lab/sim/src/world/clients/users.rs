@@ -27,7 +27,7 @@ impl World {
         self.await_auth_admin();
         let member = self.auth_admins.choose(&self.clients.reachable);
         let it = &mut self.members[member];
-        let now = it.clock.shows(self.now_us);
+        let now = it.clock.time_at(self.now_us);
         if it.held.is_some() {
             return;
         }

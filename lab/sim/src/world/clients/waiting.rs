@@ -56,7 +56,7 @@ impl World {
         waiter: LeaseWaiter,
     ) {
         let it = &mut self.members[member];
-        let now = it.clock.shows(self.now_us);
+        let now = it.clock.time_at(self.now_us);
         // If the member is paused or down, the client tries again at its next action.
         if it.held.is_some() {
             return;
@@ -133,7 +133,7 @@ impl World {
         let Client { session, member, badge, .. } = &mut self.clients.each[client];
         let Some(session) = session.filter(|session| !session.is_granted) else { return };
         let it = &mut self.members[*member];
-        let now = it.clock.shows(self.now_us);
+        let now = it.clock.time_at(self.now_us);
         if it.held.is_some() {
             return;
         }

@@ -181,7 +181,7 @@ impl World {
 
     fn on_frame(&mut self, member: usize, connection: u64, frame: Frame) {
         let it = &mut self.members[member];
-        let now = it.clock.shows(self.now_us);
+        let now = it.clock.time_at(self.now_us);
         let Some(Process { replica, zookeeper, .. }) = it.process.as_deref_mut() else {
             return self.transmit(connection, Packet::Reset);
         };
@@ -214,7 +214,7 @@ impl World {
         request: RequestId,
         has_failed: bool,
     ) -> bool {
-        let now = self.members[member].clock.shows(self.now_us);
+        let now = self.members[member].clock.time_at(self.now_us);
         let Some(port) = &mut self.process(member).zookeeper else { return false };
         if let Some((_, renewal)) = port.renewal.take_if(|(id, _)| *id == request) {
             if !has_failed {
@@ -234,7 +234,7 @@ impl World {
     /// proposed.
     pub(crate) fn serve_zookeeper(&mut self, member: usize) -> bool {
         let it = &mut self.members[member];
-        let now = it.clock.shows(self.now_us);
+        let now = it.clock.time_at(self.now_us);
         let Some(Process { replica, zookeeper: Some(port), .. }) = it.process.as_deref_mut() else {
             return false;
         };

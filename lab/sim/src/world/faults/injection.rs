@@ -82,13 +82,13 @@ impl World {
     /// Crashes a member now, or in the middle of an upcoming job.
     fn plan_crash(&mut self, leader: Option<usize>, crash: Crash) {
         let member = self.nemesis.victim(leader);
-        self.members[member].troubles.crashes_left = self.nemesis.crashes_in_a_row();
+        self.members[member].faults.crashes_left = self.nemesis.crashes_in_a_row();
         if !self.nemesis.is_mid_job() {
             return self.crash(member, crash);
         }
         let it = &mut self.members[member];
         if it.process.is_some() {
-            it.troubles.armed_crash = Some(if self.nemesis.random.chance(CERTAIN_PPM / 2) {
+            it.faults.armed_crash = Some(if self.nemesis.random.chance(CERTAIN_PPM / 2) {
                 it.disks.arm_worker_crash(&mut self.nemesis.random);
                 ArmedCrash::InChange(crash)
             } else {
@@ -168,8 +168,8 @@ impl World {
         }
     }
 
-    pub(crate) fn mend(&mut self, cut: &Cut) {
-        self.network.mend(cut);
+    pub(crate) fn heal_cut(&mut self, cut: &Cut) {
+        self.network.heal(cut);
         self.observers
             .observe(self.now_us, &Observation::Healed { name: &cut.name, links: &cut.links });
     }
@@ -234,8 +234,8 @@ impl World {
         let until_us = self.now_us.saturating_add(lasts_us);
         let it = &mut self.members[member];
         match disk {
-            DiskPart::Log => it.troubles.log_stalled_until_us = until_us,
-            DiskPart::Checkpoints => it.troubles.checkpoints_stalled_until_us = until_us,
+            DiskPart::Log => it.faults.log_stalled_until_us = until_us,
+            DiskPart::Checkpoints => it.faults.checkpoints_stalled_until_us = until_us,
         }
         let id = it.id;
         self.show_fault(id, Fault::DiskStalled { disk, lasts_us });
@@ -270,17 +270,17 @@ impl World {
             return;
         }
         it.disks.fill();
-        it.troubles.fillings += 1;
+        it.faults.fillings += 1;
         let id = it.id;
-        let fillings = it.troubles.fillings;
+        let fillings = it.faults.fillings;
         self.show_fault(id, Fault::DiskFilled { lasts_us });
         self.add_in(lasts_us, Event::Emptied { member, fillings });
     }
 
-    pub(crate) fn empty(&mut self, member: usize, fillings: u64) {
+    pub(crate) fn free_disk_space(&mut self, member: usize, fillings: u64) {
         let it = &mut self.members[member];
-        if it.troubles.fillings == fillings {
-            it.disks.empty();
+        if it.faults.fillings == fillings {
+            it.disks.unlimit_capacity();
             let id = it.id;
             self.show_fault(id, Fault::DiskHasSpace);
         }

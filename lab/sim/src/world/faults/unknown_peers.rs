@@ -40,7 +40,7 @@ impl World {
         }
         let Some(process) = &mut it.process else { return };
         let from = NodeId::new(UNKNOWN_PEER).expect("it is not zero");
-        let now = it.clock.shows(self.now_us);
+        let now = it.clock.time_at(self.now_us);
         let lie = lie(&process.replica, from, &mut self.nemesis.random);
         let to = it.id;
         let node = process.replica.node();

@@ -2,7 +2,7 @@
 //! time from any member, and may be refused, or never learn the outcome.
 
 use tenure_raft::{Learner, NodeId};
-use tenure_replica::{ChangeFailure, Changed, MemberChange, RequestId};
+use tenure_replica::{ChangeApplied, ChangeFailure, MemberChange, RequestId};
 use tenure_testkit::{CERTAIN_PPM, Random};
 
 use crate::observation::Observation;
@@ -39,7 +39,7 @@ impl World {
     /// added.
     pub(crate) fn ask(&mut self, member: usize, change: &MemberChange, force: bool) {
         let it = &mut self.members[member];
-        let now = it.clock.shows(self.now_us);
+        let now = it.clock.time_at(self.now_us);
         let Some(process) = &mut it.process else { return };
         let request = process.replica.change_members(
             now,
@@ -64,7 +64,7 @@ impl World {
         member: usize,
         request: RequestId,
         change: &MemberChange,
-        outcome: &Result<Changed, ChangeFailure>,
+        outcome: &Result<ChangeApplied, ChangeFailure>,
     ) {
         if !matches!(outcome, Err(ChangeFailure::Failed(_))) {
             self.operators.open_changes -= 1;

@@ -116,12 +116,12 @@ impl World {
             return;
         }
         let Some(process) = &mut it.process else { return };
-        if self.plan.is_calm() && process.hands_over {
+        if self.plan.is_calm() && process.is_transferring {
             // In a calm run operators make no other request during a transfer of leadership.
             return;
         }
         // The request is refused if it comes too late, and then there is nothing to observe.
-        let _ = process.replica.transfer_leadership(it.clock.shows(self.now_us), target);
+        let _ = process.replica.transfer_leadership(it.clock.time_at(self.now_us), target);
         self.wake(member);
     }
 }

@@ -99,7 +99,7 @@ impl World {
         let target = self.draw_members(&current);
         let force = self.nemesis.random.chance(CERTAIN_PPM / 4);
         let it = &mut self.members[leader];
-        let now = it.clock.shows(self.now_us);
+        let now = it.clock.time_at(self.now_us);
         let Some(process) = &mut it.process else { return };
         let result = process.replica.change_membership(now, &target, force);
         let member = it.id;

@@ -137,7 +137,7 @@ fn retransmission_timeout_counts_from_the_last_response() {
         "the other seven are two intervals old"
     );
     assert!(progress.is_overdue(Time(280), TIME_LIMIT_US));
-    progress.asked(Time(280));
+    progress.probed(Time(280));
     assert!(
         !progress.is_overdue(Time(479), TIME_LIMIT_US)
             && progress.is_overdue(Time(480), TIME_LIMIT_US)
@@ -155,7 +155,7 @@ fn only_unsent_appends_are_resent() {
     for last in [3, 6, 9] {
         progress.sent(Time(0), Index(last), 10);
     }
-    progress.not_sent_behind(Index(3));
+    progress.not_sent_after(Index(3));
     assert_eq!((progress.next_index, inflight(&progress)), (Index(4), (1, 10)));
     assert!(!progress.may_send(9, 100), "its lane is full");
     progress.accept(Time(1), Index(3));

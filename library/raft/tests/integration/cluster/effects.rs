@@ -7,38 +7,42 @@ use tenure_raft::{
     ProposalOutcome, ReadId, RoleKind, Snapshot, SnapshotChunk, Time, invariants,
 };
 
-use super::{ClientResponse, Cluster, Happening, Image, Machine, Operation, Write};
+use super::{ClientResponse, Cluster, Image, Machine, Operation, ScheduledEvent, Write};
 
 impl Cluster {
     /// Processes a scheduled event. A server's disk and apply events from before its last crash are
     /// ignored.
-    pub(super) fn happen(&mut self, happening: Happening) {
+    pub(super) fn happen(&mut self, happening: ScheduledEvent) {
         match happening {
-            Happening::Deliver(envelope) => {
+            ScheduledEvent::Deliver(envelope) => {
                 let from = envelope.from;
                 let to = envelope.to;
                 if self.server(to).node.is_some() && !self.network.is_cut(from, to) {
                     self.input(to, |node, now| node.step(now, envelope));
                 }
             }
-            Happening::DiskDone { id, start } if self.is_running(id, start) => {
+            ScheduledEvent::DiskDone { id, start } if self.is_running(id, start) => {
                 self.on_disk_done(id);
             }
-            Happening::Persisted { id, start, token } if self.is_running(id, start) => {
+            ScheduledEvent::Persisted { id, start, token } if self.is_running(id, start) => {
                 self.input(id, |node, now| node.on_persisted(now, token));
             }
-            Happening::Applied { id, start } if self.is_running(id, start) => self.on_applied(id),
-            Happening::ChunkStored { id, start, last_included } if self.is_running(id, start) => {
+            ScheduledEvent::Applied { id, start } if self.is_running(id, start) => {
+                self.on_applied(id);
+            }
+            ScheduledEvent::ChunkStored { id, start, last_included }
+                if self.is_running(id, start) =>
+            {
                 self.input(id, |node, now| node.on_snapshot_chunk_stored(now, last_included));
             }
-            Happening::ConnectionBroke { id, peer } if self.server(id).node.is_some() => {
+            ScheduledEvent::ConnectionBroke { id, peer } if self.server(id).node.is_some() => {
                 self.input(id, |node, now| node.on_unreachable(now, peer));
             }
-            Happening::DiskDone { .. }
-            | Happening::Persisted { .. }
-            | Happening::Applied { .. }
-            | Happening::ChunkStored { .. }
-            | Happening::ConnectionBroke { .. } => {}
+            ScheduledEvent::DiskDone { .. }
+            | ScheduledEvent::Persisted { .. }
+            | ScheduledEvent::Applied { .. }
+            | ScheduledEvent::ChunkStored { .. }
+            | ScheduledEvent::ConnectionBroke { .. } => {}
         }
     }
 
@@ -95,7 +99,7 @@ impl Cluster {
                 let server = self.server_mut(id);
                 server.applying = entries;
                 let start = server.start;
-                self.later(at, Happening::Applied { id, start });
+                self.later(at, ScheduledEvent::Applied { id, start });
             }
             Effect::ReadReady { read, index } => self.on_read_ready(id, read, index),
             Effect::ReadFailed { read } => {
@@ -144,7 +148,7 @@ impl Cluster {
         server.writing = server.disk.in_flight.len();
         if server.writing > 0 {
             let start = server.start;
-            self.later(at, Happening::DiskDone { id, start });
+            self.later(at, ScheduledEvent::DiskDone { id, start });
         }
     }
 
@@ -175,7 +179,7 @@ impl Cluster {
             server.noticed_at = server.noticed_at.max(now.after(notice_us));
             let at = server.noticed_at;
             let start = server.start;
-            self.later(at, Happening::Persisted { id, start, token });
+            self.later(at, ScheduledEvent::Persisted { id, start, token });
         }
         self.write_all_that_gathered(id);
     }
@@ -235,7 +239,7 @@ impl Cluster {
         assert_eq!(server.incoming.len() as u64, offset, "chunks follow each other");
         server.incoming.extend_from_slice(data);
         let start = server.start;
-        self.later(at, Happening::ChunkStored { id, start, last_included });
+        self.later(at, ScheduledEvent::ChunkStored { id, start, last_included });
     }
 
     // ---- Network --------------------------------------------------------------------------------
@@ -244,7 +248,7 @@ impl Cluster {
         self.checkers.on_send(envelope, &self.servers[&envelope.from].disk.durable);
         self.assess_acknowledgement(envelope);
         for at in self.network.route(self.now, envelope, &self.world, &mut self.dice) {
-            self.later(at, Happening::Deliver(envelope.clone()));
+            self.later(at, ScheduledEvent::Deliver(envelope.clone()));
         }
     }
 

@@ -24,7 +24,7 @@ use tenure_raft::{
 pub(crate) use checkers::Checkers;
 pub(crate) use disk::{Disk, Image, Write, entries_of};
 pub(crate) use machine::Machine;
-pub(crate) use network::{Dice, Network, World};
+pub(crate) use network::{Network, Rng, World};
 pub(crate) use server::{ClientResponse, Moment, Operation, OperationId, Server, WaitingRead};
 
 /// Returns the node id with the given number.
@@ -34,7 +34,7 @@ pub(crate) fn n(id: u64) -> NodeId {
 
 /// A scheduled event of the simulation.
 #[derive(Clone, Debug)]
-enum Happening {
+enum ScheduledEvent {
     Deliver(Envelope),
     DiskDone { id: NodeId, start: u64 },
     Persisted { id: NodeId, start: u64, token: WriteToken },
@@ -59,8 +59,8 @@ pub(crate) struct Cluster {
     /// Whether a crash breaks the server's connections, so that its peers notice immediately, as
     /// with TCP.
     pub(crate) connections_break: bool,
-    pub(crate) dice: Dice,
-    happenings: BTreeMap<(Time, u64), Happening>,
+    pub(crate) dice: Rng,
+    happenings: BTreeMap<(Time, u64), ScheduledEvent>,
     next_happening: u64,
     steps_now: usize,
 }
@@ -70,7 +70,7 @@ impl Cluster {
     /// Creates a cluster of the servers 1 to `count` with empty logs, in an environment without
     /// faults.
     pub(crate) fn new(count: u64, seed: u64) -> Cluster {
-        let configuration = Configuration::of_voters((1..=count).map(n));
+        let configuration = Configuration::from_voters((1..=count).map(n));
         let images = (1..=count).map(|id| (n(id), Image::new(configuration.clone()))).collect();
         Cluster::with_disks(images, seed, Options::default(), World::default())
     }
@@ -96,7 +96,7 @@ impl Cluster {
             moments: 0,
             seen: BTreeMap::new(),
             connections_break: false,
-            dice: Dice::new(seed),
+            dice: Rng::new(seed),
             happenings: BTreeMap::new(),
             next_happening: 0,
             steps_now: 0,
@@ -111,7 +111,7 @@ impl Cluster {
         cluster
     }
 
-    fn later(&mut self, at: Time, happening: Happening) {
+    fn later(&mut self, at: Time, happening: ScheduledEvent) {
         self.happenings.insert((at, self.next_happening), happening);
         self.next_happening += 1;
     }
@@ -377,7 +377,7 @@ impl Cluster {
             let peers: Vec<NodeId> = self.up().collect();
             for peer in peers {
                 let at = self.now.after(self.world.delay_us.0);
-                self.later(at, Happening::ConnectionBroke { id: peer, peer: id });
+                self.later(at, ScheduledEvent::ConnectionBroke { id: peer, peer: id });
             }
         }
     }
@@ -448,6 +448,6 @@ impl Cluster {
     /// Delivers a message immediately, without random delay or loss. It is still dropped if the
     /// link is cut or the receiver is down.
     pub(crate) fn deliver(&mut self, envelope: Envelope) {
-        self.happen(Happening::Deliver(envelope));
+        self.happen(ScheduledEvent::Deliver(envelope));
     }
 }

@@ -7,11 +7,11 @@ use tenure_raft::{Envelope, Message, NodeId, Time};
 
 /// The simulation's seeded random number generator (SplitMix64), independent of the nodes' own.
 #[derive(Clone, Debug)]
-pub(crate) struct Dice(u64);
+pub(crate) struct Rng(u64);
 
-impl Dice {
-    pub(crate) fn new(seed: u64) -> Dice {
-        Dice(seed ^ 0x5eed_5eed_5eed_5eed)
+impl Rng {
+    pub(crate) fn new(seed: u64) -> Rng {
+        Rng(seed ^ 0x5eed_5eed_5eed_5eed)
     }
 
     pub(crate) fn next_u64(&mut self) -> u64 {
@@ -134,7 +134,7 @@ impl Network {
         now: Time,
         envelope: &Envelope,
         world: &World,
-        dice: &mut Dice,
+        dice: &mut Rng,
     ) -> Vec<Time> {
         self.sent.push(Sent { at: now, envelope: envelope.clone() });
         if self.catch.as_ref().is_some_and(|which| which(envelope)) {
@@ -148,7 +148,7 @@ impl Network {
         (0..copies).map(|_| now.after(Network::delay_us(world, dice))).collect()
     }
 
-    fn delay_us(world: &World, dice: &mut Dice) -> u64 {
+    fn delay_us(world: &World, dice: &mut Rng) -> u64 {
         let late_us = if dice.percent(world.straggler_percent) { world.straggler_us } else { 0 };
         dice.between(world.delay_us.0, world.delay_us.1) + dice.between(0, late_us)
     }

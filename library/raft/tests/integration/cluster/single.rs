@@ -30,7 +30,7 @@ pub(crate) struct Single {
 impl Single {
     /// Creates server 1 of a cluster of `count` voters, with one log entry for each of `terms`.
     pub(crate) fn new(count: u64, terms: &[u64]) -> Single {
-        let configuration = Configuration::of_voters((1..=count).map(n));
+        let configuration = Configuration::from_voters((1..=count).map(n));
         Single::with_image(&Image::new(configuration).with_terms(terms), Options::default())
     }
 

@@ -3,14 +3,14 @@
 use tenure_raft::{Message, NodeId, ProposeError, ReadError, RoleKind, Round, StepDownReason};
 
 use crate::cluster::single::Single;
-use crate::cluster::{ClientResponse, Cluster, Dice, World, linear, n};
+use crate::cluster::{ClientResponse, Cluster, Rng, World, linear, n};
 
 /// L1, §8: every operation appears to take effect once, at one instant between its call and its
 /// response. Clients write and read on all servers while leaders change.
 #[test]
 fn l1_what_clients_see_is_linearizable() {
     for seed in 0..40 {
-        let mut dice = Dice::new(seed);
+        let mut dice = Rng::new(seed);
         let mut cluster = Cluster::new(3, seed);
         cluster.world =
             World { delay_us: (500, 40_000), disk_us: (500, 20_000), ..World::default() };

@@ -371,7 +371,8 @@ fn e11_only_an_up_to_date_candidate_gets_a_vote() {
 #[test]
 fn early_pre_votes_end_at_the_first_message_of_a_leader() {
     let options = Options { first_election_timeout_us: Some(100_000), ..Options::default() };
-    let image = Image::new(tenure_raft::Configuration::of_voters((1..=3).map(n))).with_terms(&[1]);
+    let image =
+        Image::new(tenure_raft::Configuration::from_voters((1..=3).map(n))).with_terms(&[1]);
     let mut alone = Single::with_image(&image, options.clone());
     alone.run_to_deadline();
     assert!((100_000..200_000).contains(&alone.now.0), "{:?}", alone.now);

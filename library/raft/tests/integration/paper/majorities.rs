@@ -219,5 +219,5 @@ fn f3_a_single_arbiter_is_a_single_point_of_failure() {
         let put = cluster.propose(leader, "put x 1");
         assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
     }
-    assert_eq!(Configuration::of_voters((1..=5).map(n)).voters.quorum_votes(Quorum::Commit), 3);
+    assert_eq!(Configuration::from_voters((1..=5).map(n)).voters.quorum_votes(Quorum::Commit), 3);
 }

@@ -221,7 +221,7 @@ fn p2_at_most_one_window_of_snapshot_chunks_waits_for_the_disk() {
     const CHUNK_BYTES: usize = 1_000;
     for (max_inflight_messages, max_inflight_bytes, most) in [(4, 1 << 20, 4), (256, 2_500, 3)] {
         let options = Options { max_inflight_messages, max_inflight_bytes, ..Options::default() };
-        let image = Image::new(Configuration::of_voters((1..=3).map(n))).with_terms(&[1]);
+        let image = Image::new(Configuration::from_voters((1..=3).map(n))).with_terms(&[1]);
         let mut follower = Single::with_image(&image, options);
         let configuration = follower.node.configuration().clone();
         let snapshot =

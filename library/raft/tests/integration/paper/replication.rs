@@ -18,7 +18,7 @@ fn accepted(index: u64) -> Message {
 /// servers start in the highest of these terms.
 fn cluster_with_logs(logs: &[&[u64]], seed: u64) -> Cluster {
     let count = logs.len() as u64;
-    let configuration = Configuration::of_voters((1..=count).map(n));
+    let configuration = Configuration::from_voters((1..=count).map(n));
     let latest = logs.iter().filter_map(|terms| terms.last()).max().copied().unwrap_or(0);
     let image = |terms| Image::new(configuration.clone()).with_terms(terms).in_term(latest);
     let images: BTreeMap<NodeId, Image> =
@@ -440,7 +440,7 @@ fn r10_a_half_sent_entry_commits_everywhere_or_vanishes_everywhere() {
 fn r3_a_configuration_rolls_back_with_its_entry() {
     let mut follower = Single::new(3, &[1]);
     let before = follower.node.configuration().clone();
-    let added = Configuration::of_voters((1..=4).map(n));
+    let added = Configuration::from_voters((1..=4).map(n));
     let entry = Entry {
         id: id(2, 1),
         time: ClusterTime(0),

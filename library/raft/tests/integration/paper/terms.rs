@@ -13,7 +13,7 @@ fn one_of_each() -> Vec<Message> {
     let snapshot = Snapshot {
         last_included: id(1, 1),
         time: ClusterTime(0),
-        configuration: Configuration::of_voters([n(1), n(2)]),
+        configuration: Configuration::from_voters([n(1), n(2)]),
     };
     let read = ReadId(1);
     let round = Round(1);

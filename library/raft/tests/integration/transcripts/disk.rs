@@ -128,7 +128,7 @@ impl Machine {
 
     /// Restores the state from a snapshot. Panics if its commands come from different servers'
     /// snapshots.
-    pub(crate) fn of_snapshot(data: &Bytes) -> Machine {
+    pub(crate) fn from_snapshot(data: &Bytes) -> Machine {
         let text = String::from_utf8(data.to_vec()).expect("a snapshot is text");
         let parts: Vec<(&str, &str)> = text
             .split_whitespace()

@@ -107,7 +107,7 @@ impl Rig {
         assert!(server.node.is_none(), "{id} runs already");
         server.starts += 1;
         let seed = id.as_u64() * 1_000 + server.starts;
-        server.machine = Machine::of_snapshot(&server.disk.snapshot_data);
+        server.machine = Machine::from_snapshot(&server.disk.snapshot_data);
         let node = Node::new(id, options, seed, server.disk.restored(), now);
         server.in_force = node.configuration().clone();
         server.node = Some(node);
@@ -440,7 +440,7 @@ impl Rig {
         let expected = self.history.state_at(last_included.index);
         let server = self.server(id);
         let data = Bytes::from(std::mem::take(&mut server.incoming));
-        server.machine = Machine::of_snapshot(&data);
+        server.machine = Machine::from_snapshot(&data);
         assert_eq!(
             server.machine, expected,
             "a snapshot holds what was committed up to {last_included}"

@@ -114,7 +114,7 @@ impl Runner {
             match key.as_str() {
                 "nodes" => {
                     let ids = (1..=value.parse()?).filter_map(NodeId::new);
-                    configuration = Configuration::of_voters(ids);
+                    configuration = Configuration::from_voters(ids);
                 }
                 "also" => {
                     also = value

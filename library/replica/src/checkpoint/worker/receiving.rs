@@ -5,7 +5,7 @@
 //! one file. That file follows this member's own segments if it is incremental, and replaces them
 //! if it begins with a whole state.
 
-use tenure_disk::{Disk, DiskFile, ForkedDisk, remove_if_there};
+use tenure_disk::{Disk, DiskFile, ForkedDisk, remove_if_exists};
 use tenure_raft::{EntryId, Snapshot};
 
 use super::{CheckpointWorker, KEPT_CHECKPOINTS, Output};
@@ -111,7 +111,7 @@ impl<D: Disk> CheckpointWorker<D> {
     /// Discards the incoming checkpoint, and removes its files.
     fn forget_incoming(&mut self) -> Result<(), CheckpointFault> {
         self.incoming = None;
-        remove_if_there(&self.disk, INCOMING_FILE)
+        remove_if_exists(&self.disk, INCOMING_FILE)
             .map_err(fault("remove", self.disk.path_of(INCOMING_FILE)))?;
         if std::mem::take(&mut self.received).is_empty() {
             Ok(())

@@ -8,7 +8,7 @@ use tenure_disk::{Disk, lacks_space};
 use tenure_raft::{EntryId, Index, NodeId, SnapshotChunk};
 
 use super::CheckpointWorker;
-use crate::checkpoint::files::{FileName, Listed, read_exact};
+use crate::checkpoint::files::{FileName, ListedFile, read_exact};
 use crate::checkpoint::job::CheckpointDone;
 use crate::checkpoint::read_check::Reader;
 use crate::checkpoint::stream::{Piece, Section, encode_header, pieces_at};
@@ -60,7 +60,7 @@ impl<D: Disk> CheckpointWorker<D> {
     /// Runs one step of the scrub: reads and verifies the next bytes of the newest checkpoint.
     pub(super) fn scrub(&mut self) -> CheckpointDone {
         let at = self.scrub_at.take();
-        let is_left = |file: &Listed| {
+        let is_left = |file: &ListedFile| {
             at.is_none_or(|(name, offset)| {
                 file.name > name || file.name == name && offset < file.len_bytes
             })
@@ -81,7 +81,7 @@ impl<D: Disk> CheckpointWorker<D> {
     fn read(
         &mut self,
         reader: Reader,
-        file: Listed,
+        file: ListedFile,
         within: u64,
         len: u64,
     ) -> Result<Vec<u8>, Option<String>> {

@@ -9,7 +9,7 @@ fn id(number: u64) -> NodeId {
 }
 
 fn full_record() -> MemberRecord {
-    let mut record = MemberRecord::new(7, id(1), 100, Configuration::of_voters([1, 2].map(id)));
+    let mut record = MemberRecord::new(7, id(1), 100, Configuration::from_voters([1, 2].map(id)));
     record.count_start(11);
     let seen =
         Pin { directory_id: 200, incarnation: None, acknowledged: EntryId::new(Index(9), Term(2)) };

@@ -170,7 +170,7 @@ fn flags_identify_another_member_only_if_both_name_and_url_differ() {
         ..MemberInfo::default()
     };
     let context = [1, 2].map(|number| (id(number), info(number).encode())).into();
-    let configuration = Configuration { context, ..Configuration::of_voters([1, 2].map(id)) };
+    let configuration = Configuration { context, ..Configuration::from_voters([1, 2].map(id)) };
     let named = |name, url: &str| owner_named_by(&configuration, id(1), name, &[url.to_owned()]);
     assert_eq!([named("n2", "u2"), named("n2", "u9"), named("n9", "u2")], [Some(id(2)); 3]);
     assert_eq!([named("n1", "u2"), named("n2", "u1"), named("n9", "u9")], [None; 3]);

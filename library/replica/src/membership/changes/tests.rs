@@ -24,7 +24,8 @@ impl Leader {
     fn new() -> Leader {
         let info = |number| MemberInfo { peer_urls: url(number), ..MemberInfo::default() };
         let context = (1..=3).map(|number| (id(number), info(number).encode())).collect();
-        let configuration = Configuration { context, ..Configuration::of_voters((1..=3).map(id)) };
+        let configuration =
+            Configuration { context, ..Configuration::from_voters((1..=3).map(id)) };
         Leader { cluster: ClusterState::default(), configuration, is_caught_up: true }
     }
 
@@ -81,7 +82,7 @@ fn a_member_is_added_with_its_addresses_by_one_entry() {
     let change = add(4, Learner::Joins { votes: 2 });
     let next = leader.next_in_one_step(&change);
     assert_eq!(next.to_string(), "{n1 n2 n3 + n4!×2}");
-    assert_eq!(MemberInfo::of(&next, id(4)).peer_urls, url(4));
+    assert_eq!(MemberInfo::from_configuration(&next, id(4)).peer_urls, url(4));
     leader.configuration = next;
     assert_eq!(leader.next(&change), Ok(None), "to ask twice does no harm");
 }
@@ -158,11 +159,11 @@ fn changes_keep_a_voter_and_intersecting_quorums() {
         Err(invalid) => Some(ChangeRefusal::from(invalid)),
     };
     let mut leader = Leader::new();
-    leader.configuration = Configuration::of_voters([id(1)]);
+    leader.configuration = Configuration::from_voters([id(1)]);
     let target = leader.next_in_one_step(&remove(1));
     assert_eq!(refused(&target), Some(ChangeRefusal::NoVoters));
     let quorums = Quorums { election_votes: 3, commit_votes: 1 };
-    leader.configuration.voters = Voters::of((1..=3).map(id)).with_quorums(Some(quorums));
+    leader.configuration.voters = Voters::from_ids((1..=3).map(id)).with_quorums(Some(quorums));
     let target = leader.next_in_one_step(&remove(1));
     assert_eq!(refused(&target), None);
     assert_eq!(target.voters.to_string(), "n2 n3 elect 2 commit 1");
@@ -189,12 +190,16 @@ fn published_info_is_merged_into_the_member_info() {
     let before = leader.configuration.clone();
     assert_eq!(leader.make(&publish(id(2), says("m2", 5))), Ok(()));
     let known = || MemberInfo { peer_urls: url(2), ..says("m2", 5) };
-    assert_eq!(MemberInfo::of(&leader.configuration, id(2)), known(), "its flags do not move it");
+    assert_eq!(
+        MemberInfo::from_configuration(&leader.configuration, id(2)),
+        known(),
+        "its flags do not move it"
+    );
     assert!(leader.configuration.has_same_members(&before));
     // A different directory id in a later start means that the disk was wiped, so it is ignored.
     assert_eq!(leader.make(&publish(id(2), says("n2", 6))), Ok(()));
     let renamed = MemberInfo { name: "n2".into(), ..known() };
-    assert_eq!(MemberInfo::of(&leader.configuration, id(2)), renamed);
+    assert_eq!(MemberInfo::from_configuration(&leader.configuration, id(2)), renamed);
     assert_eq!(leader.next(&publish(id(4), says("m4", 7))), Err(ChangeRefusal::MemberNotFound));
 }
 

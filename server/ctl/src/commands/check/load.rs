@@ -64,7 +64,7 @@ impl Outcome {
 }
 
 /// The rate limiter that schedules the clients' puts.
-struct Turns {
+struct RateLimiter {
     stop: Stop,
     began: Instant,
     /// The interval between two puts.
@@ -76,11 +76,11 @@ struct Turns {
     is_stopped: Cell<bool>,
 }
 
-impl Turns {
-    fn new(load: &Load) -> Turns {
+impl RateLimiter {
+    fn new(load: &Load) -> RateLimiter {
         let began = Instant::now();
         let interval = load.puts_per_s.map_or(Duration::ZERO, |puts| Duration::from_secs(1) / puts);
-        Turns {
+        RateLimiter {
             stop: load.stop,
             began,
             interval,
@@ -129,7 +129,7 @@ impl Load {
                 |status| Failure::new(exit::ERROR, format!("{endpoint}: {}", describe(&status)));
             connections.push(open(options, endpoint).await.map_err(cannot)?);
         }
-        let turns = Turns::new(&self);
+        let turns = RateLimiter::new(&self);
         let running = Rc::new(Running {
             load: self,
             options: options.clone(),
@@ -154,7 +154,7 @@ impl Load {
 struct Running {
     load: Load,
     options: Options,
-    turns: Turns,
+    turns: RateLimiter,
     outcome: RefCell<Outcome>,
 }
 
@@ -229,7 +229,7 @@ mod tests {
         // With this many clients the slack is so large that a slow test run cannot shift the
         // schedule.
         let load = load(1_000_000, Stop::After(Duration::from_secs(2)));
-        let turns = Turns::new(&load);
+        let turns = RateLimiter::new(&load);
         let taken: Vec<_> = std::iter::from_fn(|| turns.take()).collect();
         assert_eq!(taken.len(), 2000);
         assert_eq!(taken[7], (7, turns.began + Duration::from_millis(7)));
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn catching_up_is_bounded() {
-        let mut turns = Turns::new(&load(10, Stop::AfterPuts(2)));
+        let mut turns = RateLimiter::new(&load(10, Stop::AfterPuts(2)));
         turns.began -= Duration::from_secs(1);
         turns.next.set(turns.began);
         let (_, at) = turns.take().expect("the first");

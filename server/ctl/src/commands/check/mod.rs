@@ -216,7 +216,7 @@ async fn clean_up(
         let defragment = async |connection| {
             MaintenanceClient::new(connection).defragment(DefragmentRequest {}).await
         };
-        let done = connection::request_of(options, endpoint, defragment).await;
+        let done = connection::request_at(options, endpoint, defragment).await;
         done.map_err(|error| Failure::new(exit::ERROR, error))?;
         print(format!("Defragmented {endpoint:?}\n").as_bytes())?;
     }

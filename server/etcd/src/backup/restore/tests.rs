@@ -20,7 +20,7 @@ fn saved(store: &Store) -> File {
 }
 
 fn saved_and_restored(store: &Store) -> Store {
-    let options = RestoreOptions { keeps_revisions: true, ..RestoreOptions::default() };
+    let options = RestoreOptions { keep_revisions: true, ..RestoreOptions::default() };
     read_snapshot(saved(store), options).expect("it is restored").0.store().clone()
 }
 
@@ -36,7 +36,7 @@ fn with(rest: Imported) -> Store {
 fn a_bump_leaves_room_for_further_revisions() {
     let bumped = |bump_revision| {
         let options =
-            RestoreOptions { bump_revision, marks_compacted: true, ..RestoreOptions::default() };
+            RestoreOptions { bump_revision, mark_compacted: true, ..RestoreOptions::default() };
         read_snapshot(saved(&Store::new()), options)
     };
     assert!(bumped(1 << 60).is_ok());

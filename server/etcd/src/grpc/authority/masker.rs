@@ -163,7 +163,7 @@ impl Field {
         let is_high = byte & 0x80 != 0;
         let low = usize::from(byte & 0x7f);
         *self = match *self {
-            Field::Start => Field::of_first_byte(byte),
+            Field::Start => Field::from_first_byte(byte),
             Field::Index { .. } if is_high => *self,
             Field::Index { has_value: true } => Field::Length(Kind::Value),
             Field::Index { has_value: false } => Field::Start,
@@ -189,7 +189,7 @@ impl Field {
         used
     }
 
-    fn of_first_byte(byte: u8) -> Field {
+    fn from_first_byte(byte: u8) -> Field {
         let (mask, has_value) = match byte {
             0x80.. => (0x7f, false),
             0x40.. => (0x3f, true),

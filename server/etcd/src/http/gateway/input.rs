@@ -35,7 +35,7 @@ impl Input {
     /// Creates a body that converts the JSON objects in `body` to request messages of `method`.
     /// `is_shared` says whether the connection may carry other requests at the same time, as with
     /// HTTP/2.
-    pub(super) fn of_json(
+    pub(super) fn from_json(
         body: Body,
         is_shared: bool,
         method: &MethodDescriptor,

@@ -62,7 +62,7 @@ where
     let (parts, body) = request.into_parts();
     let is_shared = parts.version == Version::HTTP_2;
     let mut call =
-        Request::new(Input::of_json(body, is_shared, &method, converter(), max_message_bytes));
+        Request::new(Input::from_json(body, is_shared, &method, converter(), max_message_bytes));
     let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
     *call.method_mut() = Method::POST;
     *call.uri_mut() =

@@ -102,7 +102,7 @@ impl Splitter {
     fn field(&mut self, data: &mut BytesMut) -> Option<Part> {
         let open = self.open.last_mut()?;
         let available = &data[..data.len().min(open.left_bytes)];
-        let first = Extent::of(available)?;
+        let first = Extent::parse(available)?;
         let field =
             open.descriptor.get_field(first.number).expect("responses have only declared fields");
         if let Kind::Message(descriptor) = field.kind()
@@ -114,7 +114,7 @@ impl Splitter {
             return Some(Part { before, ..Part::default() });
         }
         let mut length = available.get(..first.bytes())?.len();
-        while let Some(next) = Extent::of(&available[length..])
+        while let Some(next) = Extent::parse(&available[length..])
             && next.number == first.number
             && length + next.bytes() <= PART_BYTES.min(available.len())
         {
@@ -153,7 +153,7 @@ struct Extent {
 impl Extent {
     /// Parses the header of the first field in `data`. Returns `None` if `data` is too short to
     /// determine the field's size.
-    fn of(data: &[u8]) -> Option<Extent> {
+    fn parse(data: &[u8]) -> Option<Extent> {
         let mut rest = data;
         let (number, wire_type) = decode_key(&mut rest).ok()?;
         let value_bytes = match wire_type {

@@ -72,7 +72,7 @@ impl WatchServer {
         // revision would receive old events while the member catches up.
         self.handle.state().await?;
         let (stream, responses) = self.handle.service.watches().open();
-        let credentials = Credentials::of(&request);
+        let credentials = Credentials::from_request(&request);
         let reading = read(request.into_inner(), stream, self.handle.service.clone(), credentials);
         let reader = memory_budget::spawn(reading).abort_handle();
         Ok(WatchStream::new(responses, self.handle.clone(), reader, is_compressed))

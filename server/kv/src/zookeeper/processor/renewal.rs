@@ -39,7 +39,7 @@ impl<T> Processor<T> {
             let grace_us = grace_us(session.timeout_ms);
             let is_overdue = now.since_us(in_flight.since) >= grace_us / 4
                 && now.since_us(connection.renewed_at) >= grace_us
-                && connection.queue.front()?.request.is_local(self.are_reads_linearizable);
+                && connection.queue.front()?.request.is_local(self.linearizable_reads);
             (is_overdue && connection.is_alive_at(now)).then_some((id, session.id))
         };
         let (connections, sessions): (Vec<_>, Vec<_>) =

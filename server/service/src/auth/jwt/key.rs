@@ -26,7 +26,7 @@ enum Algorithm {
 impl SignMethod {
     /// Returns the method with this JWT `alg` name, or `None` if it is not supported. Names are
     /// case sensitive.
-    pub fn named(name: &str) -> Option<SignMethod> {
+    pub fn from_name(name: &str) -> Option<SignMethod> {
         use Algorithm::{Pair, Secret};
         let methods = [
             ("HS256", Secret(hmac::HMAC_SHA256)),
@@ -60,7 +60,7 @@ impl Key {
     /// each other.
     pub(super) fn read(settings: &JwtSettings) -> Result<Key, TlsError> {
         let JwtSettings { method, public_key, private_key, .. } = settings;
-        let missing = |what: &str| TlsError::of_setting("--auth-token", what);
+        let missing = |what: &str| TlsError::from_setting("--auth-token", what);
         let scheme = match method.algorithm {
             Algorithm::Pair(scheme) => scheme,
             Algorithm::Secret(algorithm) => {

@@ -13,7 +13,7 @@ fn etcds_tokens() -> Vec<[&'static str; 3]> {
 
 /// Creates a `Jwt` from key files in `tests/jwt`, which are named without `.pem`.
 fn jwt(method: &str, private_key: Option<&str>, public_key: Option<&str>) -> Result<Jwt, TlsError> {
-    let method = SignMethod::named(method).expect("it is supported");
+    let method = SignMethod::from_name(method).expect("it is supported");
     let file = |name| format!("{}/tests/jwt/{name}.pem", env!("CARGO_MANIFEST_DIR")).into();
     let private_key = private_key.map(file);
     let public_key = public_key.map(file);
@@ -79,7 +79,7 @@ fn a_token_with_a_wrong_method_key_or_claims_is_rejected() {
 
 #[test]
 fn keys_that_do_not_fit_are_refused_at_the_start() {
-    assert!(SignMethod::named("none").is_none() && SignMethod::named("rs256").is_none());
+    assert!(SignMethod::from_name("none").is_none() && SignMethod::from_name("rs256").is_none());
     for (method, private, public, why) in [
         ("RS256", None, None, "missing"),
         ("HS256", None, Some("secret"), "missing"),

@@ -24,7 +24,7 @@ pub(crate) struct Bases {
 
 impl Bases {
     /// Creates the set from records that ascend by revision.
-    pub(super) fn of_sorted(bases: Vec<Base>) -> Bases {
+    pub(super) fn from_sorted(bases: Vec<Base>) -> Bases {
         Bases { sorted: Arc::new(bases), single: OrdMap::new() }
     }
 
@@ -80,7 +80,7 @@ mod tests {
                 Record::new(Revision { main, sub: 0 }, b"key", Change::Delete, None),
             )
         };
-        let mut bases = Bases::of_sorted((0..40).step_by(4).map(base).collect());
+        let mut bases = Bases::from_sorted((0..40).step_by(4).map(base).collect());
         (1..40).step_by(4).for_each(|main| bases.insert(base(main)));
         bases.insert_all((0..10).rev().map(|at| base(4 * at + 2)).collect());
         (3..40).step_by(4).for_each(|main| bases.insert_all(vec![base(main)]));

@@ -99,7 +99,7 @@ impl Keys {
                 }
             }
         }
-        Bases::of_sorted(bases)
+        Bases::from_sorted(bases)
     }
 
     /// Drops the current put of a key that changed again at or before the compact revision, without

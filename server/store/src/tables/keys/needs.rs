@@ -14,7 +14,7 @@ use super::read::range::{self, Extent};
 use super::record::Record;
 use super::state::Keys;
 use super::txn::execute::needs_bytes;
-use super::write::SMALL;
+use super::write::IMMEDIATE_READ_BUDGET;
 use crate::{
     Compare, DeleteRangeRequest, KeyCommand, LARGE_VALUE_BYTES, MAX_COMPARED_KEYS,
     MOVABLE_VALUE_BYTES, Operand, PutRequest, RangeRequest, Relation, RequestOp, SortTarget,
@@ -140,14 +140,18 @@ impl<'a> Needs<'a> {
                     revision: request.revision.min(keys.revision()),
                     ..request.clone()
                 };
-                if let Ok(Some(selection)) =
-                    range::select(keys, keys.revision(), &request, Extent::Whole, SMALL)
-                {
+                if let Ok(Some(selection)) = range::select(
+                    keys,
+                    keys.revision(),
+                    &request,
+                    Extent::Whole,
+                    IMMEDIATE_READ_BUDGET,
+                ) {
                     self.add_response(
                         selection.into_response().kvs.into_iter().map(|pair| pair.value),
                     );
                 } else {
-                    self.takes(SMALL.keys);
+                    self.takes(IMMEDIATE_READ_BUDGET.keys);
                 }
             }
             Use::Range(_) => {}

@@ -99,7 +99,7 @@ impl Previous {
 
     /// The size of the previous record's value, given the length of its key.
     pub(super) fn value_bytes(&self, key_bytes: usize) -> ValueBytes {
-        ValueBytes::of(
+        ValueBytes::new(
             (self.data_bytes as usize).saturating_sub(key_bytes),
             self.is_stored,
             self.has_lease,
@@ -268,7 +268,7 @@ impl Record {
     }
 
     pub(super) fn value_bytes(&self) -> ValueBytes {
-        ValueBytes::of(self.value().len(), self.is_stored(), self.lease().is_some())
+        ValueBytes::new(self.value().len(), self.is_stored(), self.lease().is_some())
     }
 
     pub(crate) fn hash(&self) -> u64 {
@@ -429,7 +429,7 @@ pub(super) struct ValueBytes {
 }
 
 impl ValueBytes {
-    fn of(len: usize, is_stored: bool, has_lease: bool) -> ValueBytes {
+    fn new(len: usize, is_stored: bool, has_lease: bool) -> ValueBytes {
         let len_if = |counts| if counts { len as u64 } else { 0 };
         ValueBytes { movable: len_if(is_movable(len, has_lease)), stored: len_if(is_stored) }
     }

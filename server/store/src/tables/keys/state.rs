@@ -48,7 +48,7 @@ const KEYS_DOMAIN: u64 = 6;
 
 /// The minimum number of keys for which a delete may rebuild the trees instead of updating them key
 /// by key.
-const MANY_DOOMED: usize = 1024;
+const MIN_BULK_DELETE_KEYS: usize = 1024;
 
 /// All keys and their history.
 #[derive(Debug, Clone)]
@@ -359,7 +359,7 @@ impl Keys {
 
     /// Updates the totals, bases and leased keys for `record`, which supersedes `before`. It does
     /// not touch the trees, which are empty during a bulk load.
-    pub(super) fn count(&mut self, record: &Record, before: Option<&Record>) {
+    pub(super) fn account_for(&mut self, record: &Record, before: Option<&Record>) {
         if let Some(before) = before.filter(|before| !before.is_tombstone()) {
             self.supersede(before);
         }
@@ -379,7 +379,7 @@ impl Keys {
     /// Builds the trees from the newest records of the present and of the deleted keys, each in key
     /// order.
     pub(super) fn set_newest(&mut self, live: Vec<Record>, dead: Vec<Record>) {
-        (self.live, self.dead) = (Tree::of_sorted(live), Tree::of_sorted(dead));
+        (self.live, self.dead) = (Tree::from_sorted(live), Tree::from_sorted(dead));
     }
 
     /// Removes the `doomed` records, given in key order, from the tree of present keys; the caller
@@ -387,7 +387,7 @@ impl Keys {
     /// be freed later.
     pub(crate) fn take_out(&mut self, doomed: &[Record]) -> Option<Tree> {
         let left = self.live.len() - doomed.len();
-        if doomed.len() < MANY_DOOMED || doomed.len() < left {
+        if doomed.len() < MIN_BULK_DELETE_KEYS || doomed.len() < left {
             for record in doomed {
                 self.live.remove(record.key());
             }
@@ -397,7 +397,7 @@ impl Keys {
         let mut doomed = doomed.iter().peekable();
         let stays =
             self.live.iter().filter(|live| doomed.next_if(|next| next.is_same(live)).is_none());
-        let stays = Tree::of_sorted(stays.cloned().collect());
+        let stays = Tree::from_sorted(stays.cloned().collect());
         assert_eq!(stays.len(), left, "what is deleted is present, and in the order of the keys");
         Some(mem::replace(&mut self.live, stays))
     }
@@ -405,7 +405,7 @@ impl Keys {
     /// Begins a batch for the tombstones of `count` keys that were [taken out](Self::take_out). The
     /// tombstones must be appended in key order.
     pub(super) fn begin_tombstones(&self, count: usize) -> Tombstones {
-        let is_bulk = count >= MANY_DOOMED && count >= self.dead.len() / 4;
+        let is_bulk = count >= MIN_BULK_DELETE_KEYS && count >= self.dead.len() / 4;
         Tombstones(is_bulk.then(|| (Vec::with_capacity(count), Vec::new())))
     }
 
@@ -436,7 +436,7 @@ impl Keys {
                 .cloned()
                 .collect();
         }
-        Some(mem::replace(&mut self.dead, Tree::of_sorted(dead)))
+        Some(mem::replace(&mut self.dead, Tree::from_sorted(dead)))
     }
 
     fn place_tombstone(&mut self, old: Option<&Record>, tombstone: &Record) {

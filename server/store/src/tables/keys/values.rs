@@ -26,7 +26,7 @@ pub struct Values {
     files: Option<Arc<dyn ValueFiles>>,
     /// Whether a read from a file panics. Set while a command is applied that must not wait for a
     /// disk.
-    pub(crate) forbids_reads: bool,
+    pub(crate) forbid_reads: bool,
 }
 
 /// By default, no value is held by reference.
@@ -38,7 +38,7 @@ impl Default for Values {
             unsaved: OrdMap::new(),
             unsaved_bytes: 0,
             files: None,
-            forbids_reads: false,
+            forbid_reads: false,
         }
     }
 }
@@ -138,7 +138,7 @@ impl Values {
         if value.len() < self.threshold_bytes || prefers_memory && value.len() < LARGE_VALUE_BYTES {
             return ValueView::Loaded(value);
         }
-        let reference = ValueRef::of(revision, value);
+        let reference = ValueRef::new(revision, value);
         self.add_unsaved(reference, value.clone());
         reference.into()
     }
@@ -149,10 +149,10 @@ impl Values {
     }
 
     /// Reads a value that the store itself needs. Panics if the value is in a file and
-    /// `forbids_reads` is set.
+    /// `forbid_reads` is set.
     pub(crate) fn read(&self, value: &Value) -> Result<Bytes, ValueError> {
         let is_loaded = matches!(value, Value::Loaded(_));
-        assert!(is_loaded || !self.forbids_reads, "a command that reads from a disk is heavy");
+        assert!(is_loaded || !self.forbid_reads, "a command that reads from a disk is heavy");
         value.read()
     }
 }

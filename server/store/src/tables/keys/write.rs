@@ -19,11 +19,11 @@ use crate::{
 };
 
 /// The budget for all immediate reads of a transaction whose large reads are deferred.
-pub(super) const SMALL: Budget = Budget { keys: 1024, bytes: 256 << 10 };
+pub(super) const IMMEDIATE_READ_BUDGET: Budget = Budget { keys: 1024, bytes: 256 << 10 };
 
 /// The number of records that a delete prefetches at a time. The records are scattered in memory,
 /// so this lets their cache misses overlap.
-const DELETED_TOGETHER: usize = 64;
+const PREFETCH_RECORDS: usize = 64;
 
 /// An executor for the operations of one command, whose changes all get the next revision.
 ///
@@ -35,7 +35,7 @@ pub(crate) struct Writer<'a> {
     changes: u32,
     operations: OperationCounts,
     responses: Responses,
-    /// The remaining budget for immediate reads, initially [`SMALL`].
+    /// The remaining budget for immediate reads, initially [`IMMEDIATE_READ_BUDGET`].
     small: Budget,
     /// The cell that gives deferred reads the state at the end of the transaction; `None` if no
     /// read is deferred.
@@ -50,7 +50,7 @@ impl<'a> Writer<'a> {
             changes: 0,
             operations: OperationCounts::default(),
             responses,
-            small: SMALL,
+            small: IMMEDIATE_READ_BUDGET,
             end: None,
             garbage: Vec::new(),
         }
@@ -119,7 +119,7 @@ impl<'a> Writer<'a> {
     pub(crate) fn release_reads(&mut self) {
         if let Some(end) = self.end.take() {
             let mut keys = self.keys.clone();
-            keys.values.forbids_reads = false;
+            keys.values.forbid_reads = false;
             end.get_or_init(|| (keys, self.next_revision()));
         }
     }
@@ -189,7 +189,7 @@ impl<'a> Writer<'a> {
     /// Adds a long list of deleted records to the garbage. A short list, the usual case, is dropped
     /// at once.
     fn discard(&mut self, doomed: Vec<Record>) {
-        if doomed.len() > SMALL.keys {
+        if doomed.len() > IMMEDIATE_READ_BUDGET.keys {
             self.garbage.push(Box::new(doomed));
         }
     }
@@ -200,7 +200,7 @@ impl<'a> Writer<'a> {
             self.garbage.push(Box::new(taken_out));
         }
         let mut batch = self.keys.begin_tombstones(doomed.len());
-        for some in doomed.chunks(DELETED_TOGETHER) {
+        for some in doomed.chunks(PREFETCH_RECORDS) {
             read_ahead(some);
             for record in some {
                 let tombstone = Record::new(

@@ -62,8 +62,8 @@ fn no_command_expires_a_lease_early() {
     assert_eq!(renewed, Ok(Response::Leases(LeaseResponse::Renewed(vec![10, 0]))));
     expire(&mut log, 110).expect("a renewal came before it");
     assert_eq!(log.keys(), ["a"]);
-    assert_eq!(log.store.leases_over(118 * MICROS), [0_i64; 0]);
-    assert_eq!(log.store.leases_over(119 * MICROS), [7]);
+    assert_eq!(log.store.expired_leases(118 * MICROS), [0_i64; 0]);
+    assert_eq!(log.store.expired_leases(119 * MICROS), [7]);
     expire(&mut log, 119).expect("now it is");
     assert_eq!((log.keys().len(), log.store.lease_count()), (0, 0));
     assert_eq!(log.lease(120, LeaseCommand::Revoke { id: 7 }), Err(Rejection::LeaseNotFound));

@@ -108,23 +108,23 @@ pub(super) struct Total {
 }
 
 impl Total {
-    pub(super) fn of_role(name: &str, permissions: &[Permission]) -> Total {
+    pub(super) fn from_role(name: &str, permissions: &[Permission]) -> Total {
         let mut bytes = Vec::new();
         put_role(name, permissions, &mut bytes);
-        Total::of(ROLE_DOMAIN, &bytes)
+        Total::from_bytes(ROLE_DOMAIN, &bytes)
     }
 
     /// Returns the hash and the length of one user. Only the length of the password hash counts: up
     /// to etcd 3.4, each member hashed the password with its own salt, and the differences survive
     /// all upgrades.
-    pub(super) fn of_user(name: &str, user: &User) -> Total {
+    pub(super) fn from_user(name: &str, user: &User) -> Total {
         let password = user.password.as_ref().map(|hash| vec![0; hash.len()].into());
         let mut bytes = Vec::new();
         put_user(name, &User { password, ..user.clone() }, &mut bytes);
-        Total::of(USER_DOMAIN, &bytes)
+        Total::from_bytes(USER_DOMAIN, &bytes)
     }
 
-    fn of(domain: u64, bytes: &[u8]) -> Total {
+    fn from_bytes(domain: u64, bytes: &[u8]) -> Total {
         Total { hash: Hasher::new(domain).bytes(bytes).finish(), bytes: bytes.len() as u64 }
     }
 
@@ -273,13 +273,14 @@ impl Table for Users {
     }
 
     fn check_invariants(&self) {
-        let users = self.by_name.iter().map(|(name, user)| Total::of_user(name, user));
-        let roles = self.roles.iter().map(|(name, permissions)| Total::of_role(name, permissions));
+        let users = self.by_name.iter().map(|(name, user)| Total::from_user(name, user));
+        let roles =
+            self.roles.iter().map(|(name, permissions)| Total::from_role(name, permissions));
         let total = users.chain(roles).fold(Total::default(), Total::plus);
         assert!(total == self.total, "the total is the sum of all users and roles");
         for (name, user) in &self.by_name {
             assert!(
-                *user.rights == Permissions::of(&user.roles, &self.roles),
+                *user.rights == Permissions::from_roles(&user.roles, &self.roles),
                 "{name} has the permissions of its roles"
             );
             assert!(user.credential <= self.changes, "no credential is repeated");

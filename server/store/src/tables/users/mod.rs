@@ -434,26 +434,26 @@ impl Users {
 impl Users {
     fn put_user(&mut self, name: &str, mut user: User) {
         self.take_user(name);
-        user.rights = Arc::new(Permissions::of(&user.roles, &self.roles));
-        self.total = self.total.plus(Total::of_user(name, &user));
+        user.rights = Arc::new(Permissions::from_roles(&user.roles, &self.roles));
+        self.total = self.total.plus(Total::from_user(name, &user));
         self.by_name.insert(name.to_owned(), user);
     }
 
     fn take_user(&mut self, name: &str) -> Option<User> {
         let user = self.by_name.remove(name)?;
-        self.total = self.total.minus(Total::of_user(name, &user));
+        self.total = self.total.minus(Total::from_user(name, &user));
         Some(user)
     }
 
     fn put_role(&mut self, name: &str, permissions: Vec<Permission>) {
         self.take_role(name);
-        self.total = self.total.plus(Total::of_role(name, &permissions));
+        self.total = self.total.plus(Total::from_role(name, &permissions));
         self.roles.insert(name.to_owned(), permissions);
     }
 
     fn take_role(&mut self, name: &str) -> Option<Vec<Permission>> {
         let permissions = self.roles.remove(name)?;
-        self.total = self.total.minus(Total::of_role(name, &permissions));
+        self.total = self.total.minus(Total::from_role(name, &permissions));
         Some(permissions)
     }
 }

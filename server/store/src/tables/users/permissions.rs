@@ -18,11 +18,14 @@ pub(crate) struct Permissions {
 impl Permissions {
     /// Returns the union of the permissions of `roles`, which are looked up in `all`. Roles that do
     /// not exist allow nothing.
-    pub(super) fn of(roles: &[String], all: &OrdMap<String, Vec<Permission>>) -> Permissions {
+    pub(super) fn from_roles(
+        roles: &[String],
+        all: &OrdMap<String, Vec<Permission>>,
+    ) -> Permissions {
         let permissions = || roles.iter().filter_map(|role| all.get(role.as_str())).flatten();
         Permissions {
-            reads: Spans::of(permissions().filter(|permission| permission.reads)),
-            writes: Spans::of(permissions().filter(|permission| permission.writes)),
+            reads: Spans::from_permissions(permissions().filter(|permission| permission.reads)),
+            writes: Spans::from_permissions(permissions().filter(|permission| permission.writes)),
         }
     }
 }
@@ -35,7 +38,7 @@ type Span = (Bytes, Option<Bytes>);
 pub(crate) struct Spans(Vec<Span>);
 
 impl Spans {
-    fn of<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Spans {
+    fn from_permissions<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Spans {
         let mut spans: Vec<Span> = permissions.map(span_of).collect();
         // Older versions of etcd have stored ranges that contain no key. To etcd, an empty first
         // key is beyond all others.
@@ -105,7 +108,7 @@ mod tests {
             key: key.into(),
             range_end: range_end.into(),
         };
-        Spans::of(permissions.iter().map(permission).collect::<Vec<_>>().iter())
+        Spans::from_permissions(permissions.iter().map(permission).collect::<Vec<_>>().iter())
     }
 
     fn covers(spans: &Spans, key: &str, range_end: &str) -> bool {

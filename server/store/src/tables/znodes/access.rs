@@ -81,7 +81,7 @@ fn prefix(address: IpAddr, bits: u32) -> (bool, u128) {
 
 impl<'a> Readers<'a> {
     /// Creates the checker for `node`.
-    pub fn of(node: &'a Node) -> Readers<'a> {
+    pub fn new(node: &'a Node) -> Readers<'a> {
         let index = (node.acl_bytes() >= MIN_REMEMBERED_BYTES).then(|| {
             let mut index = ReaderIndex::default();
             for entry in

@@ -50,7 +50,7 @@ impl Scheme {
     }
 
     /// Returns the scheme with this name, if there is one.
-    pub fn named(name: &[u8]) -> Option<Scheme> {
+    pub fn from_name(name: &[u8]) -> Option<Scheme> {
         Scheme::ALL.into_iter().find(|scheme| scheme.name().as_bytes() == name)
     }
 

@@ -211,12 +211,12 @@ impl Tree {
     /// Restores a tree from the records of a [backup](Tree::backup); `None` if they are invalid.
     ///
     /// Clients may have seen later zxids than the backup has, so the restored zxid is at least 2^32
-    /// higher. With `begins_timeline` the zxid of a used tree is kept, because
+    /// higher. With `begin_timeline` the zxid of a used tree is kept, because
     /// [`Store::begin_timeline`](crate::Store::begin_timeline) raises it. Timeouts run from cluster
     /// time 0, at which the restored cluster begins.
     pub fn restored(
         records: impl IntoIterator<Item = Bytes>,
-        begins_timeline: bool,
+        begin_timeline: bool,
     ) -> Option<Tree> {
         let mut tree = Tree::default();
         let mut records = records.into_iter();
@@ -227,7 +227,7 @@ impl Tree {
             tree.add_session(id, timeout_ms).ok()?;
         }
         tree.zxid = later_epoch(zxid, 2)
-            .map(|later| if begins_timeline && zxid > FIRST_ZXID { zxid } else { later })?;
+            .map(|later| if begin_timeline && zxid > FIRST_ZXID { zxid } else { later })?;
         for record in records {
             tree.add_record(&take_record(&mut Reader::sharing(&record)).ok()?, 0, 0).ok()?;
         }

@@ -21,7 +21,7 @@ pub const MAX_SESSIONS: usize = 1 << 18;
 /// The maximum number of sessions, and of znodes, that one `Expire` command examines.
 const MAX_EXPIRED: usize = 1024;
 /// The number of deleted znodes that are prefetched together; they fit into the L1 cache.
-const DELETED_TOGETHER: usize = 128;
+const PREFETCH_NODES: usize = 128;
 /// The top byte of a session id, where ZooKeeper has the id of the server.
 const SESSION_ID_PREFIX: i64 = 0x7e << 56;
 /// The number of znode operations that take as long as one operation on a key, for estimates of
@@ -232,7 +232,7 @@ impl Execution<'_> {
         self.tree.remove_session(id);
         let owned = self.tree.remove_ephemerals(id);
         self.effects.reserve(2 * owned.len());
-        for some in owned.chunks(DELETED_TOGETHER) {
+        for some in owned.chunks(PREFETCH_NODES) {
             read_ahead(some.iter());
             for siblings in
                 some.chunk_by(|one, next| parent_path(one.path()) == parent_path(next.path()))

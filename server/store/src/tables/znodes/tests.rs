@@ -423,7 +423,7 @@ fn the_index_of_a_long_acl_agrees_with_reading_it() {
         for (scheme, id) in identities {
             let identity = [Identity { scheme, id: id.into() }];
             assert_eq!(
-                Readers::of(node).include(&identity),
+                Readers::new(node).include(&identity),
                 node.permits(&identity, perms::READ),
                 "{granted:?}, {id}"
             );

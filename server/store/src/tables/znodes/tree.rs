@@ -27,7 +27,7 @@ const MIN_DELETIONS_BYTES: u64 = 4 << 10;
 
 /// The minimum number of ephemeral znodes for which the end of a session may rebuild the indexes
 /// instead of removing each znode.
-const MANY_EPHEMERALS: usize = 64;
+const MIN_BULK_EPHEMERALS: usize = 64;
 
 const SESSION_DOMAIN: u64 = 21;
 
@@ -303,7 +303,7 @@ impl Tree {
     /// Removes the ephemeral znodes of a session, and returns them in the order of their paths.
     pub(super) fn remove_ephemerals(&mut self, session: i64) -> Vec<Node> {
         let count = self.ephemerals(session).count();
-        if count < MANY_EPHEMERALS || count < self.nodes.len() - count + self.sessions.len() {
+        if count < MIN_BULK_EPHEMERALS || count < self.nodes.len() - count + self.sessions.len() {
             let owned: Vec<_> =
                 self.ephemerals(session).filter_map(|path| self.get(path).cloned()).collect();
             for node in &owned {

@@ -14,9 +14,9 @@ use crate::tables::keys::record::{Change, Record, read_ahead};
 use crate::tables::keys::state::Keys;
 
 /// Threshold for rebuilding the tree: fewer than `key_count / FEW` records are inserted one by one.
-const FEW: usize = 8;
+const REBUILD_DIVISOR: usize = 8;
 /// The number of records that are prefetched together; they fit into the L1 cache.
-const AHEAD: usize = 64;
+const PREFETCH_RECORDS: usize = 64;
 
 /// Creates the record for a checkpoint item. [`add`] later links it to the previous record of its
 /// key.
@@ -34,7 +34,7 @@ pub(crate) fn record(
 /// Adds `records`, which must be in revision order, to the table. Unless the table is empty, all of
 /// them must be above the compact revision.
 pub(crate) fn add(keys: &mut Keys, mut records: Vec<Record>) -> Result<(), CheckpointError> {
-    if records.len() < keys.key_count() / FEW {
+    if records.len() < keys.key_count() / REBUILD_DIVISOR {
         insert(keys, &mut records)?;
     } else {
         merge(keys, &mut records)?;
@@ -63,14 +63,18 @@ fn insert(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError
 fn merge(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError> {
     let old = keys.take_newest();
     let old: Vec<&Record> = old.iter().collect();
-    let old = old.chunks(AHEAD).inspect(|some| read_ahead(some.iter().copied())).flatten().copied();
+    let old = old
+        .chunks(PREFETCH_RECORDS)
+        .inspect(|some| read_ahead(some.iter().copied()))
+        .flatten()
+        .copied();
     let mut old = old.peekable();
     let mut newest = Newest::default();
     let mut last: Option<Record> = None;
     let places: Vec<usize> = by_key(records).collect();
     for (at, &place) in places.iter().enumerate() {
-        if at.is_multiple_of(AHEAD) {
-            read_ahead(places[at..].iter().take(AHEAD).map(|&place| &records[place]));
+        if at.is_multiple_of(PREFETCH_RECORDS) {
+            read_ahead(places[at..].iter().take(PREFETCH_RECORDS).map(|&place| &records[place]));
         }
         let record = &mut records[place];
         let mut before = last.take_if(|last| last.key() == record.key());
@@ -85,7 +89,7 @@ fn merge(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError>
         if let Some(before) = &before {
             record.follow(before);
         }
-        keys.count(record, before.as_ref());
+        keys.account_for(record, before.as_ref());
         last = Some(record.clone());
     }
     newest.extend(last.into_iter().chain(old.cloned()));

@@ -23,7 +23,7 @@ pub(crate) enum Extent {
 
 /// The number of keys above which a selection walks the tree in place, if it can, instead of
 /// listing its records.
-const MANY_KEYS: usize = 1024;
+const MAX_LISTED_KEYS: usize = 1024;
 
 /// Executes `request` on the table. `revision` is the latest revision: the table's own or, within a
 /// transaction that has written, the revision being written.
@@ -61,7 +61,7 @@ pub(crate) fn select(
     if request.revision <= 0 || request.revision == revision {
         let present = keys.iter_latest(&interval);
         reading.count = Some(present.len());
-        if budget == Budget::UNLIMITED && present.len() > MANY_KEYS && is_in_place(request) {
+        if budget == Budget::UNLIMITED && present.len() > MAX_LISTED_KEYS && is_in_place(request) {
             return Ok(Some(reading.select_in_place(keys.walk_latest(&interval))));
         }
         let Some(order) = creation_order(request) else { return Ok(reading.select(present)?) };
@@ -262,7 +262,7 @@ struct Put {
 }
 
 impl Put {
-    fn of(record: &Record) -> Put {
+    fn from_record(record: &Record) -> Put {
         let Change::Put { create_revision, version, .. } = record.change() else {
             unreachable!("a pair that is present was put");
         };
@@ -271,7 +271,7 @@ impl Put {
 }
 
 fn passes_filters(record: &Record, request: &RangeRequest) -> bool {
-    let put = Put::of(record);
+    let put = Put::from_record(record);
     let within =
         |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
     within(record.revision().main, request.min_mod_revision, request.max_mod_revision)
@@ -291,8 +291,10 @@ fn sort(
     }
     let by_target = |a: &Record, b: &Record| match request.sort_target {
         SortTarget::Key | SortTarget::Unknown => a.key().cmp(b.key()),
-        SortTarget::Version => Put::of(a).version.cmp(&Put::of(b).version),
-        SortTarget::Create => Put::of(a).create_revision.cmp(&Put::of(b).create_revision),
+        SortTarget::Version => Put::from_record(a).version.cmp(&Put::from_record(b).version),
+        SortTarget::Create => {
+            Put::from_record(a).create_revision.cmp(&Put::from_record(b).create_revision)
+        }
         SortTarget::Mod => a.revision().main.cmp(&b.revision().main),
         SortTarget::Value => unreachable!("it is sorted above"),
     };

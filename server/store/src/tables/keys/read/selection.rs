@@ -89,12 +89,12 @@ impl Pairs {
                 records
                     .as_slice()
                     .iter()
-                    .for_each(|record| look(KeyValueRef::of(record, self.keys_only)));
+                    .for_each(|record| look(KeyValueRef::new(record, self.keys_only)));
             }
             Source::InPlace(records) => {
                 let mut records = records.clone();
                 while let Some(record) = records.peek() {
-                    look(KeyValueRef::of(record, self.keys_only));
+                    look(KeyValueRef::new(record, self.keys_only));
                     records.pass();
                 }
             }
@@ -106,10 +106,10 @@ impl Pairs {
     pub fn peek(&mut self) -> Option<KeyValueRef<'_>> {
         match &mut self.source {
             Source::Listed(records) => {
-                records.as_slice().first().map(|record| KeyValueRef::of(record, self.keys_only))
+                records.as_slice().first().map(|record| KeyValueRef::new(record, self.keys_only))
             }
             Source::InPlace(records) => {
-                records.peek().map(|record| KeyValueRef::of(record, self.keys_only))
+                records.peek().map(|record| KeyValueRef::new(record, self.keys_only))
             }
             Source::Created(pairs) => pairs.as_slice().first().map(KeyValueRef::from),
         }
@@ -188,7 +188,7 @@ pub struct KeyValueRef<'a> {
 }
 
 impl<'a> KeyValueRef<'a> {
-    fn of(record: &'a Record, keys_only: bool) -> Self {
+    fn new(record: &'a Record, keys_only: bool) -> Self {
         let pair = Self::from(record);
         if keys_only { Self { value: ValueView::Loaded(&[]), ..pair } } else { pair }
     }

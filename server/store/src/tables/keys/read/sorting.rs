@@ -8,7 +8,7 @@ use crate::tables::keys::record::Record;
 use crate::tables::keys::tree::{common_bytes, head};
 
 /// The number of keys up to which a group is sorted by comparing whole keys.
-const FEW: usize = 16;
+const MAX_DIRECT_SORT_KEYS: usize = 16;
 /// The maximum number of passes. Keys that are still tied are then compared whole.
 const MAX_PASSES: u32 = 16;
 
@@ -27,7 +27,7 @@ pub(crate) fn by_key(records: &[Record]) -> impl Iterator<Item = usize> + use<> 
 fn sort(records: &[Record], entries: &mut [Entry], passes: u32) {
     let key = |place: u32| records[place as usize].key();
     let Some(&(_, first)) = entries.first() else { return };
-    if entries.len() <= FEW || passes == 0 {
+    if entries.len() <= MAX_DIRECT_SORT_KEYS || passes == 0 {
         entries.sort_unstable_by(|&(_, one), &(_, other)| {
             key(one).cmp(key(other)).then(one.cmp(&other))
         });

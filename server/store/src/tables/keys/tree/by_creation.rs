@@ -65,7 +65,7 @@ impl<'a> ByCreation<'a> {
         match node {
             Node::Leaf(records) => {
                 for record in records.iter() {
-                    self.add(rank, Sum::of_record(record), Candidate::Record(record));
+                    self.add(rank, Sum::from_record(record), Candidate::Record(record));
                     rank += 1;
                 }
             }

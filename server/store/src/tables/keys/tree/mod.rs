@@ -30,8 +30,8 @@ pub(crate) struct Tree {
 
 impl Tree {
     /// Builds a tree bottom-up from `records`, which must be in key order.
-    pub(crate) fn of_sorted(records: Vec<Record>) -> Self {
-        Self { root: Child::of_sorted(records) }
+    pub(crate) fn from_sorted(records: Vec<Record>) -> Self {
+        Self { root: Child::from_sorted(records) }
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -52,7 +52,7 @@ impl Child {
     }
 
     /// Builds a tree from `records`, which must be in key order, and returns its root.
-    pub(super) fn of_sorted(records: Vec<Record>) -> Self {
+    pub(super) fn from_sorted(records: Vec<Record>) -> Self {
         let mut level: Vec<Child> = Vec::new();
         for records in Sorted::cut(records) {
             let leaf = match level.last().map(|left| &*left.node) {
@@ -101,11 +101,11 @@ impl Child {
     /// Inserts a record into this subtree. Returns the record that it replaces, and the new right
     /// sibling if this node was split.
     pub(super) fn insert(&mut self, record: Record) -> (Option<Record>, Option<Child>) {
-        let added = Sum::of_record(&record);
+        let added = Sum::from_record(&record);
         let (old, split) = Arc::make_mut(&mut self.node).insert(record);
         match &old {
             None if split.is_none() => self.sum.add(added),
-            Some(old) if Sum::of_record(old) == added => {}
+            Some(old) if Sum::from_record(old) == added => {}
             _ => self.sum = self.node.sum(),
         }
         (old, split)
@@ -177,7 +177,7 @@ impl Node {
 
     fn sum(&self) -> Sum {
         match self {
-            Self::Leaf(records) => records.iter().map(Sum::of_record).collect(),
+            Self::Leaf(records) => records.iter().map(Sum::from_record).collect(),
             Self::Inner(children) => children.iter().map(|child| child.sum).collect(),
         }
     }

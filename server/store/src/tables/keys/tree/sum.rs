@@ -18,7 +18,7 @@ impl Default for Sum {
 }
 
 impl Sum {
-    pub(super) fn of_record(record: &Record) -> Self {
+    pub(super) fn from_record(record: &Record) -> Self {
         let created = record.create_revision();
         Self { records: 1, first_created: created, last_created: created }
     }

@@ -131,7 +131,7 @@ proptest! {
                 }
             }
             tree.check_invariants();
-            let built = Tree::of_sorted(list.values().cloned().collect());
+            let built = Tree::from_sorted(list.values().cloned().collect());
             built.check_invariants();
             prop_assert!(built.iter().eq(list.values()));
             if at % 2 == 1 {

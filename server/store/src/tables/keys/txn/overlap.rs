@@ -18,8 +18,8 @@ use crate::{Rejection, RequestOp, TxnRequest};
 /// Checks that neither branch of a transaction, including its nested transactions, changes a key
 /// twice.
 pub(crate) fn check(request: &TxnRequest) -> Result<(), Rejection> {
-    Footprint::of_branch(&request.success)?;
-    Footprint::of_branch(&request.failure)?;
+    Footprint::from_branch(&request.success)?;
+    Footprint::from_branch(&request.failure)?;
     Ok(())
 }
 
@@ -36,7 +36,7 @@ impl<'a> Footprint<'a> {
     /// The operations are added in etcd's order: deletes, nested transactions, puts. A put must not
     /// overlap anything that was added before it, while a delete may overlap any put; so the order
     /// determines which cases are not detected.
-    fn of_branch(ops: &'a [RequestOp]) -> Result<Self, Rejection> {
+    fn from_branch(ops: &'a [RequestOp]) -> Result<Self, Rejection> {
         let mut all = Self::default();
         for op in ops {
             if let RequestOp::DeleteRange(request) = op {
@@ -45,8 +45,8 @@ impl<'a> Footprint<'a> {
         }
         for op in ops {
             if let RequestOp::Txn(request) = op {
-                let success = Self::of_branch(&request.success)?;
-                all = all.then(success.or(Self::of_branch(&request.failure)?))?;
+                let success = Self::from_branch(&request.success)?;
+                all = all.then(success.or(Self::from_branch(&request.failure)?))?;
             }
         }
         for op in ops {
