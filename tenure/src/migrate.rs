@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use tenure_migrate::{EtcdLock, Layout, MigrateError};
+use tenure_server::FLAG_NAMES;
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
@@ -60,7 +61,7 @@ pub(crate) fn main(command: &MigrateCommand) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            eprintln!("Error: {}", tenure_server::with_flag_names(&error.to_string()));
+            eprintln!("Error: {error}");
             ExitCode::FAILURE
         }
     }
@@ -95,8 +96,14 @@ fn run(command: &MigrateCommand) -> Result<String, MigrateError> {
             directories: Directories { data_dir, wal_dir },
             output,
             member,
-        } => tenure_migrate::export(data_dir, wal_dir.as_deref(), member.as_deref(), output)?
-            .to_string(),
+        } => tenure_migrate::export(
+            data_dir,
+            wal_dir.as_deref(),
+            member.as_deref(),
+            output,
+            &FLAG_NAMES,
+        )?
+        .to_string(),
         MigrateCommand::Cleanup { directories } => {
             format!(
                 "removed {} MiB of etcd's files\n",

@@ -50,9 +50,7 @@ pub(crate) async fn write(
     snapshot: File,
     options: RestoreOptions,
 ) -> Result<(), String> {
-    tenure_server::restore(config, snapshot, options)
-        .await
-        .map_err(|error| tenure_server::with_flag_names(&error.to_string()).into_owned())?;
+    tenure_server::restore(config, snapshot, options).await.map_err(|error| error.to_string())?;
     println!("restored into {}: start the member with that --data-dir", config.data_dir.display());
     Ok(())
 }

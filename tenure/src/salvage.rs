@@ -28,7 +28,7 @@ pub(crate) fn main(SalvageArguments { data_dir, wal_dir, output }: &SalvageArgum
         match tenure_server::salvage(data_dir, wal_dir.as_deref(), output) {
             Ok(salvaged) => salvaged,
             Err(error) => {
-                eprintln!("Error: {}", tenure_server::with_flag_names(&error.to_string()));
+                eprintln!("Error: {error}");
                 return ExitCode::FAILURE;
             }
         };

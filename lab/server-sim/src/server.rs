@@ -249,7 +249,7 @@ impl Server {
         tracing::info!("supervisor: {}", what());
         let is_split = self.plan.steps.contains(&Step::Disaster(Disaster::Split));
         match error {
-            Stopped(StopError::Refused(_) | StopError::Removed { .. })
+            Stopped(StopError::Refused { .. } | StopError::Removed { .. })
             | Start(
                 StartError::Refused { .. }
                 | StartError::OtherMember { .. }
@@ -258,7 +258,7 @@ impl Server {
             ) => {
                 self.report.require(!self.is_healthy.get(), "healthy-member-runs", what);
                 self.was_rejected.set(true);
-                if matches!(error, Stopped(StopError::Refused(_))) && !has_disk_fault {
+                if matches!(error, Stopped(StopError::Refused { .. })) && !has_disk_fault {
                     self.is_refused_permanently.set(true);
                 }
             }

@@ -58,11 +58,40 @@ pub struct TlsProtocol {
     /// Whether to accept only certificates that webpki accepts. By default, certificates that Go
     /// accepts are accepted too, such as X.509 v1.
     pub strict_certificates: bool,
+    /// The names by which errors refer to the TLS settings; [`TlsOptionNames::DEFAULT`] by default.
+    pub option_names: &'static TlsOptionNames,
+}
+
+/// The names by which errors refer to TLS settings. A program that has flags or configuration keys
+/// for these settings supplies its own names for them.
+///
+/// This struct is deliberately exhaustive: when errors begin to mention another setting, a program
+/// that lists all fields does not compile until it names that setting too.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TlsOptionNames {
+    /// The setting that lists the enabled cipher suites.
+    pub cipher_suites: &'static str,
+    /// The setting that turns off the check of a client's address.
+    pub skip_address_check: &'static str,
+}
+
+impl TlsOptionNames {
+    /// The names of the fields of [`TlsProtocol`] and [`TlsSettings`].
+    pub const DEFAULT: TlsOptionNames = TlsOptionNames {
+        cipher_suites: "TlsProtocol::cipher_suites",
+        skip_address_check: "TlsSettings::check_address = false",
+    };
 }
 
 impl Default for TlsProtocol {
     fn default() -> Self {
-        Self { tls12: true, tls13: true, cipher_suites: Vec::new(), strict_certificates: false }
+        Self {
+            tls12: true,
+            tls13: true,
+            cipher_suites: Vec::new(),
+            strict_certificates: false,
+            option_names: &TlsOptionNames::DEFAULT,
+        }
     }
 }
 

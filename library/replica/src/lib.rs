@@ -58,7 +58,7 @@ pub use message::{
     ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, LogHash, MembersChanged,
     PeerMessage, Repair, StateQuery,
 };
-pub use options::Options;
+pub use options::{OptionNames, Options};
 pub use proposal::command::{CommandError, Conditions, ProposalId, command_bytes};
 pub use recovery::{
     Recovery, RecoveryError, Start, Started, begin_with, prepare_log, recover, start,

@@ -1,5 +1,8 @@
 //! The settings of a replica.
 
+mod names;
+
+pub use self::names::OptionNames;
 use crate::FeatureLevel;
 
 /// Settings of a [`Replica`](crate::Replica). Durations are in microseconds.

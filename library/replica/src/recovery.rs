@@ -30,7 +30,7 @@ use crate::proposal::command::{self, Body};
 use crate::replica::RecoveredState;
 use crate::state::State;
 use crate::timeline::first_term;
-use crate::{FeatureLevel, MemberRecord, Options, Replica};
+use crate::{FeatureLevel, MemberRecord, OptionNames, Options, Replica};
 
 /// An error that prevents a member from starting from its data.
 #[derive(Debug, thiserror::Error)]
@@ -45,12 +45,15 @@ pub enum RecoveryError {
     /// The data directory has an identity file, but no log.
     #[error(
         "{path} has no log, but this member had one: acknowledged entries are missing. If the log \
-         is elsewhere, move it here or correct Options::log_dir. If it is lost, remove the member \
-         from the cluster, empty its data directory and add it again"
+         is elsewhere, move it here or correct {}. If it is lost, remove the member from the \
+         cluster, empty its data directory and add it again",
+        names.log_dir
     )]
     LogMissing {
         /// The directory in which the log was expected.
         path: std::path::PathBuf,
+        /// The option names for the message. [`prepare_log`] sets the default names.
+        names: &'static OptionNames,
     },
     /// The log has an entry that was written by a newer version.
     #[error(transparent)]
@@ -158,7 +161,10 @@ pub fn prepare_log<D: Disk>(
     log_options: tenure_wal::Options,
 ) -> Result<(), RecoveryError> {
     match (has_record, Wal::exists(&log_disk)?) {
-        (true, false) => Err(RecoveryError::LogMissing { path: log_disk.path_of(".") }),
+        (true, false) => Err(RecoveryError::LogMissing {
+            path: log_disk.path_of("."),
+            names: &OptionNames::DEFAULT,
+        }),
         (true, true) => Ok(()),
         (false, _) => {
             let path = log_disk.path_of(".");

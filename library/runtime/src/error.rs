@@ -8,7 +8,7 @@ use tenure_disk::DiskError;
 use tenure_net::tls::TlsError;
 use tenure_raft::TransferError;
 use tenure_replica::identity::IdentityFault;
-use tenure_replica::{Failure, IdentityError, RecoveryError};
+use tenure_replica::{Failure, IdentityError, OptionNames, RecoveryError};
 use tenure_wal::WalError;
 
 /// An error from a proposal. The variant says whether the command may have been applied.
@@ -71,18 +71,23 @@ pub enum OptionsError {
     /// The member's name is not in `Options::initial_cluster`.
     #[error(
         "couldn't find local name {name:?} in the initial cluster configuration ({known}): check \
-         Options::name and Options::initial_cluster"
+         {} and {}",
+        names.name,
+        names.initial_cluster
     )]
     NameNotInCluster {
         /// The value of `Options::name`.
         name: String,
         /// The names in `Options::initial_cluster`, separated by commas.
         known: String,
+        /// The option names for the message.
+        names: &'static OptionNames,
     },
     /// The member's URLs in `Options::initial_cluster` differ from the URLs that it advertises.
     #[error(
-        "Options::initial_cluster has {name}={in_cluster} but missing from \
-         Options::initial_advertise_peer_urls={advertised}"
+        "{} has {name}={in_cluster} but missing from {}={advertised}",
+        names.initial_cluster,
+        names.initial_advertise_peer_urls
     )]
     PeerUrlsDiffer {
         /// The member's name.
@@ -91,16 +96,28 @@ pub enum OptionsError {
         in_cluster: String,
         /// The member's URLs in `Options::initial_advertise_peer_urls`.
         advertised: String,
+        /// The option names for the message.
+        names: &'static OptionNames,
     },
     /// A peer URL appears twice in `Options::initial_cluster`.
-    #[error("Options::initial_cluster names {url} twice: every member needs a peer URL of its own")]
+    #[error(
+        "{} names {url} twice: every member needs a peer URL of its own",
+        names.initial_cluster
+    )]
     DuplicateUrl {
         /// The duplicate URL.
         url: String,
+        /// The option names for the message.
+        names: &'static OptionNames,
     },
     /// `Options::initial_cluster` cannot be parsed.
-    #[error("Options::initial_cluster: {0}")]
-    InitialCluster(String),
+    #[error("{}: {why}", names.initial_cluster)]
+    InitialCluster {
+        /// A description of the syntax error.
+        why: String,
+        /// The option names for the message.
+        names: &'static OptionNames,
+    },
     /// A setting is out of range, or conflicts with another setting. The text states the rule.
     #[error("{0}")]
     Invalid(&'static str),
@@ -118,13 +135,16 @@ pub enum StartError {
     Tls(#[from] TlsError),
     /// A peer listener cannot be bound.
     #[error(
-        "cannot listen for peers at {url}: {source}. Options::listen_peer_urls sets another address"
+        "cannot listen for peers at {url}: {source}. {} sets another address",
+        names.listen_peer_urls
     )]
     Listen {
         /// The URL that could not be bound.
         url: String,
         /// The underlying I/O error.
         r#source: io::Error,
+        /// The option names for the message.
+        names: &'static OptionNames,
     },
     /// The data directory belongs to another state machine.
     #[error(
@@ -189,11 +209,14 @@ pub enum StartError {
     },
     /// The disk is full, and there is no reserved space left to release.
     #[error(
-        "not enough disk space to start ({why}): free a megabyte on the volume of Options::data_dir"
+        "not enough disk space to start ({why}): free a megabyte on the volume of {}",
+        names.data_dir
     )]
     DiskFull {
         /// The message of the error that the full disk caused.
         why: String,
+        /// The option names for the message.
+        names: &'static OptionNames,
     },
     /// The member cannot join: the cluster is unreachable, does not list the member, or reports
     /// that it has been started before.
@@ -201,28 +224,34 @@ pub enum StartError {
     Join(String),
     /// A new cluster cannot be forced, because other members may still be running.
     #[error(
-        "Options::force_new_cluster is for a cluster whose majority is permanently lost, but \
-         others may still be running: {members}. A member that is not to be part of the new \
-         cluster must be stopped first, and its data directory emptied"
+        "{} is for a cluster whose majority is permanently lost, but others may still be running: \
+         {members}. A member that is not to be part of the new cluster must be stopped first, and \
+         its data directory emptied",
+        names.force_new_cluster
     )]
     OthersRun {
         /// The names and addresses of the members that may be running, each with the evidence.
         members: String,
+        /// The option names for the message.
+        names: &'static OptionNames,
     },
     /// An earlier start found that the data directory is no longer valid for its member.
-    #[error("{fault}. (An earlier start on {data_dir} detected this.)")]
+    #[error("{}. (An earlier start on {data_dir} detected this.)", fault.message(names))]
     Refused {
         /// The fault that the earlier start detected.
         fault: IdentityFault,
         /// The data directory.
         data_dir: PathBuf,
+        /// The option names for the message.
+        names: &'static OptionNames,
     },
     /// The configured name and peer URLs belong to a different member than the data directory does.
     #[error(
-        "{data_dir} holds the data of member {owner}, but Options::name and \
-         Options::initial_advertise_peer_urls are those of member {named}. Start each member on \
-         its own directory. If the data of {named} is lost, remove that member from the cluster, \
-         and add it again with an empty directory"
+        "{data_dir} holds the data of member {owner}, but {} and {} are those of member {named}. \
+         Start each member on its own directory. If the data of {named} is lost, remove that \
+         member from the cluster, and add it again with an empty directory",
+        names.name,
+        names.initial_advertise_peer_urls
     )]
     OtherMember {
         /// The data directory.
@@ -231,6 +260,8 @@ pub enum StartError {
         owner: String,
         /// The name and the id of the member that the options describe.
         named: String,
+        /// The option names for the message.
+        names: &'static OptionNames,
     },
 }
 
@@ -250,8 +281,13 @@ pub enum StopError {
     },
     /// A peer has shown that the data directory is no longer valid for this member. The member
     /// cannot be restarted on that directory.
-    #[error(transparent)]
-    Refused(IdentityFault),
+    #[error("{}", fault.message(names))]
+    Refused {
+        /// The fault that the peer has revealed.
+        fault: IdentityFault,
+        /// The option names for the message.
+        names: &'static OptionNames,
+    },
     /// The disk, the state machine or another essential component has failed. The message tells the
     /// operator what to do.
     #[error("{0}")]
@@ -269,5 +305,43 @@ impl std::fmt::Debug for StartError {
 impl std::fmt::Debug for StopError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         std::fmt::Display::fmt(self, f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_raft::NodeId;
+
+    use super::*;
+    use crate::Options;
+
+    const FLAGS: OptionNames = OptionNames {
+        initial_cluster: "--cluster",
+        join_existing: "--join",
+        ..OptionNames::DEFAULT
+    };
+
+    #[test]
+    fn an_error_in_the_options_uses_their_option_names() {
+        let message = |options: &Options| {
+            StartError::from(options.check().expect_err("it has no URL")).to_string()
+        };
+        let options = Options::new("a", "/nonexistent", "a");
+        assert_eq!(message(&options), "Options::initial_cluster: \"a\": expected name=url");
+        assert_eq!(message(&options.option_names(&FLAGS)), "--cluster: \"a\": expected name=url");
+    }
+
+    #[test]
+    fn a_nested_fault_uses_the_names_of_its_error() {
+        let fault = IdentityFault::Removed(NodeId::new(1).expect("not zero"));
+        for (names, advice) in [
+            (&OptionNames::DEFAULT, "start it with Options::join_existing."),
+            (&FLAGS, "start it with --join."),
+        ] {
+            let stop = StopError::Refused { fault: fault.clone(), names };
+            assert!(stop.to_string().contains(advice), "{stop}");
+            let start = StartError::Refused { fault: fault.clone(), data_dir: "a".into(), names };
+            assert!(start.to_string().contains(advice), "{start}");
+        }
     }
 }

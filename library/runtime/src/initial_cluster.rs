@@ -8,7 +8,7 @@ use std::time::Duration;
 use sha1::{Digest, Sha1};
 use tenure_net::Url;
 use tenure_raft::{Configuration, NodeId};
-use tenure_replica::MemberInfo;
+use tenure_replica::{MemberInfo, OptionNames};
 use tokio::time::Instant;
 
 use crate::error::OptionsError;
@@ -23,6 +23,8 @@ pub(crate) struct InitialCluster {
     members: BTreeMap<String, Vec<Url>>,
     token: String,
     own_name: String,
+    /// The option names for errors and warnings.
+    names: &'static OptionNames,
 }
 
 impl InitialCluster {
@@ -33,22 +35,23 @@ impl InitialCluster {
         name: &str,
         own_urls: &[Url],
         token: &str,
+        names: &'static OptionNames,
     ) -> Result<InitialCluster, OptionsError> {
         let members = match text {
-            Some(text) => parse(text).map_err(OptionsError::InitialCluster)?,
+            Some(text) => parse(text).map_err(|why| OptionsError::InitialCluster { why, names })?,
             None => BTreeMap::from([(name.to_owned(), sorted(own_urls))]),
         };
         if !members.contains_key(name) {
             let known = members.keys().cloned().collect::<Vec<_>>().join(", ");
-            return Err(OptionsError::NameNotInCluster { name: name.to_owned(), known });
+            return Err(OptionsError::NameNotInCluster { name: name.to_owned(), known, names });
         }
         let mut all: Vec<&Url> = members.values().flatten().collect();
         all.sort();
         if let Some(pair) = all.windows(2).find(|pair| pair[0] == pair[1]) {
-            return Err(OptionsError::DuplicateUrl { url: pair[0].to_string() });
+            return Err(OptionsError::DuplicateUrl { url: pair[0].to_string(), names });
         }
         let token = token.to_owned();
-        Ok(InitialCluster { members, token, own_name: name.to_owned() })
+        Ok(InitialCluster { members, token, own_name: name.to_owned(), names })
     }
 
     /// This member's peer URLs.
@@ -75,7 +78,8 @@ impl InitialCluster {
                 (Err(_), _) | (_, Err(_)) if Instant::now() > deadline => break,
                 (Err(error), _) | (_, Err(error)) => {
                     tracing::warn!(
-                        "{error}: Options::initial_advertise_peer_urls cannot be compared yet"
+                        "{error}: {} cannot be compared yet",
+                        self.names.initial_advertise_peer_urls
                     );
                     tokio::time::sleep(RESOLVE_RETRY).await;
                 }
@@ -88,7 +92,7 @@ impl InitialCluster {
         let name = self.own_name.clone();
         let in_cluster = texts(own);
         let advertised = texts(&advertised);
-        Err(OptionsError::PeerUrlsDiffer { name, in_cluster, advertised })
+        Err(OptionsError::PeerUrlsDiffer { name, in_cluster, advertised, names: self.names })
     }
 
     /// The ids of the founding members, with their names.
@@ -207,6 +211,7 @@ mod tests {
             members: BTreeMap::from([("a".to_owned(), vec![url.parse().expect("a URL")])]),
             token: String::new(),
             own_name: "a".to_owned(),
+            names: &OptionNames::DEFAULT,
         };
         let advertised = |url: &str| [url.parse::<Url>().expect("a URL")];
         for (in_cluster, says, is_same) in [

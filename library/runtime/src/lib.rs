@@ -37,7 +37,7 @@ pub use options::Options;
 pub use session::SessionError;
 pub use subscription::{Subscription, Update};
 pub use tenure_net::socket::Connection;
-pub use tenure_net::tls::{TlsProtocol, TlsSettings};
+pub use tenure_net::tls::{TlsOptionNames, TlsProtocol, TlsSettings};
 pub use tenure_net::{Url, UrlError};
 /// The Raft core, re-exported because its types appear in [`ReplicaStatus`].
 pub use tenure_raft as raft;
@@ -45,8 +45,8 @@ pub use tenure_raft::{ClusterTime, Index, NodeId, Term, TransferError};
 pub use tenure_replica::identity::IdentityFault;
 pub use tenure_replica::{
     Capabilities, ChangeFailure, ChangeRefusal, Codec, Context, Failure, FeatureLevel, FileId,
-    FileInfo, Lag, ReplicaStatus, SessionId, SharedFile, SnapshotFiles, SnapshotReader,
-    SnapshotWriter, StateMachine, capabilities, capability, opaque_paths,
+    FileInfo, Lag, OptionNames, ReplicaStatus, SessionId, SharedFile, SnapshotFiles,
+    SnapshotReader, SnapshotWriter, StateMachine, capabilities, capability, opaque_paths,
 };
 #[cfg(feature = "serde")]
 pub use tenure_replica::{load_with_serde, save_with_serde, serde_snapshots};

@@ -7,8 +7,8 @@ use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_peer::MAX_FRAME_BYTES;
 use tenure_raft::NodeId;
-use tenure_replica::FeatureLevel;
 use tenure_replica::data_dir::{IDENTITY_FILE, MEMBER_DIR};
+use tenure_replica::{FeatureLevel, OptionNames};
 use tenure_wal::MAX_BATCH_BYTES;
 
 use crate::error::OptionsError;
@@ -131,6 +131,9 @@ pub struct Options {
     pub max_unknown_peers: usize,
     /// The maximum number of concurrent handshakes per peer listener; 64 by default.
     pub max_handshakes: usize,
+    /// The names by which errors and log lines refer to these options; [`OptionNames::DEFAULT`] by
+    /// default. The names of the TLS settings are in `tls_protocol`.
+    pub option_names: &'static OptionNames,
     /// The environment in which the member runs: the operating system by default, or a
     /// [simulation](crate::simulation).
     pub host: Host,
@@ -178,6 +181,7 @@ impl Options {
         max_queued_events: usize,
         max_unknown_peers: usize,
         max_handshakes: usize,
+        option_names: &'static OptionNames,
         host: Host,
     }
 }
@@ -219,6 +223,7 @@ impl Options {
             max_queued_events: 4_096,
             max_unknown_peers: 32,
             max_handshakes: 64,
+            option_names: &OptionNames::DEFAULT,
             host: Host::default(),
         }
     }
@@ -330,7 +335,13 @@ impl Options {
 
     pub(crate) fn founders(&self) -> Result<InitialCluster, OptionsError> {
         let own = self.initial_advertise_peer_urls.as_deref().unwrap_or_default();
-        InitialCluster::new(self.initial_cluster.as_deref(), &self.name, own, self.token())
+        InitialCluster::new(
+            self.initial_cluster.as_deref(),
+            &self.name,
+            own,
+            self.token(),
+            self.option_names,
+        )
     }
 
     pub(crate) fn advertised_urls(&self) -> Result<Vec<Url>, OptionsError> {

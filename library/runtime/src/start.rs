@@ -9,7 +9,7 @@ use std::time::Duration;
 use tenure_net::Listener;
 use tenure_net::tls::Tls;
 use tenure_raft::NodeId;
-use tenure_replica::{MemberInfo, Replica, Started, StateMachine};
+use tenure_replica::{MemberInfo, OptionNames, Replica, Started, StateMachine};
 use tokio::sync::{Mutex, broadcast, mpsc, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
@@ -82,8 +82,9 @@ impl<M: StateMachine> Recovered<M> {
         let mut listeners = Vec::new();
         for url in &urls {
             let bound = options.host.bind(url, Some(&tls), options.reuse_port).await;
-            listeners
-                .push(bound.map_err(|source| StartError::Listen { url: url.to_string(), source })?);
+            let names = options.option_names;
+            let failed = |source| StartError::Listen { url: url.to_string(), source, names };
+            listeners.push(bound.map_err(failed)?);
         }
         let endpoint = Endpoint { listeners, tls };
         let opened = open(&options, machine, &endpoint).await?;
@@ -198,6 +199,7 @@ impl<M: StateMachine> Recovered<M> {
             metrics: metrics.clone(),
             observer,
             predecessor,
+            option_names: options.option_names,
             check_invariants: host.is_simulated(),
         };
         let event_loop = runtime.handle().spawn(event_loop::run(replica, context));
@@ -209,7 +211,7 @@ impl<M: StateMachine> Recovered<M> {
             ended,
             tasks,
         };
-        tokio::spawn(supervisor.run(report, host.clone(), options.data_dir));
+        tokio::spawn(supervisor.run(report, host.clone(), options.data_dir, options.option_names));
         let shared = Shared {
             identity,
             host,
@@ -273,6 +275,7 @@ impl Supervisor {
         report: watch::Sender<Option<Result<(), StopError>>>,
         host: Host,
         data_dir: PathBuf,
+        names: &'static OptionNames,
     ) {
         let mut ended = BTreeSet::new();
         let end = tokio::select! {
@@ -299,7 +302,7 @@ impl Supervisor {
         let end = end.and(self.join_threads(ended).await.map_err(Stop::Failed));
         report.send_replace(Some(end.map_err(|stop| match stop {
             Stop::Removed => StopError::Removed { data_dir },
-            Stop::Refused(fault) => StopError::Refused(fault),
+            Stop::Refused(fault) => StopError::Refused { fault, names },
             Stop::Failed(why) => StopError::Failed(why),
         })));
     }

@@ -16,6 +16,8 @@ use tenure_runtime::{Host, Options, OptionsError};
 use tenure_service::{AutoCompaction, Jwt, JwtSettings};
 use tenure_zookeeper::Address;
 
+use crate::flag_names::{FLAG_NAMES, TLS_FLAG_NAMES};
+
 /// Maximum size of a command, which exceeds the command for the largest request of either protocol.
 /// It is not configurable, because the leader must accept every command that any member accepts.
 const MAX_COMMAND_BYTES: usize = 48 << 20;
@@ -492,6 +494,13 @@ impl Config {
         format!("{}:{}", client_url.address().rsplit_once(':')?.0, first.url().port()?).parse().ok()
     }
 
+    /// Returns the TLS protocol settings, set up so that their errors name the server's flags.
+    pub(crate) fn tls_protocol_with_flag_names(&self) -> TlsProtocol {
+        let mut protocol = self.tls_protocol.clone();
+        protocol.option_names = &TLS_FLAG_NAMES;
+        protocol
+    }
+
     /// Returns the options for the runtime.
     pub(crate) fn member_options(&self) -> Options {
         // The default URL applies only at the first start. Later, an omitted flag must not look
@@ -518,7 +527,7 @@ impl Config {
             .join_existing(self.join_existing)
             .force_new_cluster(self.force_new_cluster)
             .tls(self.peer_tls.clone())
-            .tls_protocol(self.tls_protocol.clone())
+            .tls_protocol(self.tls_protocol_with_flag_names())
             .reuse_port(self.reuse_port)
             .heartbeat_interval(Duration::from_millis(self.heartbeat_interval_ms))
             .election_timeout(Duration::from_millis(self.election_timeout_ms))
@@ -531,6 +540,7 @@ impl Config {
             .catch_up_entries(self.snapshot_catchup_entries)
             .max_unarchived_bytes(self.backup.as_ref().map_or(0, |backup| backup.max_log_bytes))
             .max_feature_level(self.max_feature_level.or_else(pretended_level).unwrap_or(u8::MAX))
+            .option_names(&FLAG_NAMES)
             .host(self.host.clone())
     }
 }

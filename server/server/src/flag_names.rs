@@ -1,26 +1,41 @@
-//! Replaces the library's option names in messages with the server's flag names.
+//! The flags by which the library's errors and log lines refer to its options in a server.
 
-use std::borrow::Cow;
+use tenure_net::tls::TlsOptionNames;
+use tenure_runtime::OptionNames;
 
-/// The library's option names, each with the server's flag. A name must come before any name that
-/// is a prefix of it.
-const FLAGS: [(&str, &str); 11] = [
-    ("Options::force_new_cluster", "--force-new-cluster"),
-    ("Options::join_existing", "--initial-cluster-state existing"),
-    ("Options::initial_cluster_token", "--initial-cluster-token"),
-    ("Options::initial_cluster", "--initial-cluster"),
-    ("Options::initial_advertise_peer_urls", "--initial-advertise-peer-urls"),
-    ("Options::listen_peer_urls", "--listen-peer-urls"),
-    ("Options::name", "--name"),
-    ("Options::data_dir", "--data-dir"),
-    ("Options::log_dir", "--wal-dir"),
-    ("TlsSettings::check_address = false", "--peer-skip-client-san-verification"),
-    ("TlsProtocol::cipher_suites", "--cipher-suites"),
-];
+/// The server's flag for each option that the runtime's messages mention.
+pub const FLAG_NAMES: OptionNames = OptionNames {
+    name: "--name",
+    data_dir: "--data-dir",
+    log_dir: "--wal-dir",
+    initial_cluster: "--initial-cluster",
+    initial_cluster_token: "--initial-cluster-token",
+    initial_advertise_peer_urls: "--initial-advertise-peer-urls",
+    listen_peer_urls: "--listen-peer-urls",
+    join_existing: "--initial-cluster-state existing",
+    force_new_cluster: "--force-new-cluster",
+};
 
-/// Returns `message` with the library's option names replaced by the server's flags.
-pub fn with_flag_names(message: &str) -> Cow<'_, str> {
-    FLAGS.iter().fold(message.into(), |message, (option, flag)| {
-        if message.contains(option) { message.replace(option, flag).into() } else { message }
-    })
+/// The server's flag for each TLS setting that messages mention.
+pub(crate) const TLS_FLAG_NAMES: TlsOptionNames = TlsOptionNames {
+    cipher_suites: "--cipher-suites",
+    skip_address_check: "--peer-skip-client-san-verification",
+};
+
+#[cfg(test)]
+mod tests {
+    use tenure_runtime::Options;
+
+    use super::*;
+
+    #[test]
+    fn an_error_names_flags_and_quotes_user_data_unchanged() {
+        let options = Options::new("Options::name", "/nonexistent", "a=http://127.0.0.1:1");
+        let error = options.option_names(&FLAG_NAMES).check().expect_err("it is not listed");
+        assert_eq!(
+            error.to_string(),
+            "couldn't find local name \"Options::name\" in the initial cluster configuration (a): \
+             check --name and --initial-cluster"
+        );
+    }
 }

@@ -18,7 +18,7 @@ mod serve;
 pub use backup::{BackupConfig, Recovered, revision_target};
 pub use config::{Config, ConfigError};
 pub use error::ServeError;
-pub use flag_names::with_flag_names;
+pub use flag_names::FLAG_NAMES;
 pub use listeners::ListenError;
 pub use memory::available_memory_bytes;
 pub use salvage::salvage;

@@ -11,6 +11,7 @@ use tenure_runtime::unstable::inherit::{Stopped, read_stopped};
 use tenure_runtime::{Options, StartError};
 
 use crate::error::ServeError;
+use crate::flag_names::FLAG_NAMES;
 
 /// Writes a snapshot of a stopped member to the new file `output`. The snapshot has the state after
 /// the member's whole log, without the values that cannot be read.
@@ -35,7 +36,9 @@ pub fn salvage(
         )
         .into());
     }
-    let options = Options::new("salvage", data_dir, "").log_dir(wal_dir.map(Path::to_owned));
+    let options = Options::new("salvage", data_dir, "")
+        .log_dir(wal_dir.map(Path::to_owned))
+        .option_names(&FLAG_NAMES);
     let Stopped { state, last, .. } = read_stopped(&options, Kv::default().salvaging())?;
     let salvaged = state.machine().salvaged();
     let file = File::options().write(true).create_new(true).mode(0o600).open(output);

@@ -202,7 +202,8 @@ fn client_tls(config: &Config) -> Result<Option<Arc<Tls>>, ServeError> {
     let self_signed_dir = Some(config.data_dir.join("fixtures/client"));
     let mut settings = config.client_tls.clone();
     settings.self_signed_dir = self_signed_dir;
-    Ok(Some(Tls::for_urls(&settings, &config.tls_protocol, &config.listen_client_urls)?))
+    let protocol = config.tls_protocol_with_flag_names();
+    Ok(Some(Tls::for_urls(&settings, &protocol, &config.listen_client_urls)?))
 }
 
 /// The reason why a member stops.

@@ -117,7 +117,7 @@ pub(crate) fn main(command: BackupCommand) -> ExitCode {
     });
     result.map_or_else(
         |why| {
-            eprintln!("Error: {}", tenure_server::with_flag_names(&why));
+            eprintln!("Error: {why}");
             ExitCode::FAILURE
         },
         |()| ExitCode::SUCCESS,

@@ -78,10 +78,8 @@ impl Outputs {
 
 impl Write for Outputs {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let text = String::from_utf8_lossy(line);
-        let text = tenure_server::with_flag_names(&text);
         for output in &mut self.writers {
-            let _ = output.write_all(text.as_bytes());
+            let _ = output.write_all(line);
         }
         Ok(line.len())
     }

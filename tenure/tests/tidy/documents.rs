@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::{PRODUCTS, files_below, root, rust_files};
+use crate::{PRODUCTS, code_lines, files_below, root, rust_files};
 
 /// Returns the URL fragment of a Markdown heading.
 fn anchor(heading: &str) -> String {
@@ -49,14 +49,40 @@ fn the_texts_of_the_troubleshooting_page_are_in_the_source() {
     let source: String = sources
         .map(|(_, text)| text.split("\\\n").map(str::trim_start).collect::<String>())
         .collect();
-    let source = tenure_server::with_flag_names(&source);
-    assert!(!source.contains(" with Options::"), "a message names an option that has no flag");
     let page =
         fs::read_to_string(root().join("docs/operate/troubleshooting.md")).expect("the page");
     let texts: Vec<&str> =
         page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
     let missing: Vec<_> = texts.iter().filter(|text| !source.contains(**text)).collect();
     assert!(!texts.is_empty() && missing.is_empty(), "{missing:?}");
+}
+
+/// A message must take the name of an option from `OptionNames` or `TlsOptionNames`. If it spelled
+/// out the field, the server's users would see that field instead of their flag.
+#[test]
+fn no_message_spells_out_the_field_of_an_option() {
+    /// The files that define the default names.
+    const DEFAULTS: [&str; 2] =
+        ["library/replica/src/options/names.rs", "library/net/src/tls_settings.rs"];
+    // A path that a parenthesis follows is a function, which is called or passed as an argument.
+    let is_field = |rest: &str| {
+        let after = rest.trim_start_matches(|it: char| it.is_ascii_lowercase() || it == '_');
+        !after.starts_with(['(', ')']) && !rest.starts_with(char::is_uppercase)
+    };
+    let mut found = Vec::new();
+    for (file, source) in rust_files() {
+        if !file.contains("/src/") || file.ends_with("tests.rs") || DEFAULTS.contains(&&*file) {
+            continue;
+        }
+        for (line, text) in code_lines(&source).take_while(|(_, text)| *text != "mod tests {") {
+            for prefix in ["Options::", "TlsSettings::", "TlsProtocol::"] {
+                if text.split(prefix).skip(1).any(is_field) {
+                    found.push(format!("{file}:{line}: {}", text.trim()));
+                }
+            }
+        }
+    }
+    assert!(found.is_empty(), "take these names from `OptionNames`:\n{}", found.join("\n"));
 }
 
 #[test]

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 use tenure_tls::Certificate;
 
+use crate::tls_settings::TlsOptionNames;
+
 /// Checks that `certificate` is valid for the IP address from which a peer connects.
 ///
 /// The check passes if the certificate lists `address`, a DNS name that resolves to `address`, or
@@ -18,6 +20,7 @@ pub(super) async fn check(
     certificate: &Certificate,
     address: IpAddr,
     mut expected_hosts: Vec<String>,
+    option_names: &TlsOptionNames,
 ) -> io::Result<()> {
     let address = address.to_canonical();
     let names: Vec<String> = certificate.dns_names().map(str::to_ascii_lowercase).collect();
@@ -50,7 +53,8 @@ pub(super) async fn check(
     }
     let why = format!(
         "the peer's certificate has no name or IP address for {address}, from which it connects \
-         (TlsSettings::check_address = false skips this check)"
+         ({} skips this check)",
+        option_names.skip_address_check
     );
     Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
 }
@@ -92,11 +96,29 @@ mod tests {
             // that a reverse lookup returns.
             let expected_hosts = vec!["127.0.0.1".to_owned(), "127.1".to_owned()];
             assert_eq!(
-                check(&certificate, loopback, expected_hosts).await.is_ok(),
+                check(&certificate, loopback, expected_hosts, &TlsOptionNames::DEFAULT)
+                    .await
+                    .is_ok(),
                 is_accepted,
                 "{names:?}"
             );
         }
         assert!(covers("*.etcd.svc", "n1.peers.ETCD.svc.") && !covers("*.etcd.svc", "etcd.svc"));
+    }
+
+    #[tokio::test]
+    async fn the_error_names_the_setting_that_skips_the_check() {
+        let made = rcgen::generate_simple_self_signed(["192.0.2.1".to_owned()]);
+        let certificate =
+            Certificate::parse(made.expect("a certificate").cert.der()).expect("it is valid");
+        let flags = TlsOptionNames { skip_address_check: "--skip", ..TlsOptionNames::DEFAULT };
+        for (names, advice) in [
+            (TlsOptionNames::DEFAULT, "(TlsSettings::check_address = false skips this check)"),
+            (flags, "(--skip skips this check)"),
+        ] {
+            let result = check(&certificate, [127, 0, 0, 1].into(), Vec::new(), &names).await;
+            let message = result.expect_err("the address differs").to_string();
+            assert!(message.ends_with(advice), "{message}");
+        }
     }
 }

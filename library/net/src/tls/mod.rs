@@ -25,7 +25,7 @@ use self::files::{Stamp, stamps};
 use self::rules::Rules;
 use crate::socket::{RemoteAddr, Socket};
 pub use crate::stream::Stream;
-pub use crate::tls_settings::{TlsProtocol, TlsSettings};
+pub use crate::tls_settings::{TlsOptionNames, TlsProtocol, TlsSettings};
 use crate::url::Url;
 
 /// The TLS configuration of the client or the peer port, for accepted and outgoing connections.
@@ -94,6 +94,7 @@ impl Tls {
         if settings.is_empty() && protocol.provider().is_err() {
             protocol = TlsProtocol {
                 strict_certificates: protocol.strict_certificates,
+                option_names: protocol.option_names,
                 ..TlsProtocol::default()
             };
         }
@@ -164,7 +165,9 @@ impl Tls {
     ) -> io::Result<()> {
         match (stream.certificate(), remote) {
             (Some(certificate), RemoteAddr::Address(from)) if self.settings.check_address => {
-                address::check(&certificate, from.ip(), expected_hosts.into_iter().collect()).await
+                let expected_hosts = expected_hosts.into_iter().collect();
+                address::check(&certificate, from.ip(), expected_hosts, self.protocol.option_names)
+                    .await
             }
             _ => Ok(()),
         }

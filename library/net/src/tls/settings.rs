@@ -114,7 +114,7 @@ impl TlsProtocol {
                 .map(|suite| format!("{suite:?}"))
                 .collect();
             let why = format!("none of them is supported; supported suites: {}", names.join(","));
-            return Err(TlsError::from_setting("TlsProtocol::cipher_suites", &why));
+            return Err(TlsError::from_setting(self.option_names.cipher_suites, &why));
         }
         Ok(provider)
     }

@@ -267,3 +267,15 @@ fn file_change_is_detected_despite_same_size_and_mtime() {
         assert!(std::time::Instant::now() < deadline, "the change is not noticed");
     }
 }
+
+#[test]
+fn an_error_names_the_setting_for_the_cipher_suites() {
+    const FLAGS: TlsOptionNames =
+        TlsOptionNames { cipher_suites: "--suites", ..TlsOptionNames::DEFAULT };
+    let message = |protocol: &TlsProtocol| protocol.provider().expect_err("no suite").to_string();
+    let mut protocol =
+        TlsProtocol { cipher_suites: vec!["unknown".to_owned()], ..TlsProtocol::default() };
+    assert!(message(&protocol).starts_with("TlsProtocol::cipher_suites: none of them"));
+    protocol.option_names = &FLAGS;
+    assert!(message(&protocol).starts_with("--suites: none of them"));
+}

@@ -8,7 +8,7 @@
 use tenure_raft::{Configuration, EntryId, NodeId};
 
 use super::{Hello, HistoryId, Incarnation, InitialState, Pin};
-use crate::MemberInfo;
+use crate::{MemberInfo, OptionNames};
 
 /// The facts about a member's own data that [`judge`] needs in addition to the member's [`Hello`].
 #[derive(Clone, Copy, Debug)]
@@ -40,12 +40,9 @@ pub enum Verdict {
 
 /// The reason why a member rejects a connection with a peer.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{}", self.message(&OptionNames::DEFAULT))]
 pub enum Mismatch {
     /// The cluster ids differ.
-    #[error(
-        "cluster ID mismatch: {peers:x} instead of {own:x}. A member that was added must first be \
-         started with an empty data directory, and as joining an existing cluster"
-    )]
     Cluster {
         /// This member's cluster id.
         own: u64,
@@ -53,7 +50,6 @@ pub enum Mismatch {
         peers: u64,
     },
     /// The peer expects another member at this address, or is this member itself.
-    #[error("this is member {:x}, not {:x}", own.as_u64(), expected.as_u64())]
     Member {
         /// This member's id.
         own: NodeId,
@@ -61,95 +57,69 @@ pub enum Mismatch {
         expected: NodeId,
     },
     /// The names of the state machines differ.
-    #[error("the two members run different state machines: {0:?} and {1:?}")]
     StateMachine(String, String),
     /// The history ids of the two members differ, and neither history is known to be wrong.
-    #[error(
-        "the two members have different histories: they belong to two clusters with one cluster \
-         ID. Stop all members of the one that is not wanted. If the other one has no quorum, \
-         restart one of its members with Options::force_new_cluster"
-    )]
     History,
     /// The clusters of the two members began with different initial states.
-    #[error("the two members were not restored from the same snapshot")]
     InitialState,
     /// The named member, which is one of the two, was removed from the cluster.
-    #[error("member {:x} was removed from the cluster", .0.as_u64())]
     Removed(NodeId),
     /// The named member, which is one of the two, uses another data directory than its peer has
     /// recorded for it.
-    #[error("member {:x} previously used another data directory", .0.as_u64())]
     Directory(NodeId),
 }
 
-/// The advice, shared by several error messages, on replacing a member whose data is unusable.
-const REPLACE: &str = "Otherwise remove this member from the cluster, empty its data directory \
-    and add it again. If the cluster has no quorum, stop all members, and restart the one with \
-    the latest data with Options::force_new_cluster";
+impl Mismatch {
+    /// Returns the error message, which refers to options by `names`. `Display` uses the default
+    /// names.
+    pub fn message(&self, names: &OptionNames) -> String {
+        match self {
+            Self::Cluster { own, peers } => format!(
+                "cluster ID mismatch: {peers:x} instead of {own:x}. A member that was added must \
+                 first be started with an empty data directory, and as joining an existing cluster"
+            ),
+            Self::Member { own, expected } => {
+                format!("this is member {:x}, not {:x}", own.as_u64(), expected.as_u64())
+            }
+            Self::StateMachine(own, peers) => {
+                format!("the two members run different state machines: {own:?} and {peers:?}")
+            }
+            Self::History => format!(
+                "the two members have different histories: they belong to two clusters with one \
+                 cluster ID. Stop all members of the one that is not wanted. If the other one has \
+                 no quorum, restart one of its members with {}",
+                names.force_new_cluster
+            ),
+            Self::InitialState => {
+                "the two members were not restored from the same snapshot".to_owned()
+            }
+            Self::Removed(id) => format!("member {:x} was removed from the cluster", id.as_u64()),
+            Self::Directory(id) => {
+                format!("member {:x} previously used another data directory", id.as_u64())
+            }
+        }
+    }
+}
 
 /// The reason why a data directory is permanently invalid for its member. Each variant names the
 /// peer whose message revealed the fault.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
+#[error("{}", self.message(&OptionNames::DEFAULT))]
 pub enum IdentityFault {
     /// The member has previously run with a different data directory.
-    #[error(
-        "this member has already been bootstrapped: member {:x} knows it with another data \
-         directory, so its disk was emptied or replaced. If that directory still exists, start \
-         the member on it. {REPLACE}. To restore the whole cluster from a snapshot, stop all of \
-         its old members first, and restore into new directories",
-        .0.as_u64()
-    )]
     Wiped(NodeId),
     /// The data directory is an older copy: it lacks a start or entries that a peer has recorded.
-    #[error(
-        "the data directory of this member was rolled back to an older copy: member {:x} has seen \
-         it with later data. If that data still exists, and this copy has never joined a quorum, \
-         start the member on it. {REPLACE}",
-        .0.as_u64()
-    )]
     RolledBack(NodeId),
     /// The member has applied entries that the leader does not have.
-    #[error(
-        "this member's log has diverged from that of its leader, member {:x}: a member was rolled \
-         back to an older copy of its data, and has formed a quorum. Each of the two may have \
-         acknowledged writes that the other lacks, so keep both data directories. To continue \
-         with this member's data, stop all members, and restart it with \
-         Options::force_new_cluster. {REPLACE}",
-        .0.as_u64()
-    )]
     OtherLog(NodeId),
     /// The member was removed from the cluster.
-    #[error(
-        "the member has been permanently removed from the cluster, as member {:x} reports. To add \
-         it again, empty its data directory, and start it with Options::join_existing. If the \
-         cluster was forced from another member, this data may have writes that it lacks",
-        .0.as_u64()
-    )]
     Removed(NodeId),
     /// The member's data was wiped, and it has bootstrapped a second cluster with other members.
-    #[error(
-        "this member has already been bootstrapped: member {:x} has another history, with other \
-         data at this address. One of the two clusters was bootstrapped by members that had lost \
-         their data. Keep all data directories, stop all members, restart one that has the right \
-         data with Options::force_new_cluster, and add the others to it with empty directories",
-        .0.as_u64()
-    )]
     SecondCluster(NodeId),
     /// The member is new, and the peer's cluster began with a different initial state.
-    #[error(
-        "member {:x} belongs to a cluster that began with another state. All members of a \
-         restored cluster must be restored from the same snapshot, with the same options, after \
-         all old members were stopped. Delete this data directory, and restore it again",
-        .0.as_u64()
-    )]
     OtherInitialState(NodeId),
     /// The member is new, and the peer's cluster runs a different state machine.
-    #[error(
-        "member {:x} runs the state machine {cluster:?}, not {own:?}. Delete this data directory, \
-         and start the right program",
-        by.as_u64()
-    )]
     OtherStateMachine {
         /// The peer that runs the other state machine.
         by: NodeId,
@@ -161,6 +131,67 @@ pub enum IdentityFault {
 }
 
 impl IdentityFault {
+    /// Returns the error message, which refers to options by `names`. `Display` uses the default
+    /// names.
+    pub fn message(&self, names: &OptionNames) -> String {
+        let OptionNames { force_new_cluster, join_existing, .. } = names;
+        let otherwise_replace = format!(
+            "Otherwise remove this member from the cluster, empty its data directory and add it \
+             again. If the cluster has no quorum, stop all members, and restart the one with the \
+             latest data with {force_new_cluster}"
+        );
+        match self {
+            Self::Wiped(by) => format!(
+                "this member has already been bootstrapped: member {:x} knows it with another data \
+                 directory, so its disk was emptied or replaced. If that directory still exists, \
+                 start the member on it. {otherwise_replace}. To restore the whole cluster from a \
+                 snapshot, stop all of its old members first, and restore into new directories",
+                by.as_u64()
+            ),
+            Self::RolledBack(by) => format!(
+                "the data directory of this member was rolled back to an older copy: member {:x} \
+                 has seen it with later data. If that data still exists, and this copy has never \
+                 joined a quorum, start the member on it. {otherwise_replace}",
+                by.as_u64()
+            ),
+            Self::OtherLog(by) => format!(
+                "this member's log has diverged from that of its leader, member {:x}: a member was \
+                 rolled back to an older copy of its data, and has formed a quorum. Each of the \
+                 two may have acknowledged writes that the other lacks, so keep both data \
+                 directories. To continue with this member's data, stop all members, and restart \
+                 it with {force_new_cluster}. {otherwise_replace}",
+                by.as_u64()
+            ),
+            Self::Removed(by) => format!(
+                "the member has been permanently removed from the cluster, as member {:x} reports. \
+                 To add it again, empty its data directory, and start it with {join_existing}. If \
+                 the cluster was forced from another member, this data may have writes that it \
+                 lacks",
+                by.as_u64()
+            ),
+            Self::SecondCluster(by) => format!(
+                "this member has already been bootstrapped: member {:x} has another history, with \
+                 other data at this address. One of the two clusters was bootstrapped by members \
+                 that had lost their data. Keep all data directories, stop all members, restart \
+                 one that has the right data with {force_new_cluster}, and add the others to it \
+                 with empty directories",
+                by.as_u64()
+            ),
+            Self::OtherInitialState(by) => format!(
+                "member {:x} belongs to a cluster that began with another state. All members of a \
+                 restored cluster must be restored from the same snapshot, with the same options, \
+                 after all old members were stopped. Delete this data directory, and restore it \
+                 again",
+                by.as_u64()
+            ),
+            Self::OtherStateMachine { by, cluster, own } => format!(
+                "member {:x} runs the state machine {cluster:?}, not {own:?}. Delete this data \
+                 directory, and start the right program",
+                by.as_u64()
+            ),
+        }
+    }
+
     /// Whether the directory holds valid data of the cluster, so that an operator may force a new
     /// cluster from it.
     pub fn leaves_data(&self) -> bool {

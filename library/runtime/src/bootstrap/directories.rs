@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use tenure_disk::{AnyDisk, DiskError, is_full};
 use tenure_replica::data_dir::{CHECKPOINT_DIR, IDENTITY_FILE, LOG_DIR, MEMBER_DIR};
-use tenure_replica::{CheckpointWorker, IdentityError, RecoveryError};
+use tenure_replica::{CheckpointWorker, IdentityError, OptionNames, RecoveryError, prepare_log};
 use tenure_wal::{Wal, WalError};
 
 use crate::error::StartError;
@@ -17,6 +17,8 @@ pub(crate) struct Directories {
     pub(crate) log: PathBuf,
     pub(crate) checkpoints: PathBuf,
     host: Host,
+    /// The option names for errors.
+    names: &'static OptionNames,
 }
 
 impl Directories {
@@ -28,6 +30,7 @@ impl Directories {
             checkpoints: member.join(CHECKPOINT_DIR),
             member,
             host: options.host.clone(),
+            names: options.option_names,
         }
     }
 
@@ -45,6 +48,19 @@ impl Directories {
 
     pub(crate) fn checkpoint_disk(&self) -> Result<AnyDisk, DiskError> {
         self.host.open_disk(&self.checkpoints, false)
+    }
+
+    /// Calls [`prepare_log`] on the log directory, and gives its error this member's option names.
+    pub(crate) fn prepare_log(
+        &self,
+        has_record: bool,
+        log_options: tenure_wal::Options,
+    ) -> Result<(), StartError> {
+        let mut result = prepare_log(has_record, self.log_disk()?, log_options);
+        if let Err(RecoveryError::LogMissing { names, .. }) = &mut result {
+            *names = self.names;
+        }
+        Ok(result?)
     }
 
     /// Runs one step of startup. If the step fails because the disk is full, releases reserved
@@ -72,7 +88,7 @@ impl Directories {
         }
         result.map_err(|error| {
             if is_disk_full(&error) {
-                StartError::DiskFull { why: error.to_string() }
+                StartError::DiskFull { why: error.to_string(), names: self.names }
             } else {
                 error
             }

@@ -76,7 +76,10 @@ pub(super) async fn remove_other_members<M: StateMachine>(
     if !running.is_empty() {
         running.sort();
         running.dedup();
-        return Err(StartError::OthersRun { members: running.join(", ") });
+        return Err(StartError::OthersRun {
+            members: running.join(", "),
+            names: options.option_names,
+        });
     }
     let last = survivor.last();
     let state = survivor.force_new_cluster(start, state)?;
@@ -84,7 +87,8 @@ pub(super) async fn remove_other_members<M: StateMachine>(
         removed = left.join(","),
         index = last.index.0,
         term = last.term.0,
-        "Options::force_new_cluster: started a one-member cluster from this member's whole log"
+        "{}: started a one-member cluster from this member's whole log",
+        options.option_names.force_new_cluster
     );
     Ok(state)
 }

@@ -10,8 +10,7 @@ use tenure_raft::{Configuration, EntryId, Index, NodeId};
 use tenure_replica::identity::InitialState;
 use tenure_replica::inherit::{self, InheritedLog, InheritedState};
 use tenure_replica::{
-    Identity, IdentityError, MemberInfo, MemberRecord, Start, State, StateMachine, prepare_log,
-    recover,
+    Identity, IdentityError, MemberInfo, MemberRecord, Start, State, StateMachine, recover,
 };
 
 use super::directories::Directories;
@@ -61,7 +60,7 @@ pub fn claim<M: StateMachine>(
     let directories = Directories::new(options);
     let disk = directories.member_disk()?;
     if configuration.is_empty() {
-        prepare_log(false, directories.log_disk()?, log_options(options))?;
+        directories.prepare_log(false, log_options(options))?;
     }
     let mut record = new_record::<M>(options, cluster_id, member_id, configuration);
     (record.initial_state, record.contacts) = (InitialState::Inherited, contacts);
@@ -96,8 +95,8 @@ pub fn read_stopped<M: StateMachine>(
         .ok_or(IdentityError::Missing { path: directories.identity_file() })?;
     let identity = record.identity;
     let is_inherited = record.initial_state == InitialState::Inherited;
-    prepare_log(true, directories.log_disk()?, log_options)?;
-    log_owner::check(&directories.log_disk()?, identity)?;
+    directories.prepare_log(true, log_options)?;
+    log_owner::check(&directories.log_disk()?, identity, options.option_names)?;
     let start =
         Start { record, options: options.for_replica(identity.member_id), log_options, seed: 0 };
     let mut state = State::new(machine, Index(0));

@@ -12,6 +12,7 @@ use tenure_net::Url;
 use tenure_net::tls::{self, Tls};
 use tenure_peer::{Frame, FrameDecoder, Members, VERSIONS, decode_frame, encode_members_request};
 use tenure_raft::NodeId;
+use tenure_replica::OptionNames;
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
@@ -34,14 +35,14 @@ pub(crate) async fn find_assignment(
     advertised: &[Url],
     host: &Host,
     tls: &Tls,
+    names: &OptionNames,
 ) -> Result<(NodeId, Members), String> {
     let urls: Vec<&Url> = founders.others_urls().collect();
     if urls.is_empty() {
-        return Err(
-            "Options::join_existing needs the members of the cluster in Options::initial_cluster, \
-             to ask them for this member's ID"
-                .to_owned(),
-        );
+        return Err(format!(
+            "{} needs the members of the cluster in {}, to ask them for this member's ID",
+            names.join_existing, names.initial_cluster
+        ));
     }
     let mut deadline = Instant::now() + JOIN_TIMEOUT;
     let mut why = String::new();
@@ -50,7 +51,7 @@ pub(crate) async fn find_assignment(
         for url in &urls {
             match tokio::time::timeout(RESPONSE_TIMEOUT, ask(url, host, tls)).await {
                 Ok(Ok(response)) => {
-                    match assignment_in(response, founders.own_urls(), advertised) {
+                    match assignment_in(response, founders.own_urls(), advertised, names) {
                         // Retry for a short time: the list may be stale, from before that member
                         // was removed and this server was added in its place.
                         Ok((id, members)) if has_started(&members, id) => {
@@ -113,6 +114,7 @@ fn assignment_in(
     response: Members,
     own: &[Url],
     advertised: &[Url],
+    names: &OptionNames,
 ) -> Result<(NodeId, Members), String> {
     if response.members.is_empty() {
         return Err("that member has not bootstrapped or joined a cluster yet".to_owned());
@@ -123,10 +125,10 @@ fn assignment_in(
     };
     let Some(found) = has(&own).or_else(|| has(&advertised)) else {
         return Err(format!(
-            "no member of cluster {:x} has the peer URLs {}: add it with `member add`, or check \
-             Options::initial_advertise_peer_urls",
+            "no member of cluster {:x} has the peer URLs {}: add it with `member add`, or check {}",
             response.cluster_id,
-            own.join(",")
+            own.join(","),
+            names.initial_advertise_peer_urls
         ));
     };
     Ok((found.id, response))

@@ -9,22 +9,28 @@ use std::io;
 
 use tenure_disk::Disk;
 use tenure_replica::data_dir::LOG_OWNER_PREFIX;
-use tenure_replica::{Identity, RecoveryError};
+use tenure_replica::{Identity, OptionNames, RecoveryError};
 
 use crate::error::StartError;
 
 /// Fails if the log belongs to another data directory, or is a copy from before this member's last
 /// start.
-pub(super) fn check(log: &impl Disk, identity: Identity) -> Result<(), StartError> {
+pub(super) fn check(
+    log: &impl Disk,
+    identity: Identity,
+    names: &OptionNames,
+) -> Result<(), StartError> {
     let path = log.path_of("").display().to_string();
     let why = match find(log).map_err(failed(log))?.as_deref().and_then(parse) {
         Some((directory_id, _)) if directory_id != identity.directory_id => format!(
-            "the log in {path} belongs to another data directory. Give this member's own \
-             Options::log_dir; after a restore, the one that it was restored with"
+            "the log in {path} belongs to another data directory. Give this member's own {}; \
+             after a restore, the one that it was restored with",
+            names.log_dir
         ),
         Some((_, boot)) if boot < identity.boot => format!(
             "the log in {path} is an old copy: this member has run with another one since. Give \
-             the Options::log_dir of its last start"
+             the {} of its last start",
+            names.log_dir
         ),
         _ => return Ok(()),
     };

@@ -66,6 +66,7 @@ async fn joiner_record<M: StateMachine>(
         &options.advertised_urls()?,
         &options.host,
         tls,
+        options.option_names,
     )
     .await;
     let (member_id, cluster) = found.map_err(StartError::Join)?;
@@ -158,7 +159,7 @@ pub async fn prepare_restore<M: StateMachine>(
     record.initial_state = initial_state;
     // Save the record first, so that an interrupted restore does not look like an empty directory.
     record.save(&directories.member_disk()?)?;
-    prepare_log(false, directories.log_disk()?, log_options(options))?;
+    directories.prepare_log(false, log_options(options))?;
     log_owner::record(&directories.log_disk()?, record.identity)?;
     Ok((directories.checkpoint_disk()?, record.founders))
 }
@@ -212,9 +213,10 @@ pub(crate) async fn open<M: StateMachine>(
     let is_forcing = options.force_new_cluster && !record.was_forced && !is_new;
     if options.force_new_cluster && record.was_forced {
         tracing::warn!(
-            "Options::force_new_cluster is ignored: it was already set at the previous start; \
-             members added since are kept. It should be removed. If a majority is lost again, \
-             start this member without it, and then with it"
+            "{} is ignored: it was already set at the previous start; members added since are \
+             kept. It should be removed. If a majority is lost again, start this member without \
+             it, and then with it",
+            options.option_names.force_new_cluster
         );
     } else if record.was_forced && record.fault.is_some() {
         // `check` rejects this start below, but it must still count as a start without the flag.
@@ -226,9 +228,9 @@ pub(crate) async fn open<M: StateMachine>(
     // Reserve the space before the record is saved, so that later starts do not need more space
     // than is available.
     keep_space(&member_disk).map_err(file("reserve space in"))?;
-    directories.with_space(|| Ok(prepare_log(!is_new, directories.log_disk()?, log_options)?))?;
+    directories.with_space(|| directories.prepare_log(!is_new, log_options))?;
     if !is_new {
-        log_owner::check(&directories.log_disk()?, record.identity)?;
+        log_owner::check(&directories.log_disk()?, record.identity, options.option_names)?;
     }
     record.was_forced = options.force_new_cluster && !is_forcing;
     record.count_start(options.host.random());
@@ -284,9 +286,10 @@ fn check(
     has_checkpoint: bool,
 ) -> Result<(), StartError> {
     let data_dir = options.data_dir.clone();
+    let names = options.option_names;
     match &record.fault {
         Some(fault) if is_forcing && fault.leaves_data() => {}
-        Some(fault) => return Err(StartError::Refused { fault: fault.clone(), data_dir }),
+        Some(fault) => return Err(StartError::Refused { fault: fault.clone(), data_dir, names }),
         None => {}
     }
     if record.state_machine != state_machine {
@@ -302,10 +305,10 @@ fn check(
     }
     let peer_urls =
         options.initial_advertise_peer_urls.as_deref().map(|urls| texts(urls).join(","));
-    for (flag, was, is) in [
-        ("initial_cluster", &record.flags.cluster, &options.initial_cluster),
-        ("initial_cluster_token", &record.flags.token, &options.initial_cluster_token),
-        ("initial_advertise_peer_urls", &record.flags.peer_urls, &peer_urls),
+    for (option, was, is) in [
+        (names.initial_cluster, &record.flags.cluster, &options.initial_cluster),
+        (names.initial_cluster_token, &record.flags.token, &options.initial_cluster_token),
+        (names.initial_advertise_peer_urls, &record.flags.peer_urls, &peer_urls),
     ] {
         // An option that is not set does not count as a difference.
         if let Some(is) = is.as_ref().filter(|is| *is != was) {
@@ -313,7 +316,7 @@ fn check(
                 now = is,
                 then = was,
                 data_dir = %data_dir.display(),
-                "Options::{flag} is ignored: the member was bootstrapped with another value"
+                "{option} is ignored: the member was bootstrapped with another value"
             );
         }
     }
@@ -328,7 +331,8 @@ fn check_owner(options: &Options, members: &Configuration, id: NodeId) -> Result
     let [owner, named] = [id, other].map(|id| {
         format!("{:?} ({:x})", MemberInfo::from_configuration(members, id).name, id.as_u64())
     });
-    Err(StartError::OtherMember { data_dir: options.data_dir.clone(), owner, named })
+    let data_dir = options.data_dir.clone();
+    Err(StartError::OtherMember { data_dir, owner, named, names: options.option_names })
 }
 
 fn texts(urls: &[Url]) -> Vec<String> {

@@ -4,7 +4,7 @@
 use tenure_peer::HandshakeReply;
 use tenure_raft::NodeId;
 use tenure_replica::identity::{Hello, Mismatch, Verdict};
-use tenure_replica::{Replica, StateMachine};
+use tenure_replica::{OptionNames, Replica, StateMachine};
 use tokio::sync::oneshot;
 
 use crate::input::HandshakeStep;
@@ -21,6 +21,7 @@ impl Handshakes {
         &mut self,
         replica: &mut Replica<M>,
         step: HandshakeStep,
+        names: &OptionNames,
     ) {
         match step {
             HandshakeStep::Greet { to, done } => drop(done.send(replica.hello(to))),
@@ -31,16 +32,18 @@ impl Handshakes {
                 let _ = done.send(HandshakeReply {
                     versions: tenure_peer::VERSIONS,
                     hello: own,
-                    refusal: refusal(verdict, own_id(replica)),
+                    refusal: refusal(verdict, own_id(replica), names),
                 });
             }
-            HandshakeStep::Replied { peer, reply, done } => match on_reply(replica, peer, reply) {
-                Ok(hello) => {
-                    replica.on_connected(&hello);
-                    self.0.push((peer, done));
+            HandshakeStep::Replied { peer, reply, done } => {
+                match on_reply(replica, peer, reply, names) {
+                    Ok(hello) => {
+                        replica.on_connected(&hello);
+                        self.0.push((peer, done));
+                    }
+                    Err(why) => drop(done.send(Err(why))),
                 }
-                Err(why) => drop(done.send(Err(why))),
-            },
+            }
         }
     }
 
@@ -61,11 +64,14 @@ fn on_reply<M: StateMachine>(
     replica: &mut Replica<M>,
     peer: NodeId,
     reply: HandshakeReply,
+    names: &OptionNames,
 ) -> Result<Hello, String> {
     // Process the hello even if the peer rejects the connection: it may show that this member has
     // to stop.
-    let own =
-        reply.hello.as_ref().and_then(|hello| refusal(replica.on_hello(hello), own_id(replica)));
+    let own = reply
+        .hello
+        .as_ref()
+        .and_then(|hello| refusal(replica.on_hello(hello), own_id(replica), names));
     match (reply.refusal.or(own), reply.hello) {
         (None, Some(hello)) if hello.from == peer => Ok(hello),
         (why, _) => Err(why.unwrap_or_else(|| "unexpected member responded".to_owned())),
@@ -78,10 +84,10 @@ fn own_id<M: StateMachine>(replica: &Replica<M>) -> NodeId {
 
 /// Returns the reason for rejecting a connection, which both sides log, or `None` if the verdict
 /// accepts it.
-fn refusal(verdict: Verdict, own_id: NodeId) -> Option<String> {
+fn refusal(verdict: Verdict, own_id: NodeId, names: &OptionNames) -> Option<String> {
     match verdict {
         Verdict::Accept => None,
-        Verdict::Refuse(mismatch) => Some(mismatch.to_string()),
+        Verdict::Refuse(mismatch) => Some(mismatch.message(names)),
         // The fault's own message has instructions for this member's operator, which do not apply
         // to the peer.
         Verdict::Stop(_) => {

@@ -27,8 +27,8 @@ use tenure_net::LogThrottle;
 use tenure_raft::{Event, Index, Time};
 use tenure_replica::identity::IdentityFault;
 use tenure_replica::{
-    ChangeApplied, ChangeFailure, Halt, Job, LogDone, Notice, Replica, Reply, RequestId,
-    Settlement, StateMachine,
+    ChangeApplied, ChangeFailure, Halt, Job, LogDone, Notice, OptionNames, Replica, Reply,
+    RequestId, Settlement, StateMachine,
 };
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
@@ -74,6 +74,7 @@ pub(crate) struct Context<M: StateMachine> {
     pub(crate) metrics: Metrics,
     pub(crate) observer: Box<dyn Observer<M>>,
     pub(crate) predecessor: Option<Box<dyn Predecessor<M>>>,
+    pub(crate) option_names: &'static OptionNames,
     /// Whether the replica's invariants are checked after each batch. Set in simulations.
     pub(crate) check_invariants: bool,
 }
@@ -281,7 +282,7 @@ impl<M: StateMachine> EventLoop<M> {
             // Removing the last member of an old release raises the feature level, which also halts
             // that member. Report the removal as the cause.
             Some(_) if self.replica.is_removed() => Err(Stop::Removed),
-            Some(halt) => Err(Stop::Failed(halt.to_string())),
+            Some(halt) => Err(Stop::Failed(halt.message(self.context.option_names))),
         }
     }
 
@@ -439,7 +440,9 @@ impl<M: StateMachine> EventLoop<M> {
 
     fn on_input(&mut self, now: Time, input: Input) {
         match input {
-            Input::Handshake(step) => self.handshakes.on_step(&mut self.replica, *step),
+            Input::Handshake(step) => {
+                self.handshakes.on_step(&mut self.replica, *step, self.context.option_names);
+            }
             Input::RecordSaved => self.replica.on_record_saved(),
             Input::Advertised { peer, urls } => self.context.peers.on_advertised(peer, &urls),
             Input::Peer { from, urls, messages, .. } => {

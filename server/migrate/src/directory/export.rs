@@ -16,8 +16,8 @@ use prost::Message;
 use serde_json::json;
 use tenure_kv::Kv;
 use tenure_raft::NodeId;
-use tenure_runtime::Options;
 use tenure_runtime::unstable::inherit::{Stopped, read_stopped};
+use tenure_runtime::{OptionNames, Options};
 use tenure_store::Store;
 
 use super::layout::{Layout, create_directory, write_durably};
@@ -50,7 +50,8 @@ pub struct ExportReport {
 
 /// Exports the stopped member in `data_dir` to an etcd data directory at `output`.
 ///
-/// If `member` is given, the new directory gets the identity of the member with that name.
+/// If `member` is given, the new directory gets the identity of the member with that name. Errors
+/// refer to options by `names`.
 ///
 /// # Errors
 ///
@@ -62,6 +63,7 @@ pub fn export(
     wal_dir: Option<&Path>,
     member: Option<&str>,
     output: &Path,
+    names: &'static OptionNames,
 ) -> Result<ExportReport, MigrateError> {
     let refused = |why: String| Err(MigrateError::Refused(why));
     if !Layout::new(data_dir, wal_dir).belongs_to_tenure() {
@@ -72,7 +74,9 @@ pub fn export(
     }) {
         return refused(format!("{} is not empty", output.display()));
     }
-    let options = Options::new("export", data_dir, "").log_dir(wal_dir.map(Path::to_owned));
+    let options = Options::new("export", data_dir, "")
+        .log_dir(wal_dir.map(Path::to_owned))
+        .option_names(names);
     let Stopped { identity, state, configuration, follows_predecessor, .. } =
         read_stopped(&options, Kv::default())?;
     if follows_predecessor {
