@@ -41,7 +41,7 @@ pub(crate) struct ZkArguments {
     /// The client's certificate
     #[arg(long, global = true, value_name = "FILE", requires = "key_file")]
     cert_file: Option<PathBuf>,
-    /// Its key
+    /// The private key of the client's certificate
     #[arg(long, global = true, value_name = "FILE", requires = "cert_file")]
     key_file: Option<PathBuf>,
     #[command(subcommand)]
@@ -72,7 +72,7 @@ enum ZkCommand {
     Create {
         /// The znode
         path: String,
-        /// Its data
+        /// The data of the znode
         #[arg(default_value = "")]
         data: String,
         /// Append the parent's counter to the path
@@ -108,7 +108,7 @@ enum ZkCommand {
         /// The znode
         #[arg(value_parser = path)]
         path: String,
-        /// Its data
+        /// The new data of the znode
         data: String,
         /// Only if it has this version
         #[arg(short = 'v', long, value_name = "VERSION")]
@@ -128,7 +128,7 @@ enum ZkCommand {
         /// ZooKeeper's dataDir
         #[arg(value_name = "DIR")]
         data_dir: PathBuf,
-        /// Its dataLogDir, if it has one
+        /// ZooKeeper's dataLogDir, if it has one
         #[arg(long, value_name = "DIR")]
         log_dir: Option<PathBuf>,
         /// Only read and verify the files

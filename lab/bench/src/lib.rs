@@ -50,7 +50,7 @@ use self::watching::WatchLoad;
 use self::workload::Operation;
 use tenure_ctl::stdout::print_line;
 
-/// What to measure.
+/// The subcommands of `tenure bench`, one for each workload.
 #[derive(Debug, Subcommand)]
 pub enum BenchCommand {
     /// Put random keys of a key space

@@ -65,7 +65,7 @@ pub struct GetArguments {
     /// Order of the results
     #[arg(long, value_name = "ORDER", ignore_case = true)]
     order: Option<Order>,
-    /// What to order by
+    /// The field to order by
     #[arg(long, value_name = "TARGET", ignore_case = true)]
     sort_by: Option<SortBy>,
     /// Get keys without values

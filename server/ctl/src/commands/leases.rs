@@ -19,7 +19,7 @@ use crate::{Failure, exit, print};
 #[derive(Clone, Debug, clap::Args)]
 #[command(override_usage = "tenure lease grant [OPTIONS] <SECONDS>")]
 pub struct GrantArguments {
-    /// Its TTL, in seconds
+    /// The TTL of the lease, in seconds
     #[arg(value_name = "SECONDS")]
     ttl: Vec<String>,
 }

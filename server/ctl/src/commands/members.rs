@@ -25,7 +25,7 @@ use crate::{Failure, exit, print, rejoin};
 pub struct AddArguments {
     /// The name that the new member will have
     name: String,
-    /// Its peer URLs, separated by commas
+    /// The peer URLs of the new member, separated by commas
     #[arg(
         long,
         value_name = "URLS",
@@ -38,7 +38,7 @@ pub struct AddArguments {
     /// caught up
     #[arg(long)]
     learner: bool,
-    /// Its voting weight, when it is promoted automatically
+    /// The voting weight of the new member, when it is promoted automatically
     #[arg(
         long,
         value_name = "COUNT",
@@ -71,7 +71,7 @@ pub struct RetainArguments {
 pub struct UpdateArguments {
     /// The id of the member, as in `member list`
     id: String,
-    /// Its new peer URLs, separated by commas
+    /// The new peer URLs of the member, separated by commas
     #[arg(
         long,
         value_name = "URLS",
@@ -87,7 +87,7 @@ pub struct UpdateArguments {
 pub struct PromoteArguments {
     /// The id of the learner, as in `member list`
     id: String,
-    /// Its voting weight
+    /// The voting weight of the promoted member
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     votes: Option<u32>,
     /// Do it even if the reachable members would no longer be a quorum

@@ -101,7 +101,7 @@ pub(crate) struct KeysArguments {
 pub struct GrantPermissionArguments {
     #[command(flatten)]
     role: RoleArguments,
-    /// What the role may do with the keys: read, write or readwrite
+    /// The role's access to the keys: read, write or readwrite
     #[arg(value_name = "PERMISSION")]
     kind: String,
     #[command(flatten)]
