@@ -6,6 +6,7 @@
 
 mod documents;
 mod structure;
+mod style;
 
 use std::collections::BTreeSet;
 use std::fs;
