@@ -33,7 +33,7 @@ struct Cli {
     command: Command,
 }
 
-/// The commands.
+/// The subcommands of `tenure`.
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "there is one of it")]
 pub(crate) enum Command {

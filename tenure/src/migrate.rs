@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use tenure_migrate::{EtcdLock, Layout, MigrateError};
 use tenure_server::FLAG_NAMES;
 
-/// The subcommands.
+/// The subcommands of `migrate`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MigrateCommand {
     /// Check whether an etcd data directory can be migrated, and what that requires (read-only)
@@ -37,7 +37,7 @@ pub(crate) enum MigrateCommand {
     },
 }
 
-/// The directories of a member.
+/// The arguments that name a member's data directory and WAL directory.
 #[derive(Debug, Args)]
 pub(crate) struct Directories {
     /// The data directory

@@ -55,7 +55,7 @@ pub(crate) struct SimArguments {
     changes: Changes,
 }
 
-/// The level of detail of a trace.
+/// The flags that set the level of detail of a trace.
 #[derive(Clone, Copy, Debug, Args)]
 struct TraceArguments {
     /// Print everything that happens: every message, every write, every fault
@@ -66,7 +66,7 @@ struct TraceArguments {
     short: bool,
 }
 
-/// Settings that override a seed's plan.
+/// The flags that override a seed's plan.
 #[derive(Clone, Debug, Args)]
 struct Changes {
     /// The kind of plan that is drawn from the seed

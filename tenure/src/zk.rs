@@ -13,7 +13,7 @@ use tenure_zookeeper::{Address, Client, ClientError, Permission, Stat};
 
 use crate::stdout;
 
-/// `tenure zk`.
+/// The arguments of `tenure zk`.
 #[derive(Debug, Args)]
 pub(crate) struct ZkArguments {
     /// The servers, separated by commas: HOST:PORT, or tls://HOST:PORT

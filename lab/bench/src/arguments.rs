@@ -127,7 +127,7 @@ pub struct LockArguments {
     pub(crate) common: CommonArguments,
 }
 
-/// Whether the load is a closed loop or an open one.
+/// The flag `--rate`, which selects an open-loop load instead of a closed-loop one.
 #[derive(Debug, Args)]
 pub(crate) struct RateArguments {
     /// Open loop: total requests per second. The latency counts from the moment when a request was
@@ -136,7 +136,7 @@ pub(crate) struct RateArguments {
     pub(crate) rate: Option<u32>,
 }
 
-/// The options of all loads of requests.
+/// The flags for the keys, the values and the request rate, which several benchmarks share.
 #[derive(Debug, Args)]
 pub(crate) struct LoadArguments {
     /// The size of a value, or the smallest and the largest: 64-4096
@@ -186,7 +186,7 @@ impl LoadArguments {
     }
 }
 
-/// The options of all loads.
+/// The flags that all load generators share, such as the endpoints and the number of clients.
 #[derive(Debug, Args)]
 pub(crate) struct CommonArguments {
     /// The servers, separated by commas; clients are spread over all of them

@@ -8,7 +8,7 @@ use super::discovery::DiscoveryOptions;
 use super::options::Options;
 use super::tls::TlsOptions;
 
-/// How to connect to it.
+/// The flags for connecting to the destination cluster.
 #[allow(clippy::struct_field_names, reason = "they are flags of the command line")]
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct DestinationOptions {

@@ -65,7 +65,7 @@ pub mod exit {
     pub const BAD_ARGUMENTS: u8 = 128;
 }
 
-/// The commands, in the order of the help.
+/// The client commands, in the order in which `--help` lists them.
 #[derive(Debug, Subcommand)]
 pub enum ClientCommand {
     /// Put a key
@@ -129,7 +129,7 @@ pub enum ClientCommand {
     Role(RoleCommand),
 }
 
-/// `alarm list|disarm`.
+/// The subcommands of `alarm`.
 #[derive(Debug, Subcommand)]
 pub enum AlarmCommand {
     /// List all alarms
@@ -138,7 +138,7 @@ pub enum AlarmCommand {
     Disarm(WithOptions<commands::users::NoArguments>),
 }
 
-/// `check perf|datascale`.
+/// The subcommands of `check`.
 #[derive(Debug, Subcommand)]
 pub enum CheckCommand {
     /// Put keys for a minute, and assess throughput and latency
@@ -147,7 +147,7 @@ pub enum CheckCommand {
     Datascale(WithOptions<commands::check::DatascaleArguments>),
 }
 
-/// `downgrade validate|enable|cancel`.
+/// The subcommands of `downgrade`.
 #[derive(Debug, Subcommand)]
 pub enum DowngradeCommand {
     /// Check whether the cluster can be downgraded
@@ -158,7 +158,7 @@ pub enum DowngradeCommand {
     Cancel(WithOptions<commands::users::NoArguments>),
 }
 
-/// `snapshot save|restore|status`.
+/// The subcommands of `snapshot`.
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
     /// Save the state to an etcd database file, which etcdutl can restore
@@ -169,7 +169,7 @@ pub enum SnapshotCommand {
     Status(WithOptions<commands::snapshots::StatusArguments>),
 }
 
-/// `auth enable|disable|status`.
+/// The subcommands of `auth`.
 #[derive(Debug, Subcommand)]
 pub enum AuthCommand {
     /// Enable authentication
@@ -180,7 +180,7 @@ pub enum AuthCommand {
     Status(WithOptions<commands::users::NoArguments>),
 }
 
-/// `user add|delete|get|list|passwd|grant-role|revoke-role`.
+/// The subcommands of `user`.
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
     /// Add a user
@@ -199,7 +199,7 @@ pub enum UserCommand {
     RevokeRole(WithOptions<commands::users::GrantArguments>),
 }
 
-/// `role add|delete|get|list|grant-permission|revoke-permission`.
+/// The subcommands of `role`.
 #[derive(Debug, Subcommand)]
 pub enum RoleCommand {
     /// Add a role
@@ -216,7 +216,7 @@ pub enum RoleCommand {
     RevokePermission(WithOptions<commands::users::RevokePermissionArguments>),
 }
 
-/// `lease grant|revoke|timetolive|list|keep-alive`.
+/// The subcommands of `lease`.
 #[derive(Debug, Subcommand)]
 pub enum LeaseCommand {
     /// Grant a lease that expires after this many seconds unless it is renewed
@@ -232,7 +232,7 @@ pub enum LeaseCommand {
     KeepAlive(WithOptions<commands::leases::KeepAliveArguments>),
 }
 
-/// `endpoint health`, `endpoint status`, `endpoint hashkv`.
+/// The subcommands of `endpoint`.
 #[derive(Debug, Subcommand)]
 pub enum EndpointCommand {
     /// Check whether each endpoint can do a linearizable read, without an alarm
@@ -244,7 +244,7 @@ pub enum EndpointCommand {
     Hash(WithOptions<commands::cluster::HashArguments>),
 }
 
-/// `member list|add|remove|update|promote|replace`.
+/// The subcommands of `member`.
 #[derive(Debug, Subcommand)]
 pub enum MemberCommand {
     /// The same as `tenure members`
@@ -269,7 +269,7 @@ pub struct WithOptions<A: Args> {
     /// The arguments of this command.
     #[command(flatten)]
     pub arguments: A,
-    /// The options that all commands have.
+    /// The options that all client commands share.
     #[command(flatten)]
     pub options: Options,
 }

@@ -11,7 +11,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::boolean::GoBool;
 
-/// The trusted CAs, and the client certificate.
+/// The client's TLS flags, such as the trusted CAs and the client certificate.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct TlsOptions {
     /// Verify server certificates with these CAs (PEM) [default: the system's CAs]

@@ -25,7 +25,7 @@ use self::restore::RestoreArguments;
 use crate::serve::open_archive;
 use crate::stdout;
 
-/// `backup list|verify|log|restore`.
+/// The subcommands of `backup`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
     /// List the time ranges that can be restored
@@ -54,7 +54,7 @@ pub(crate) enum BackupCommand {
     Restore(Box<RestoreArguments>),
 }
 
-/// The options of all these commands.
+/// The flags that all `backup` subcommands share: where the backup is, and how to read it.
 #[derive(Debug, Args)]
 pub(crate) struct Source {
     /// The backup URL, as given to `serve`

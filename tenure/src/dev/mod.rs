@@ -29,7 +29,7 @@ const TICK: Duration = Duration::from_secs(1);
 /// The shorter interval that replaces `TICK` while there is no leader.
 const FIRST_TICK: Duration = Duration::from_millis(100);
 
-/// `tenure dev`.
+/// The arguments of `tenure dev`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct DevArguments {
     /// Where the members keep their data and logs

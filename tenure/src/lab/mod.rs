@@ -24,7 +24,7 @@ pub(crate) fn default_url() -> String {
     format!("http://{}:{DEFAULT_PORT}/", Ipv4Addr::LOCALHOST)
 }
 
-/// `tenure lab`.
+/// The arguments of `tenure lab`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "A run is a scene name (see --list, or the page's URL), or a number: \
         a seed, as in `tenure sim`.")]

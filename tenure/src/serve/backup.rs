@@ -10,7 +10,7 @@ use tenure_server::BackupConfig;
 /// The maximum of `--backup-retention` and `--backup-interval`, in days.
 const MAX_DAYS: u64 = 36_500;
 
-/// Flags of `serve`.
+/// The flags of `serve` that configure the continuous backup.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Continuous backup")]
 #[expect(clippy::struct_field_names, reason = "they are the names of the flags")]

@@ -12,7 +12,7 @@ use tenure_ctl::rejoin::Joiner;
 use tenure_discovery::{Domain, Resolver, initial_cluster};
 use tenure_server::{Config, ConfigError};
 
-/// The flags for all of these.
+/// The flags of `serve` for discovering the other members, or for joining their cluster.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Discovery")]
 #[expect(clippy::struct_field_names, reason = "each is named after its flag")]

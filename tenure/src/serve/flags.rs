@@ -35,7 +35,7 @@ const DEFAULT_SLOW_REQUEST: Duration = Duration::from_millis(300);
 const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
 const DEFAULT_CATCHUP_ENTRIES: u64 = 5_000;
 
-/// `tenure serve`.
+/// The arguments of `tenure serve`.
 #[derive(Clone, Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct ServeArguments {

@@ -7,7 +7,7 @@ use tenure_server::{TlsProtocol, TlsSettings};
 
 use super::config_file::EXACT_ITEM;
 
-/// The certificates of both ports. An empty value is none.
+/// The TLS flags of `serve`, for the client and peer ports. An empty value counts as not set.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Encryption")]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]

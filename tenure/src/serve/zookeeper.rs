@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use tenure_zookeeper::{Address, Options, Scheme};
 
-/// Flags of `serve`.
+/// The flags of `serve` that configure the ZooKeeper front end.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "ZooKeeper")]
 pub(super) struct ZooKeeperArguments {

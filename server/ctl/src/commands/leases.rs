@@ -44,7 +44,7 @@ pub struct TimeToLiveArguments {
     keys: bool,
 }
 
-/// Arguments of `lease list`: none.
+/// Arguments of `lease list`, which takes none.
 #[derive(Clone, Debug, clap::Args)]
 pub struct ListArguments {}
 

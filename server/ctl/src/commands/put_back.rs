@@ -36,7 +36,7 @@ const MAX_KEYS: usize = 64;
 /// The size in bytes at which a batch of writes is sent, well within the servers' default limit.
 const MAX_BYTES: usize = 512 << 10;
 
-/// How keys are put back.
+/// The flags of `backup restore --prefix`, which writes restored keys into a running cluster.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct KeyRestore {
     /// Make the changes, instead of only showing them

@@ -6,13 +6,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-/// Arguments of `snapshot restore`: those of etcdutl.
+/// Arguments of `snapshot restore`, which are compatible with etcdutl.
 #[derive(Clone, Debug, Args)]
 pub struct RestoreArguments {
     /// The snapshot, of etcd or of Tenure
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// The member.
+    /// The flags that describe the member to create.
     #[command(flatten)]
     pub member: MemberArguments,
     /// Accept a file without a checksum, which was copied from a data directory
@@ -27,7 +27,7 @@ pub struct RestoreArguments {
     pub mark_compacted: bool,
 }
 
-/// The member whose data directory a restore creates.
+/// The flags that describe the member whose data directory a restore creates.
 #[derive(Clone, Debug, Args)]
 pub struct MemberArguments {
     /// The directory to create [default for `snapshot restore`: NAME.etcd]

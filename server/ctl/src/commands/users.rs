@@ -47,7 +47,7 @@ pub struct PasswordArguments {
     interactive: bool,
 }
 
-/// A user.
+/// The argument that names a user.
 #[derive(Clone, Debug, clap::Args)]
 pub struct UserArguments {
     /// The user
@@ -65,7 +65,7 @@ pub struct GetArguments {
     detail: bool,
 }
 
-/// A role.
+/// The argument that names a role.
 #[derive(Clone, Debug, clap::Args)]
 pub struct RoleArguments {
     /// The role
@@ -73,7 +73,7 @@ pub struct RoleArguments {
     role: String,
 }
 
-/// A user and a role.
+/// Arguments of `user grant-role` and `user revoke-role`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct GrantArguments {
     #[command(flatten)]
@@ -82,7 +82,7 @@ pub struct GrantArguments {
     role: RoleArguments,
 }
 
-/// Keys of a permission.
+/// The arguments that select the keys to which a permission applies.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct KeysArguments {
     /// The key, or the first and the end of a range of keys
