@@ -182,13 +182,7 @@ impl Schedule {
                 Some(ClientResponse::Unknown) | None => {}
             }
         }
-        for key in 0..4 {
-            let key = format!("k{key}");
-            assert!(
-                linear::is_linearizable(&self.cluster.operations, &key),
-                "{key} is not linearizable"
-            );
-        }
+        assert_eq!(linear::check(&self.cluster.operations), Ok(()));
     }
 }
 

@@ -1,69 +1,90 @@
-//! Checks that clients' operations on one key are linearizable: every operation appears to take
-//! effect at one instant between its call and its response (behaviour L1). The check is a simple
-//! search over all orders that are consistent with the call and response times.
+//! Checks that the clients' operations are linearizable: every operation appears to take effect at
+//! one instant between its call and its response (behaviour L1). This module has the sequential
+//! model; `tenure-linearizability` does the search.
 
-use std::collections::BTreeSet;
+use tenure_linearizability::{History, HistoryOf, Model, Verdict};
 
-use super::{ClientResponse, Moment, Operation};
+use super::{ClientResponse, Operation};
 
-/// A client's operation on the key, with the value that it wrote or read.
-#[derive(Clone, PartialEq, Eq, Debug)]
-enum Action {
-    Put(String),
-    Get(String),
-}
+/// The step budget of the search for one key. It is many times what these short histories need.
+const MAX_STEPS: u64 = 1_000_000;
 
-/// An operation with its call and response times. An operation without a response may have taken
-/// effect at any time after its call, or never.
-#[derive(Clone, Debug)]
-struct Span {
-    called: Moment,
-    returned: Option<Moment>,
-    action: Action,
-}
-
-/// Whether the operations on `key` are linearizable. Panics if there are more than 64 of them.
-pub(crate) fn is_linearizable(operations: &[Operation], key: &str) -> bool {
-    let spans: Vec<Span> = operations.iter().filter_map(|operation| span(operation, key)).collect();
-    assert!(spans.len() <= 64, "the search is for short histories");
-    search(&spans, 0, "", &mut BTreeSet::new())
-}
-
-fn span(operation: &Operation, key: &str) -> Option<Span> {
-    let words: Vec<&str> = operation.command.splitn(3, ' ').collect();
-    if words.get(1) != Some(&key) {
-        return None;
-    }
-    let called = operation.called;
-    match (words[0], &operation.answered) {
-        ("put", Some((at, ClientResponse::Done(_)))) => {
-            Some(Span { called, returned: Some(*at), action: Action::Put(words[2].to_owned()) })
-        }
-        ("put", Some((_, ClientResponse::Unknown)) | None) => {
-            Some(Span { called, returned: None, action: Action::Put(words[2].to_owned()) })
-        }
-        ("get", Some((at, ClientResponse::Done(value)))) => {
-            Some(Span { called, returned: Some(*at), action: Action::Get(value.clone()) })
-        }
-        _ => None,
+/// Checks the history of every key, and returns a description of the first violation as the error.
+///
+/// Panics if a command is neither `put` nor `get`, or if the search exceeds its budget, so that an
+/// undecided history counts neither as accepted nor as rejected.
+pub(crate) fn check(operations: &[Operation]) -> Result<(), String> {
+    let history = history(operations);
+    match tenure_linearizability::check(&Register, &history, MAX_STEPS) {
+        Verdict::Linearizable { .. } => Ok(()),
+        Verdict::Violation(violation) => Err(violation.explain(&Register, &history)),
+        verdict @ Verdict::BudgetSpent { .. } => panic!("{verdict}"),
     }
 }
 
-/// Whether the remaining operations can be linearized after those in the bit set `done`, which left
-/// the key at `value`. `seen` memoizes the states already explored.
-fn search(spans: &[Span], done: u64, value: &str, seen: &mut BTreeSet<(u64, String)>) -> bool {
-    let open = || spans.iter().enumerate().filter(|(position, _)| done & (1 << position) == 0);
-    let Some(first_return) = open().filter_map(|(_, span)| span.returned).min() else {
-        return true;
-    };
-    if !seen.insert((done, value.to_owned())) {
-        return false;
-    }
-    open().filter(|(_, span)| span.called <= first_return).any(|(position, span)| {
-        let done = done | (1 << position);
-        match &span.action {
-            Action::Put(new) => search(spans, done, new, seen),
-            Action::Get(got) => got == value && search(spans, done, value, seen),
+/// Converts the operations to a history, in which each operation has a client of its own.
+fn history(operations: &[Operation]) -> HistoryOf<Register> {
+    let mut history = History::new();
+    for (client, operation) in (0..).zip(operations) {
+        let id = history.invoke(client, Request::parse(&operation.command), operation.called);
+        match &operation.answered {
+            Some((at, ClientResponse::Done(value))) => {
+                history.complete(id, value.clone(), *at);
+            }
+            Some((_, ClientResponse::NotDone)) => history.withdraw(id),
+            // The operation may take effect at any time after its call, or never.
+            Some((_, ClientResponse::Unknown)) | None => {}
         }
-    })
+    }
+    history
+}
+
+/// A client's command.
+#[derive(PartialEq, Debug)]
+enum Request {
+    Put { key: String, value: String },
+    Get { key: String },
+}
+
+impl Request {
+    fn parse(command: &str) -> Request {
+        let words: Vec<&str> = command.splitn(3, ' ').collect();
+        match words[..] {
+            ["put", key, value] => Request::Put { key: key.to_owned(), value: value.to_owned() },
+            ["get", key] => Request::Get { key: key.to_owned() },
+            _ => panic!("the model has no command `{command}`"),
+        }
+    }
+}
+
+/// The sequential model of one key. The value is empty at first, and every command returns the
+/// resulting value.
+struct Register;
+
+impl Model for Register {
+    type State = String;
+    type Input = Request;
+    type Output = String;
+    type Key = String;
+
+    fn initial(&self) -> String {
+        String::new()
+    }
+
+    fn step(&self, state: &String, request: &Request, output: Option<&String>) -> Option<String> {
+        let next = match request {
+            Request::Put { value, .. } => value,
+            Request::Get { .. } => state,
+        };
+        output.is_none_or(|output| output == next).then(|| next.clone())
+    }
+
+    fn is_read_only(&self, request: &Request, _: Option<&String>) -> bool {
+        matches!(request, Request::Get { .. })
+    }
+
+    fn partition(&self, request: &Request) -> Option<String> {
+        let (Request::Put { key, .. } | Request::Get { key }) = request;
+        Some(key.clone())
+    }
 }

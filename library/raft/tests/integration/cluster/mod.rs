@@ -331,7 +331,7 @@ impl Cluster {
 
     fn moment(&mut self) -> Moment {
         self.moments += 1;
-        Moment { at: self.now, order: self.moments }
+        self.moments
     }
 
     fn call(&mut self, server: NodeId, command: &str) -> OperationId {

@@ -22,13 +22,9 @@ pub(crate) enum ClientResponse {
     Unknown,
 }
 
-/// The time of a client's call or response, with a sequence number that orders events at the same
-/// time.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Moment {
-    pub(crate) at: Time,
-    pub(crate) order: u64,
-}
+/// The logical time of a client's call or response: a sequence number, which also orders events at
+/// the same simulated time.
+pub(crate) type Moment = u64;
 
 /// A client's request and its response, if any, each with its time.
 #[derive(Clone, Debug)]

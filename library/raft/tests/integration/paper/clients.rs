@@ -3,7 +3,7 @@
 use tenure_raft::{Message, NodeId, ProposeError, ReadError, RoleKind, Round, StepDownReason};
 
 use crate::cluster::single::Single;
-use crate::cluster::{ClientResponse, Cluster, Rng, World, linear, n};
+use crate::cluster::{ClientResponse, Cluster, Operation, Rng, World, linear, n};
 
 /// L1, §8: every operation appears to take effect once, at one instant between its call and its
 /// response. Clients write and read on all servers while leaders change.
@@ -38,13 +38,12 @@ fn l1_what_clients_see_is_linearizable() {
             }
         }
         assert!(puts + gets > 3, "seed {seed} saw something: {puts} puts, {gets} gets");
-        assert!(linear::is_linearizable(&cluster.operations, "x"), "seed {seed}");
+        assert_eq!(linear::check(&cluster.operations), Ok(()), "seed {seed}");
     }
 }
 
-/// L1: the linearizability checker of these tests detects a stale read.
-#[test]
-fn l1_a_stale_read_is_noticed() {
+/// Returns the operations of a client that puts 1 and then 2 into `x`, and then reads `x`.
+fn two_writes_and_a_read() -> [Operation; 3] {
     let mut cluster = Cluster::new(3, 1);
     let leader = cluster.await_leader();
     for value in ["put x 1", "put x 2"] {
@@ -53,13 +52,43 @@ fn l1_a_stale_read_is_noticed() {
     }
     let read = cluster.read(leader, "x").expect("it leads");
     assert_eq!(cluster.await_response(read), ClientResponse::Done("2".to_owned()));
-    assert!(linear::is_linearizable(&cluster.operations, "x"));
-    let (at, _) = cluster.operations[read].answered.clone().expect("answered");
-    cluster.operations[read].answered = Some((at, ClientResponse::Done("1".to_owned())));
-    assert!(
-        !linear::is_linearizable(&cluster.operations, "x"),
-        "1 was overwritten before the read began"
-    );
+    assert_eq!(linear::check(&cluster.operations), Ok(()));
+    cluster.operations.try_into().expect("three operations")
+}
+
+/// Returns `operation` with another response, which arrives at the same time.
+fn with_response(operation: Operation, response: ClientResponse) -> Operation {
+    let (at, _) = operation.answered.expect("answered");
+    Operation { answered: Some((at, response)), ..operation }
+}
+
+/// L1: the linearizability check of these tests detects a stale read.
+#[test]
+fn l1_a_stale_read_is_noticed() {
+    let [first, second, read] = two_writes_and_a_read();
+    let read = with_response(read, ClientResponse::Done("1".to_owned()));
+    linear::check(&[first, second, read]).expect_err("1 was overwritten before the read began");
+}
+
+/// L1: the check detects the loss of an acknowledged write. A write of unknown outcome may be lost.
+#[test]
+fn l1_a_lost_write_is_noticed() {
+    let [write, _, read] = two_writes_and_a_read();
+    let read = with_response(read, ClientResponse::Done(String::new()));
+    linear::check(&[write.clone(), read.clone()]).expect_err("x was written before the read began");
+    let write = with_response(write, ClientResponse::Unknown);
+    assert_eq!(linear::check(&[write, read]), Ok(()));
+}
+
+/// L1: the check detects a read of a write that was reported as not executed. A write of unknown
+/// outcome may be read.
+#[test]
+fn l1_a_read_of_a_failed_write_is_noticed() {
+    let [_, write, read] = two_writes_and_a_read();
+    let failed = with_response(write.clone(), ClientResponse::NotDone);
+    linear::check(&[failed, read.clone()]).expect_err("2 was never written");
+    let unknown = with_response(write, ClientResponse::Unknown);
+    assert_eq!(linear::check(&[unknown, read]), Ok(()));
 }
 
 /// L3, §8: a read need not enter the log, but the leader must exchange heartbeats with a majority
