@@ -580,7 +580,7 @@ fn burst_over_two_slow_links_commits_at_link_speed() {
 
 /// After appends are lost in transit, the leader retransmits no more than the lost data.
 #[test]
-fn only_dropped_appends_are_retransmitted() {
+fn lost_appends_are_retransmitted_only_once() {
     let fast = Link::new(10_000, 50);
     let mut rig = Rig::new([fast, Link::new(100, 5_000), fast]);
     rig.propose(64);
