@@ -12,8 +12,8 @@ use crate::{
 /// Maximum depth of a tree. No valid file needs as many levels.
 const MAX_DEPTH: usize = 32;
 
-/// Maximum size of a page with its overflow pages. A page overflows only to hold two or a few more
-/// large pairs, and no request is nearly this large.
+/// Maximum size of a page with its overflow pages. Even an overflowing page holds only a few
+/// key-value pairs, and no request can write a pair of nearly this size.
 const MAX_PAGE_BYTES: usize = 1 << 30;
 
 /// The file is not a bbolt database, or is corrupt.

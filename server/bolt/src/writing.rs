@@ -103,9 +103,9 @@ struct PageBuilder {
     /// The key of the first element.
     first: Bytes,
     count: usize,
-    /// The elements: flags, position, key length and value length, and for a branch the child's
-    /// page id. A position is an offset into `data`, until `contents` makes it relative to its
-    /// element.
+    /// The header of each element: `[flags, position, key length, value length]`, and the child's
+    /// page id if this is a branch page. `position` is the offset of the key in `data`; `contents`
+    /// converts it to an offset from the header.
     elements: Vec<([u32; 4], u64)>,
     data: Vec<u8>,
 }

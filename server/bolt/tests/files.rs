@@ -93,8 +93,8 @@ proptest! {
     }
 }
 
-/// Extends every value to the end of its page, so that the values together are far larger than the
-/// file.
+/// Corrupts a leaf page by extending every value to the end of the page, so that the values overlap
+/// and together are far larger than the file. Reading must fail.
 #[test]
 fn overlapping_pairs_are_reported_as_corruption() {
     let pairs = (0..30_u8).map(|number| (vec![number], vec![7; 100]));

@@ -27,7 +27,7 @@ pub struct Claim {
     token: i64,
 }
 
-/// Returns the key prefix of all claims to the lock or election `name`.
+/// Returns the prefix of the keys that sessions create to queue for the lock or election `name`.
 pub(crate) fn prefix(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
@@ -104,8 +104,8 @@ impl Claim {
         self.delete_if(is_held).await
     }
 
-    /// Whether an older claim still exists under `prefix`, which proves that this claim has never
-    /// been held. Returns `false` if the read fails.
+    /// Whether an older key still exists under `prefix`, which proves that this claim is still
+    /// queued and has never held the lock or leadership. Returns `false` if the read fails.
     async fn waits(&self, prefix: Bytes) -> bool {
         let claims = self.session.client().get_all(prefix).await;
         claims
@@ -119,22 +119,23 @@ impl Claim {
     }
 }
 
-/// An attempt to acquire a claim. If the attempt is dropped before it succeeds, its claim is
-/// deleted, unless another attempt has rewritten the key or may hold the claim.
+/// One call's attempt to acquire a lock or leadership, by queuing with the session's key. If the
+/// attempt is dropped before it succeeds, the key is deleted, unless another attempt of the same
+/// session has rewritten the key or may have succeeded with it.
 struct Attempt {
     claim: Option<Claim>,
-    /// The key prefix of all claims to the same lock or election.
+    /// The prefix of the keys of all sessions that queue for the same lock or election.
     prefix: Bytes,
     /// The revision at which this attempt wrote the key.
     written_at: i64,
-    /// Whether it is certain that no other attempt holds the claim: this attempt created the key,
-    /// or had to wait for an older claim.
+    /// Whether it is certain that no other attempt of this session has acquired the lock or
+    /// leadership with the same key: this attempt created the key, or had to wait for an older key.
     is_unheld: bool,
 }
 
 impl Attempt {
-    /// Starts an attempt by writing the claim's key. If the key already exists, the claim keeps its
-    /// position in the queue.
+    /// Starts an attempt by writing the key with which the session queues for a lock or leadership.
+    /// If the key already exists, the session keeps its position in the queue.
     async fn begin(
         session: Session,
         prefix: Bytes,
@@ -175,8 +176,8 @@ impl Attempt {
         Ok(Attempt { claim, prefix, written_at, is_unheld: token == written_at })
     }
 
-    /// Waits until no older claim is left. Returns `false` if this attempt's claim has been
-    /// deleted.
+    /// Waits until the session's key is the oldest in the queue for the lock or leadership. Returns
+    /// `false` if the key has been deleted.
     async fn turn(&mut self) -> Result<bool, ClientError> {
         let Some(Claim { session, key, token }) = self.claim.clone() else { return Ok(false) };
         loop {
@@ -201,8 +202,9 @@ impl Attempt {
         }
     }
 
-    /// Rewrites the key after another attempt of the session has written it, so that this attempt
-    /// is the last writer again. Returns `false` if the claim has been deleted.
+    /// Rewrites the session's key in the queue after another attempt of the same session has
+    /// written it. This keeps that attempt from deleting the key on cancellation, which only the
+    /// last writer may do. Returns `false` if the key has been deleted.
     async fn take_over(&mut self) -> Result<bool, ClientError> {
         // The other attempt may have succeeded.
         self.is_unheld = false;

@@ -304,8 +304,8 @@ impl Client {
         }
     }
 
-    /// Returns the failover count, which is the argument for [`Self::fail_over`], and the current
-    /// connection.
+    /// Returns the number of failovers so far, and the connection in use. If that connection fails,
+    /// pass the number to [`Self::fail_over`].
     pub(crate) fn connection(&self) -> (usize, Connection) {
         let at = self.current.load(Ordering::Relaxed);
         (at, self.connections[at % self.connections.len()].clone())

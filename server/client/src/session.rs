@@ -24,10 +24,10 @@ use tonic::{Code, Request, Status};
 use crate::client::kv;
 use crate::{Client, ClientError};
 
-/// The number of renewals per TTL.
+/// The number of times that a session renews its lease within one TTL.
 const RENEWALS_PER_TTL: u32 = 3;
-/// The number of members that can be tried within one renewal interval: the timeout of each attempt
-/// is the interval divided by this number.
+/// The number of members that can be tried within the interval between two lease renewals: the
+/// timeout of each attempt is that interval divided by this number.
 const ATTEMPTS_PER_RENEWAL: u32 = 2;
 
 /// A session: a lease that this process keeps alive, and exactly-once writes.
@@ -247,9 +247,9 @@ fn is(status: &Status, error: ApiError) -> bool {
     ApiError::from_message(status.message()) == Some(error)
 }
 
-/// Whether a rejection also applies to the earlier attempts of a write, because it is the result
-/// that the session has cached, or reports the state of the session. Any other rejection, such as
-/// for lack of space or of permissions, concerns only the latest attempt.
+/// Whether the rejection of a retried write also holds for its earlier attempts. It does if it is
+/// the result that the server has cached for the write, or reports the state of the session. Any
+/// other rejection, such as for lack of space or of permissions, concerns only the latest attempt.
 fn covers_all_attempts(status: &Status) -> bool {
     const KEPT: [ApiError; 11] = [
         ApiError::EmptyKey,

@@ -63,7 +63,8 @@ impl Handle {
         self.execute_once(request, size_bytes, None).await
     }
 
-    /// Executes a request through the log; with a `serial`, exactly once.
+    /// Executes a request through the Raft log. With a `serial`, which identifies a write within a
+    /// client session, the request is executed exactly once even if it is retried.
     ///
     /// This is not an `async fn`, whose future would reserve space for the request throughout the
     /// call.
@@ -118,7 +119,8 @@ impl Handle {
         self.admit_at_learner(request)
     }
 
-    /// Like [`Self::admit`], for the few calls that a learner serves too.
+    /// Makes the checks of [`Self::admit`], except that this member may be a learner. Used for the
+    /// few calls that a learner serves too.
     pub(crate) fn admit_at_learner<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let metadata = request.metadata();
         if let Some(version) = metadata.get("client-api-version")

@@ -28,12 +28,14 @@ pub(crate) enum Kind {
     /// The method can be served from this member's own state, so an operator may try it without a
     /// quorum.
     Local,
-    /// The Status method. It is like `Local`, but reveals no keys and returns at once, so the users
-    /// in the member's own log suffice to authorize it.
+    /// The Status method. It needs no quorum, reveals no keys and returns at once. A member without
+    /// a leader therefore authorizes it by the users in its own log, which may be outdated.
     Status,
-    /// The `MemberList` method. The users in the member's own log suffice to authorize it.
+    /// The `MemberList` method. A member without a leader authorizes it by the users in its own
+    /// log, which may be outdated.
     Members,
-    /// The Alarm method. A member lists its alarms even if lost values prevent it from catching up.
+    /// The Alarm method. A member lists its alarms even if it cannot catch up with the cluster
+    /// because it has lost stored values.
     Alarms,
 }
 
@@ -48,7 +50,7 @@ pub(crate) struct Method {
     pub(crate) kind: Kind,
 }
 
-/// Passes the table of methods to the macro `$consumer`.
+/// Invokes the macro `$consumer` with the table of all gRPC methods.
 ///
 /// A row has the gRPC path, the JSON paths, the [`Rule`] and the [`Kind`]. The shape of the
 /// response and the handler follow, unless the method takes a stream of requests, or `tonic_health`

@@ -12,7 +12,8 @@ use tokio::time::timeout;
 
 use crate::methods::Kind;
 
-/// Maximum time that a call waits. It equals etcd's request timeout.
+/// Maximum time that a call waits for this member to know the users and roles well enough to
+/// authorize it. It equals etcd's request timeout.
 const MAX_WAIT: Duration = Duration::from_secs(7);
 
 /// Waits until this member can authorize the caller of a method of this kind.

@@ -26,8 +26,9 @@ use tenure_store::{
 
 use crate::backup::save::{Lease, Role, User, ZNODES_BUCKET};
 
-/// The number of initial records whose values are loaded into memory unless they are large, as in a
-/// small state. Later records leave every movable value in the file.
+/// The number of key records at the start of a snapshot file whose values are loaded into memory
+/// unless they are large. After that many, medium-sized values of keys without a lease stay in the
+/// file too.
 const SMALL_STATE_RECORDS: usize = 20_000;
 /// Maximum revision after `--bump-revision`: half of the largest revision that a checkpoint may
 /// have.
@@ -42,16 +43,18 @@ pub struct RestoreOptions {
     /// Whether to skip the verification of the checksum. A file that was copied from a data
     /// directory has none.
     pub skip_hash_check: bool,
-    /// Whether the cluster continues at the snapshot's revision, with its history, instead of
-    /// [beginning a timeline](tenure_store::Store::begin_timeline). Clients may then see a revision
-    /// twice.
+    /// Whether the cluster continues at the snapshot's revision, with its history. Clients may then
+    /// see a revision twice. By default it [jumps to a higher
+    /// revision](tenure_store::Store::begin_timeline) than any that the lost cluster can have
+    /// reached.
     pub keep_revisions: bool,
-    /// Whether restored leases can be renewed. If so, a client may keep holding a lock that the
-    /// snapshot does not contain.
+    /// Whether restored leases can be renewed. If so, a client may go on believing that it holds a
+    /// lock that it acquired after the snapshot was taken.
     pub keep_leases: bool,
     /// The amount that is added to the snapshot's revision, before the other options are applied.
     pub bump_revision: u64,
-    /// Whether the history is compacted up to the bumped revision, even with `keep_revisions`.
+    /// Whether the history is compacted up to the snapshot's revision plus `bump_revision`, even
+    /// with `keep_revisions`.
     pub mark_compacted: bool,
 }
 

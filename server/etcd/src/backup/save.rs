@@ -167,14 +167,15 @@ pub fn write_database(
     })
 }
 
-/// Supplies the values that are on disk to the two passes over the records: layout and writing.
+/// Supplies the values that are on disk while a snapshot file is built. The records are traversed
+/// twice: to compute the file's layout, and to write it.
 struct ValueSource {
     read: ReadValue,
-    /// Whether the layout pass has finished. That pass needs only the lengths of the values, so it
-    /// gets zeros instead of reading them.
+    /// Whether the layout of the snapshot file has been computed. Until then only the lengths of
+    /// the values matter, so zeros are supplied instead of reading them from disk.
     is_laid_out: AtomicBool,
-    /// The error of the first failed read. The value is replaced by zeros, so its page must not be
-    /// sent.
+    /// The error of the first value that could not be read from disk. Zeros were supplied in its
+    /// place, so the page of the snapshot file that contains it must not be sent.
     failure: OnceLock<Error>,
 }
 

@@ -21,8 +21,8 @@ use crate::convert::response::Responder;
 pub(crate) const MAX_MESSAGE_BYTES: usize = i32::MAX as usize;
 /// Minimum size of a value that is sent without being copied into a chunk.
 const LONG_VALUE_BYTES: usize = 16 << 10;
-/// Maximum number of pairs that a range in a transaction retains until they are sent. A range with
-/// more pairs is run again when it is sent.
+/// Maximum number of key-value pairs that are kept from the first run of a read in a transaction,
+/// which computes the response's length. A read with more pairs is run again when it is sent.
 const MAX_RETAINED_PAIRS: usize = 256;
 
 // Protobuf field numbers.
@@ -134,8 +134,9 @@ impl Chunks {
         Chunks::from_delete(responder.header(response.revision), response).bounded()
     }
 
-    /// Prepares the response to a transaction. Runs the transaction's deferred reads to compute the
-    /// length, and fails if `is_over` returns true before one of them.
+    /// Prepares the response to a transaction. To compute its length, runs the reads that the store
+    /// has postponed until the response is needed. Fails if `is_over`, which is called before each
+    /// such read, returns true.
     pub(crate) fn txn(
         responder: Responder,
         response: store::TxnResponse,
@@ -224,8 +225,8 @@ impl Chunks {
         }
     }
 
-    /// Puts a pair at the front of the queue, with its value as a separate segment so that the
-    /// value is not copied.
+    /// Puts a key-value pair at the front of the unsent data, with its value as a separate segment
+    /// so that the value is not copied.
     fn push_long(&mut self, field: u32, pair: store::KeyValue) {
         let [front, value, back] = with_long_value(field, pair);
         for part in [back, value, front] {
@@ -240,9 +241,9 @@ impl Chunks {
         Ok(Chunks::from_selection(header, selection))
     }
 
-    /// Runs a deferred range to compute its length. Keeps the pairs if there are at most
-    /// `MAX_RETAINED_PAIRS`, since finding them may have taken a long scan; otherwise the range
-    /// stays deferred.
+    /// Runs a read that the store has postponed in a transaction, to compute the length of its
+    /// response. Keeps the pairs if there are at most `MAX_RETAINED_PAIRS`, since finding them may
+    /// have taken a long scan; otherwise the read is run again when it is sent.
     fn from_deferred_or_few(deferred: store::DeferredRange) -> Result<Chunks, ValueError> {
         let chunks = Chunks::from_deferred(&deferred)?;
         let is_many = |segment: &Segment| match segment {
@@ -378,7 +379,8 @@ fn is_short(pair: store::KeyValueRef<'_>) -> bool {
     pair.value.bytes().is_some_and(|value| value.len() < LONG_VALUE_BYTES)
 }
 
-/// Encodes pairs until the chunk is full, or the next value is not short.
+/// Encodes key-value pairs into `chunk` until it is full, or the next value is on disk or too long
+/// to be copied.
 fn encode_short(field: u32, pairs: &mut store::Pairs, at_most: usize, chunk: &mut Vec<u8>) {
     while let Some(pair) = pairs.peek()
         && is_short(pair)

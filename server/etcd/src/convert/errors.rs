@@ -45,8 +45,8 @@ pub(crate) fn to_status(error: Error) -> Status {
 
 /// Converts an error that occurs while building the response to an executed write.
 ///
-/// An unreadable value becomes `DataLoss` instead of `Unavailable`, from which clients would
-/// conclude that the write was rejected, and retry it.
+/// An unreadable value becomes `DataLoss`. With the usual `Unavailable`, clients would conclude
+/// that the write was rejected, and retry it.
 pub(crate) fn executed_status(error: Error) -> Status {
     let Error::Rejected(Rejection::Unreadable(error)) = error else { return to_status(error) };
     let cause = UnreadableValue(error);

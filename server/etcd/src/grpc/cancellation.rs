@@ -56,8 +56,8 @@ pub(crate) struct Cancellation {
 }
 
 impl Cancellation {
-    /// Reads the conditions from the metadata of a call. Returns `None` if there are none, and
-    /// fails if `grpc-timeout` is malformed.
+    /// Reads from a call's metadata whether it has a deadline or requires a leader. Returns `None`
+    /// if it has neither condition, and fails if `grpc-timeout` is malformed.
     pub(crate) fn from_headers(
         headers: &HeaderMap,
         leader_loss: &LeaderLoss,
@@ -72,8 +72,8 @@ impl Cancellation {
             .then_some(Cancellation { deadline, leader_loss }))
     }
 
-    /// Awaits a response until the deadline, and wraps its body so that the conditions also apply
-    /// while it is sent.
+    /// Awaits a response until the call's deadline, and wraps its body so that the deadline or the
+    /// loss of the leader can also cancel the call while the body is sent.
     pub(crate) async fn apply(
         self,
         response: impl Future<Output = Response<Body>>,

@@ -41,7 +41,8 @@ impl LargeResponse {
         LargeResponse(Arc::new(Mutex::new(Some(body))))
     }
 
-    /// Returns an empty response with `self` as an extension, for [`unfold`] to replace.
+    /// Returns an empty placeholder response that carries `self` as an extension. [`unfold`] later
+    /// replaces its body with the real, chunked one.
     pub(crate) fn respond<T: Default>(self) -> tonic::Response<T> {
         let mut response = tonic::Response::new(T::default());
         response.extensions_mut().insert(self);

@@ -12,13 +12,13 @@ use tonic::{Code, Status};
 /// The number of bytes by which a message may exceed the request limit and still be decoded. Such a
 /// request is then rejected with etcd's own error instead of gRPC's.
 const TRANSPORT_SLACK_BYTES: usize = 512 << 10;
-/// The start of tonic's error text for an oversized message. The length, `LIMIT` and the limit
-/// follow.
+/// The start of tonic's error text for an oversized message. The text continues with the message's
+/// length, the string `LIMIT`, and the maximum length.
 const FOUND: &str = "Error, decoded message length too large: found ";
 const LIMIT: &str = " bytes, the limit is: ";
 
-/// The start of tonic's error text for a message that is too long once decompressed. The limit and
-/// `EXCEEDED` follow.
+/// The start of tonic's error text for a message that is too long once decompressed. The text
+/// continues with the maximum length and the string `EXCEEDED`.
 const UNPACKED: &str = "Error decompressing: size limit, of ";
 const EXCEEDED: &str = " bytes, exceeded while decompressing message";
 

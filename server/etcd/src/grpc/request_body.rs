@@ -41,7 +41,8 @@ struct Message {
 pub(crate) struct Counted<B> {
     body: B,
     reserved: Arc<Reservation>,
-    /// Maximum size of a message, in bytes. It caps the estimate for a compressed message.
+    /// Maximum size of a message, in bytes. It caps the estimate of how much memory a compressed
+    /// message needs once it is decompressed.
     max_message_bytes: usize,
     message: Message,
     /// The memory that the current message needs so far, in bytes.

@@ -17,17 +17,18 @@ use tonic::body::Body;
 
 use crate::convert::to_status;
 
-/// The fixed overhead that is charged for each chunk, in bytes.
+/// The fixed overhead in bytes that is charged to the client's memory budget for each chunk of a
+/// response.
 const CHUNK_BYTES: usize = 512;
-/// The bytes of a response that the request's reservation already covers. Nearly all responses to
-/// writes fit.
+/// The bytes of each response that are not charged to the client's memory budget, because the
+/// memory reserved for the request covers them. Nearly all responses to writes fit.
 const INCLUDED_BYTES: usize = 1 << 10;
 
 /// The future that produces the response to a request.
 pub(crate) type Call = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
-/// A response future that runs with its client as the current one, so that its memory is charged to
-/// that client.
+/// A future that produces a response. While it is polled, the requesting client is set as the
+/// current client, so that memory reservations are charged to that client's budget.
 pub(crate) struct PendingResponse {
     call: Call,
     reserved: Option<Arc<Reservation>>,
@@ -61,8 +62,8 @@ type Next = Option<Result<Frame<Bytes>, Status>>;
 /// A response body that charges each chunk to the client's memory budget.
 pub(crate) struct ResponseBody {
     body: Body,
-    /// The first frame. It is produced as soon as the response exists, because a message is charged
-    /// only once it is encoded.
+    /// The body's first frame. It is produced as soon as the response exists, because a message is
+    /// charged to the client's memory budget only once it is encoded.
     first: Option<Next>,
     reserved: Option<Arc<Reservation>>,
     included_bytes: usize,
@@ -96,8 +97,8 @@ impl ResponseBody {
         }))
     }
 
-    /// Charges a chunk to the client until the returned bytes are dropped, after they have been
-    /// sent.
+    /// Charges a chunk of the response to the client's memory budget. The charge lasts until the
+    /// returned bytes have been sent and dropped.
     fn count(&mut self, data: Bytes) -> Result<Bytes, Status> {
         let Some(reserved) = &self.reserved else { return Ok(data) };
         // A growable buffer can have up to twice the capacity that its contents need.

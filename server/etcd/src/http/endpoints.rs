@@ -16,10 +16,12 @@ use crate::metrics::{self, ScrapeInput};
 use crate::services::alarms;
 use crate::version::{API_VERSION, VERSION, storage_version};
 
-/// The header that Go's server sends with every error, and etcd with every response of a probe.
+/// The header that Go's HTTP server sends with every error, and etcd with every response to a
+/// health probe.
 pub(crate) const NOSNIFF: (HeaderName, &str) =
     (HeaderName::from_static("x-content-type-options"), "nosniff");
-/// The timeout for the read of `/health`. A member that takes longer is reported as unhealthy.
+/// The timeout for the test read that `/health` makes. A member that takes longer is reported as
+/// unhealthy.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Builds the routes for `/version`, `/health` and `/metrics`.

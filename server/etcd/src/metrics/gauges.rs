@@ -24,7 +24,8 @@ pub(crate) struct ScrapeInput {
     pub(crate) unix_time: Duration,
     /// The bytes of writes in flight, and their limit.
     pub(crate) writes: Usage,
-    /// The bytes of memory reserved for all clients, and their limit.
+    /// The bytes of memory that all clients use beyond their free allowance, and the limit on that
+    /// total.
     pub(crate) clients: Usage,
     pub(crate) refusals: Vec<(Limit, u64)>,
 }

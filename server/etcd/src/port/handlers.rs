@@ -98,8 +98,8 @@ type Messages = Pin<Box<dyn Stream<Item = Result<Box<dyn Encode>, Status>> + Sen
 /// handler.
 type Method = for<'a> fn(&'a Handlers, Request<Bytes>) -> Reply<'a, Messages>;
 
-/// Defines `find`, which maps a path to its entry point, from the rows of the table of methods that
-/// have a handler.
+/// Defines the function `find`, which maps a gRPC path to the function that serves it. The input is
+/// the table of methods from `with_table!`; rows without a handler are skipped.
 macro_rules! handlers {
     ($(
         $path:literal $json:tt $rule:ident $kind:ident

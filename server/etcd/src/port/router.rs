@@ -255,8 +255,8 @@ impl Services {
     }
 }
 
-/// Identifies the caller again if the message has arrived long after the headers. The client
-/// controls that delay, and its token may have become invalid in the meantime.
+/// Authenticates the caller again if the request's message has arrived long after its headers. The
+/// client controls that delay, and its token may have become invalid in the meantime.
 async fn still_identified<T>(
     handle: &Handle,
     request: &mut tonic::Request<T>,
@@ -310,7 +310,7 @@ pub(crate) struct ConnectionServices {
     has_certificate: bool,
     upgrade: Upgrade,
     scope: Scope,
-    /// The connection's slot in the connection limiter.
+    /// The connection's registration with the `ConnectionLimiter`.
     slot: Arc<ConnectionSlot>,
     client: Arc<Client>,
 }
@@ -340,8 +340,8 @@ impl ConnectionServices {
         }
     }
 
-    /// Returns the slot for the WebSocket session that may take over when the HTTP connection has
-    /// ended.
+    /// Returns the cell that holds the WebSocket session, if the client upgrades this connection.
+    /// The session runs after the HTTP connection has ended.
     pub(crate) fn upgrade(&self) -> Upgrade {
         self.upgrade.clone()
     }

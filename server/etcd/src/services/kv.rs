@@ -372,7 +372,8 @@ fn access(request: &RangeRequest) -> Access<'_> {
     Access::Range { key: &request.key, range_end: &request.range_end }
 }
 
-/// The permits of an admitted large read, and the state to read from.
+/// The resources that a large read has acquired: a permit to run, a permit to send a large
+/// response, and the state to read from.
 struct Admitted {
     read: Permit,
     response: Permit,

@@ -196,8 +196,8 @@ impl KeepAliveStream {
     }
 }
 
-/// Queues a response, and waits if the queue is full. While it waits, the client's requests are not
-/// read, so the memory that they may take is charged to the client.
+/// Queues a keep-alive response, and waits if the queue is full. Meanwhile the client's requests
+/// pile up unread, so one HTTP/2 stream window is charged to the client's memory budget.
 async fn send(responses: &Responses, response: pb::LeaseKeepAliveResponse) -> Result<(), Status> {
     if let Err(TrySendError::Full(response)) = responses.try_send(Ok(response)) {
         let _unread = memory_budget::unread().map_err(to_status)?;

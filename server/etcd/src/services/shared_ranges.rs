@@ -12,28 +12,28 @@ use std::time::Duration;
 use bytes::Bytes;
 use tenure_store::RangeRequest;
 
-/// Maximum size of a shared response. Together with [`MAX_RANGES`], it bounds the memory of the
-/// cache.
+/// Maximum size of a Range response that is cached for identical requests. Together with
+/// [`MAX_RANGES`], it bounds the memory of the cache.
 pub(crate) const MAX_SHARED_BYTES: usize = 4 << 20;
 const MAX_RANGES: usize = 4;
-/// Maximum combined length of `key` and `range_end` in a request that is remembered.
+/// Maximum combined length of `key` and `range_end` in a Range request that is cached.
 const MAX_KEY_BYTES: usize = 4 << 10;
-/// The time for which a request is remembered. Entries expire so that an idle cache holds no
-/// memory.
+/// The time for which a Range request and its response stay in the cache. Entries expire so that an
+/// idle cache holds no memory.
 const LIFETIME: Duration = Duration::from_secs(2);
 
-/// A slot for an encoded response without its header. It is set to `None` if the response cannot be
-/// shared.
+/// A write-once cell for an encoded Range response without its header, which identical requests
+/// share. It is set to `None` if the response cannot be shared.
 pub(crate) type Shared = Arc<OnceLock<Option<Bytes>>>;
 
-/// A cache of the most recent large range requests, each with its revision resolved, and with a
-/// slot for its response.
+/// A cache that lets identical large Range requests share one encoded response. It holds the most
+/// recent such requests, each with the revision that it reads and a cell for its response.
 #[derive(Clone, Default)]
 pub(crate) struct SharedRanges(Arc<Mutex<VecDeque<(RangeRequest, Shared)>>>);
 
 impl SharedRanges {
-    /// Returns the slot for the response to `request`, if an identical request has recently read
-    /// the same revision. Otherwise remembers the request, and returns `None`.
+    /// Returns the shared cell for the encoded response to `request`, if an identical request has
+    /// recently read the same revision. Otherwise remembers the request, and returns `None`.
     ///
     /// `revision` is the current revision of the state. The caller must have checked the client's
     /// permission, and that the requested revision is not compacted.

@@ -11,7 +11,8 @@ use super::{Bridge, Presence, Transport};
 use crate::format::raftpb::{self, CAMPAIGN_TRANSFER, kind};
 use crate::translate::{Meaning, UnknownEntry, is_undecidable, meaning, translate};
 
-/// Maximum number of unanswered heartbeats whose contexts are kept. The oldest are dropped first.
+/// Maximum number of unanswered etcd heartbeats whose `context` field is kept for the response. The
+/// oldest are dropped first.
 const MAX_CONTEXTS: usize = 4_096;
 
 impl Bridge {
@@ -143,10 +144,10 @@ impl Bridge {
         false
     }
 
-    /// Returns the sender of a message, or `None` if the message must be ignored.
+    /// Returns the sender of a message from etcd, or `None` if the message must be ignored.
     ///
-    /// A member above the fence ignores all messages: a response would reveal its term, and etcd
-    /// would campaign above that term.
+    /// A member that has switched to Tenure's protocol ignores all such messages: a response would
+    /// reveal its much higher term, and etcd would campaign above that term.
     fn sender_of(&self, replica: &Replica, message: &raftpb::Message) -> Option<NodeId> {
         let is_for_us = message.to == replica.node().id().as_u64()
             && (1..Term::FENCE.0).contains(&message.term);

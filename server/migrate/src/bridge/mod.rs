@@ -20,7 +20,8 @@ use self::resync::Resync;
 use crate::format::raftpb::{self, kind};
 use crate::translate::{self, Rules, TokenEvent};
 
-/// Maximum size of the leader's latest appends that are kept for [relaying](Bridge::relay).
+/// Maximum total size of the etcd leader's latest append messages that are kept, so that they can
+/// be [resent](Bridge::relay) to an etcd candidate if that leader fails.
 const MAX_RELAYED_BYTES: usize = 4 << 20;
 
 /// The kind of server that runs at a member's peer URLs.
@@ -38,7 +39,7 @@ pub enum Presence {
 /// certainly not sent.
 pub type Transport<'a> = &'a mut dyn FnMut(raftpb::Message) -> bool;
 
-/// The settings of a bridge.
+/// The settings of a `Bridge`, which lets a Tenure replica take part in an etcd cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// The settings that determine the effect of etcd's entries.
@@ -55,21 +56,22 @@ pub struct Bridge {
     options: Options,
     /// The kind of server that runs at each peer. A peer that is missing has not been probed yet.
     presence: BTreeMap<NodeId, Presence>,
-    /// The contexts of etcd's unanswered heartbeats, each with the round that represents it in the
-    /// replica.
+    /// The `context` fields of the etcd leader's unanswered heartbeats. Each is paired with the
+    /// round number that replaced it in the heartbeat that the replica received.
     contexts: VecDeque<(Round, Bytes)>,
     last_round: Round,
-    /// The latest appends of the current term, each with its size in bytes.
+    /// The latest append messages of etcd's leader in the current term, each with its size in
+    /// bytes. They are kept to be resent to an etcd candidate that lacks them.
     appends: VecDeque<(raftpb::Message, usize)>,
     appends_bytes: usize,
-    /// The effects on auth tokens of the entries that are not applied yet, by index and with the
-    /// entry's term.
+    /// The logins and token revocations in log entries that are not applied yet. The key is the
+    /// entry's index, and the value includes the entry's term.
     token_events: BTreeMap<Index, (Term, TokenEvent)>,
-    /// The users and roles at the last tick.
+    /// The store's users and roles as `on_time` last saw them, to detect changes to permissions.
     users: Users,
     /// The index of the last received entry that only etcd can execute.
     unknown_index: Index,
-    /// An etcd member whose keys are probably wrong.
+    /// An etcd member whose key-value data is probably wrong, judging by HashKV comparisons.
     suspect: Option<NodeId>,
     /// The progress of the request for a snapshot, while the member needs one.
     resync: Option<Resync>,
@@ -113,13 +115,15 @@ impl Bridge {
         self.update_switch(now, replica);
     }
 
-    /// Marks an etcd member whose keys appear to be wrong, or clears the mark.
+    /// Marks an etcd member whose key-value data appears to be wrong, or clears the mark. If that
+    /// member leads when a snapshot is needed, it is asked to hand over to another etcd member.
     pub fn set_suspect(&mut self, suspect: Option<NodeId>) {
         self.suspect = suspect;
     }
 
-    /// Does the periodic work: decides whether the switch is allowed, and requests a snapshot if
-    /// the member needs one. Call this about once per heartbeat interval.
+    /// Does the periodic work: decides whether the replica may switch from etcd's peer protocol to
+    /// Tenure's, and requests a snapshot if the member needs one. Call this about once per
+    /// heartbeat interval.
     pub fn on_time(&mut self, now: Time, replica: &mut Replica, transport: Transport<'_>) {
         self.update_switch(now, replica);
         if !replica.node().follows_predecessor() || self.is_installing {
@@ -154,8 +158,8 @@ impl Bridge {
         replica.allow_switch(now, is_allowed && !self.is_installing && !self.needs_etcd(replica));
     }
 
-    /// Whether the member needs a snapshot that possibly only an etcd member can provide, which is
-    /// impossible after the switch.
+    /// Whether this member must delay the switch to Tenure's protocol, because it needs a snapshot
+    /// that possibly only an etcd member can provide.
     ///
     /// This is false once another Tenure member has campaigned: that member needs no snapshot
     /// itself, so it can provide one.
@@ -190,8 +194,8 @@ impl Bridge {
         }
     }
 
-    /// Removes and returns the next token event whose entry is applied, with the index of that
-    /// entry.
+    /// Removes and returns the next login or token revocation whose log entry has been applied,
+    /// with the index of that entry.
     pub fn next_token_event(&mut self, replica: &Replica) -> Option<(Index, TokenEvent)> {
         let log = replica.node().log();
         loop {
@@ -206,8 +210,8 @@ impl Bridge {
         }
     }
 
-    /// Keeps a copy of an append for [`Bridge::relay`], and evicts the oldest beyond the size
-    /// limit.
+    /// Keeps a copy of an append message, which [`Bridge::relay`] may resend to an etcd candidate.
+    /// Evicts the oldest copies beyond `MAX_RELAYED_BYTES`.
     fn remember(&mut self, append: &raftpb::Message) {
         if self.appends.front().is_some_and(|(first, _)| first.term != append.term) {
             (self.appends, self.appends_bytes) = (VecDeque::new(), 0);
@@ -224,10 +228,11 @@ impl Bridge {
         }
     }
 
-    /// Resends the lost leader's appends to an etcd candidate whose log lacks them.
+    /// Resends the append messages of the previous etcd leader to an etcd candidate whose log lacks
+    /// their entries.
     ///
-    /// This member must refuse its vote to a candidate with a shorter log, and does not campaign in
-    /// etcd's terms itself, so the cluster could stay without a leader. To the candidate the
+    /// This member must refuse its vote to a candidate with a shorter log, and does not campaign
+    /// while it follows etcd, so the cluster could stay without a leader. To the candidate the
     /// appends are delayed messages, which Raft tolerates.
     fn relay(&self, candidate: NodeId, last: EntryId, transport: Transport<'_>) {
         let lacked = self.appends.iter().map(|(append, _)| append).filter(|append| {
@@ -245,7 +250,7 @@ impl Bridge {
     /// Handles a leadership transfer from etcd's leader to this member, as happens when that leader
     /// is stopped. Returns whether this member should campaign.
     ///
-    /// Otherwise the transfer is redirected to another etcd member, or cancelled.
+    /// If it should not, this method redirects the transfer to another etcd member, or cancels it.
     fn on_timeout_now(&self, replica: &Replica, leader: NodeId, transport: Transport<'_>) -> bool {
         let successor = self.etcd_besides(replica, leader);
         let tenures = 1 + other_voters(replica)

@@ -121,7 +121,8 @@ impl Bridge {
     }
 }
 
-/// Whether a Raft message belongs to etcd's protocol, that is, all its terms are below the fence.
+/// Whether a Raft message belongs to etcd's protocol: all its terms are below `Term::FENCE`, the
+/// boundary between the terms that etcd leads and those that Tenure leads.
 fn is_for_etcd(envelope: &Envelope) -> bool {
     let term = match envelope.message {
         Message::PreVote { proposed_term, .. } | Message::PreVoteReply { proposed_term, .. } => {

@@ -23,14 +23,16 @@ use super::{Transport, outbound};
 use crate::format::raftpb::{self, kind};
 use crate::translate;
 
-/// The successive lengths to which the leader's log is filled with no-op entries.
+/// The log lengths up to which this member proposes no-op entries, trying one length after another,
+/// to make etcd's leader compact its log and so send a snapshot.
 ///
 /// Since 3.6, etcd first compacts its log after 100 entries. Older versions do so after
 /// `--snapshot-count` entries, which is 100,000 by default.
 const FILLED_LENGTHS: [u64; 4] = [1_100, 11_000, 110_000, 1_100_000];
 /// Maximum number of no-op entries in one proposal.
 const FILL_ENTRIES: u64 = 4_000;
-/// The time that the leader is given to compact its log or to campaign, in microseconds.
+/// The time in microseconds that etcd's leader is given to compact its log or to campaign, before
+/// this member takes the next step to obtain a snapshot from it.
 const PAUSE_US: u64 = 1_000_000;
 /// Maximum number of permissions in a role for which etcd's order is predictable: Go's sort is
 /// stable only for slices up to this length.
@@ -39,18 +41,23 @@ const MAX_STABLE_PERMISSIONS: usize = 12;
 /// The progress of making etcd's leader send a snapshot.
 #[derive(Clone, Debug)]
 pub(super) struct Resync {
-    /// The last term in which the member may have acknowledged entries.
+    /// The last term in which this member may have acknowledged entries to etcd's leader. Only in a
+    /// later term can it obtain a snapshot by rejecting appends.
     acknowledged_in: Term,
-    /// The index that must be committed before the leader is made to campaign again.
+    /// The index up to which the log of etcd's leader is filled with no-op entries, so that the
+    /// leader compacts it. The leader is not made to campaign again until this index is committed.
     fill_to: Index,
-    /// The earliest time at which the leader is made to campaign again.
+    /// The earliest time at which this member may again force etcd's leader to campaign. An attempt
+    /// to obtain a snapshot needs a new term.
     not_before: Time,
-    /// The condition for proposing more no-op entries: this index is committed, or this time has
-    /// passed, in case the last proposal was lost.
+    /// An index and a time that pace the no-op entries proposed to etcd's leader. The next batch is
+    /// due once the index is committed or, in case the last batch was lost, once the time has
+    /// passed.
     filling: (Index, Time),
 }
 
-/// Whether the member has rejected its state, and so needs a snapshot even if its log is complete.
+/// Whether this member has found its own state to be wrong, and so needs a snapshot even if its log
+/// is complete.
 pub(super) fn is_needed(replica: &Replica) -> bool {
     matches!(replica.settlement(), Settlement::Rejected(_))
 }
@@ -83,8 +90,8 @@ impl Resync {
         }
     }
 
-    /// Takes the next step if it is due: fills the leader's log with no-op entries, or makes the
-    /// leader campaign.
+    /// Takes the next step toward a snapshot from etcd's leader, if one is due: proposes no-op
+    /// entries so that the leader compacts its log, or makes the leader campaign for a new term.
     pub(super) fn on_time(&mut self, now: Time, replica: &Replica, transport: Transport<'_>) {
         let node = replica.node();
         let log = replica.node().log();
@@ -126,14 +133,16 @@ impl Resync {
         }
     }
 
-    /// Handles a snapshot that lacks committed entries: the member acknowledges appends again in
-    /// `term`. A leader that has restarted may need this member to commit those entries again.
+    /// Handles a snapshot from etcd's leader that lacks committed entries: this member stops
+    /// rejecting appends in `term`. A leader that has restarted may need this member's
+    /// acknowledgements to commit those entries again.
     pub(super) fn on_stale_snapshot(&mut self, now: Time, term: Term) {
         (self.acknowledged_in, self.not_before) =
             (self.acknowledged_in.max(term), now.after(PAUSE_US));
     }
 
-    /// Rejects an append if the rejection can lead to a snapshot. Returns whether it was rejected.
+    /// Rejects an append from etcd's leader by claiming to need the log's first entry, if that
+    /// claim can make the leader send a snapshot. Returns whether the append was rejected.
     pub(super) fn rejects(
         &mut self,
         replica: &Replica,

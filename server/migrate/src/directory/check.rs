@@ -154,7 +154,8 @@ pub(super) fn load_database(
     Ok(machine)
 }
 
-/// Returns the memory budget that a store needs. Its index may take two thirds of the budget.
+/// Returns the memory budget that a store needs: 1.5 times the size of its in-memory index, which
+/// may take two thirds of the budget.
 fn memory_bytes(store: &Store) -> u64 {
     store.index_bytes() / 2 * 3
 }

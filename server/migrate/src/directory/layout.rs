@@ -21,17 +21,18 @@ const WAL_GUARD: &str = "tenure.wal";
 const WAL_GUARD_TEXT: &str = "This directory holds the data of Tenure, which etcd cannot read. \
     This file keeps etcd from starting here and replacing it.\nTo move to etcd, use `tenure \
     migrate export`.\n";
-/// The name of a guard directory next to `member`. If etcd finds both, it exits before it writes
-/// anything.
+/// The name of a directory that is created next to `member` to keep etcd from starting. If etcd
+/// finds both directories, it exits before it writes anything.
 const PROXY_GUARD: &str = "proxy";
-/// The name of the subdirectory to which a take-over moves etcd's files. It is inside their
-/// original directory, which may be a mount point.
+/// The name of the subdirectory to which etcd's files are moved when Tenure takes over a data
+/// directory. It is inside their original directory, which may be a mount point.
 const BACKUP_DIR: &str = "etcd-backup";
-/// The name of the marker file of an unfinished take-over, next to the backup of the database.
+/// The name of the file that marks the conversion of an etcd data directory as unfinished. It is
+/// next to the backup of etcd's database.
 ///
-/// The marker exists from before the first file is moved until the member has its identity file.
-/// Without the marker the backup is never read, because the member may have voted and acknowledged
-/// entries since.
+/// The marker exists from before the first file is moved until Tenure has written the member's
+/// identity file. Without the marker the backup is never read, because the member may have voted
+/// and acknowledged entries since.
 const UNFINISHED: &str = "unfinished";
 
 /// The data directory and the log directory of a member.
@@ -62,8 +63,8 @@ impl Layout {
         self.data_dir.join(MEMBER_DIR).join(CHECKPOINT_DIR)
     }
 
-    /// Returns the log directory that is used without `--wal-dir`. It always gets a guard file,
-    /// because etcd may be started without the flag.
+    /// Returns the log directory that is used without `--wal-dir`. The file that keeps etcd from
+    /// starting is always put here too, because etcd may be started without the flag.
     fn default_log_dir(&self) -> PathBuf {
         self.data_dir.join(MEMBER_DIR).join(LOG_DIR)
     }
@@ -72,9 +73,9 @@ impl Layout {
         self.snap_dir().join(BACKUP_DIR).join(UNFINISHED)
     }
 
-    /// Returns the paths of the two files that store a snapshot from etcd's leader: the database,
-    /// and the sender's id followed by the Raft snapshot. The second file exists only once the
-    /// member has accepted the snapshot.
+    /// Returns the paths of the two files that store a snapshot from etcd's leader. The first has
+    /// the database. The second has the sender's id followed by the Raft snapshot, and exists only
+    /// once the member has accepted the snapshot.
     pub(crate) fn received_snapshot(&self) -> (PathBuf, PathBuf) {
         (self.snap_dir().join("received-database"), self.snap_dir().join("received-snapshot"))
     }
@@ -142,14 +143,15 @@ impl Layout {
         found
     }
 
-    /// Whether the data directory is empty, apart from the guard directory that remains when an
-    /// operator removes only `member`.
+    /// Whether the data directory is empty. The directory `proxy`, which Tenure creates to keep
+    /// etcd from starting, is ignored: it remains when an operator removes only `member`.
     pub fn is_empty(&self) -> bool {
         let mut entries = self.data_dir.read_dir().into_iter().flatten();
         entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == PROXY_GUARD))
     }
 
-    /// Creates the guards that make etcd refuse to start on the data directory, and syncs them.
+    /// Durably creates guards, which make etcd refuse to start on the data directory: a directory
+    /// `proxy`, and a `*.wal` file that etcd cannot read.
     ///
     /// # Errors
     ///
@@ -165,8 +167,9 @@ impl Layout {
         Ok(())
     }
 
-    /// Creates the guards, and moves etcd's files to the backup directories. [`Layout::etcd_files`]
-    /// still finds the files until [`Layout::finish`] is called.
+    /// Makes etcd refuse to start on the data directory, and moves its files into backup
+    /// subdirectories. [`Layout::etcd_files`] still finds the files until [`Layout::finish`] is
+    /// called.
     pub(crate) fn move_aside(&self) -> Result<(), MigrateError> {
         self.keep_etcd_out()?;
         let directories = [self.snap_dir(), self.log_dir.clone()];
@@ -188,7 +191,8 @@ impl Layout {
         Ok(())
     }
 
-    /// Marks the take-over as finished. Call this once the member has its identity file.
+    /// Marks the conversion of etcd's data directory as finished. Call this once Tenure has written
+    /// the member's identity file.
     pub(crate) fn finish(&self) -> Result<(), MigrateError> {
         remove_durably(&self.unfinished())
     }

@@ -11,7 +11,8 @@ use tenure_raft::{EntryId, Index, Term};
 use crate::format::raftpb;
 use crate::translate::{Meaning, Rules, meaning};
 
-/// Maximum size of the kept entries. Entries that are not applied to the database count too.
+/// Maximum total size of the last entries of etcd's WAL that are kept for Tenure's log. Entries
+/// that are not applied to the database count too.
 const MAX_BYTES: usize = 32 << 20;
 
 /// The last entries that have been read from the WAL. They are contiguous.
@@ -45,8 +46,8 @@ impl Recent {
         }
     }
 
-    /// Returns the kept entries after the last membership change and up to `last`, together with
-    /// the id of the entry before them.
+    /// Returns the longest run of these WAL entries that ends at `last` and has no membership
+    /// change, together with the id of the entry before the run.
     ///
     /// `marks` has the index and term of each snapshot. It identifies obsolete entries, which stay
     /// in the WAL when a snapshot from a leader replaces them.

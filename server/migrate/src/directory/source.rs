@@ -39,7 +39,8 @@ pub(crate) struct Source {
     /// at that entry.
     pub(crate) snapshot: Snapshot,
     pub(crate) removed: Vec<NodeId>,
-    /// The entry that precedes the entries of `log`: the snapshot's last entry, or an earlier one.
+    /// The id of the entry just before the first entry of `log`. It is the last entry that
+    /// `snapshot` covers, or an earlier one if `log` also keeps applied entries.
     pub(crate) log_start: EntryId,
     pub(crate) log: InheritedLog,
     pub(crate) has_v2_keys: bool,
@@ -141,8 +142,9 @@ impl Database {
         }
     }
 
-    /// Returns the membership at a snapshot that belongs to this database: the members in the v2
-    /// `store` or in the database, whichever match the ids in the snapshot's metadata.
+    /// Returns the membership at `snapshot`. Two member lists are candidates: that of the
+    /// snapshot's v2 `store`, and that of this database. The result is the first whose ids match
+    /// the snapshot's metadata, or `None` if neither does.
     pub(crate) fn members_at(
         &self,
         snapshot: &raftpb::Snapshot,
@@ -157,15 +159,16 @@ impl Database {
     }
 }
 
-/// The results of the first pass over the WAL.
+/// A summary of etcd's WAL from a first pass over it: its owner, the hard state, the recorded
+/// snapshots and the last entries.
 #[derive(Default)]
 struct Outline {
     metadata: Vec<Metadata>,
     state: raftpb::HardState,
     /// The index and term of each snapshot that the WAL records.
     marks: Vec<(u64, u64)>,
-    /// The first and last index of the entries after the last gap, or `None` if there are no
-    /// entries.
+    /// The first and last index of the WAL's final run of consecutive entries, or `None` if the WAL
+    /// has no entries.
     run: Option<(u64, u64)>,
     recent: Recent,
 }
@@ -193,8 +196,8 @@ impl Outline {
     }
 }
 
-/// A WAL entry after the snapshot file, without its data, and its meaning. A command that is
-/// already applied to the database has the meaning `Nothing`.
+/// An entry of etcd's WAL, stripped of its data, together with its decoded effect. A command that
+/// is already applied to the database has the effect `Nothing`.
 struct Logged {
     entry: raftpb::Entry,
     meaning: Result<Meaning, UnknownEntry>,
@@ -415,12 +418,12 @@ fn read_log(segments: &[PathBuf], take: &mut dyn FnMut(Record)) -> Result<End, M
     Ok(End::Clean)
 }
 
-/// Returns the entry from which membership changes are replayed, the database, and the membership
-/// at that entry.
+/// Finds the starting point for replaying etcd's WAL. Returns the entry after which membership
+/// changes are replayed, the opened database, and the membership at that entry.
 ///
-/// The entry is that of the newest snapshot that has a file and that the WAL confirms. Without such
-/// a snapshot it is the beginning of the log or, if the WAL does not reach back that far, the last
-/// entry in the database, as in etcd 3.7.
+/// The entry is the last one of the newest snapshot that has a file and that the WAL confirms.
+/// Without such a snapshot it is the beginning of the log or, if the WAL does not reach back that
+/// far, the last entry in the database, as in etcd 3.7.
 fn base(layout: &Layout, outline: &Outline) -> Result<(EntryId, Database, V2Store), MigrateError> {
     let snap_dir = layout.snap_dir();
     let files = layout.etcd_files(&layout.snap_dir());
@@ -467,8 +470,8 @@ fn base(layout: &Layout, outline: &Outline) -> Result<(EntryId, Database, V2Stor
     Ok((last, database, V2Store { members, has_keys }))
 }
 
-/// Returns the entries after `start` that the WAL finally contains. The caller checks that none is
-/// missing.
+/// Returns the WAL's entries after `start`, without those that later records have overwritten. The
+/// caller checks that none is missing.
 fn entries_after(
     segments: &[PathBuf],
     start: EntryId,

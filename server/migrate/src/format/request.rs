@@ -90,7 +90,8 @@ pub struct Header {
     pub auth_revision: u64,
 }
 
-/// The protobuf form of a [`ProposalId`](tenure_replica::ProposalId).
+/// The protobuf form of a [`ProposalId`](tenure_replica::ProposalId), by which a Tenure member
+/// recognises its own request in etcd's log.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Proposal {
     #[prost(uint64, tag = "1")]

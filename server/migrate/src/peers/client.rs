@@ -21,8 +21,8 @@ use super::lock;
 pub(super) const CLUSTER_ID: &str = "x-etcd-cluster-id";
 /// The header with the version of etcd that the sender runs.
 pub(super) const SERVER_VERSION: &str = "x-server-version";
-/// The header that marks requests and responses as Tenure's. In a response its value is
-/// [`FOLLOWING`] until the member has switched to Tenure's protocol.
+/// The header that marks a request or a response as coming from a Tenure member, not from etcd. In
+/// a response its value is [`FOLLOWING`] until the member has switched to Tenure's protocol.
 pub(super) const TENURE: &str = "x-tenure";
 pub(super) const FOLLOWING: &str = "following";
 

@@ -20,11 +20,12 @@ use crate::bridge::{self, Bridge};
 use crate::format::raftpb;
 use crate::translate::Rules;
 
-/// The number of election timeouts for which the etcd members may fail to elect a leader before the
-/// switch is allowed. One election takes up to two timeouts.
+/// The number of election timeouts for which the etcd members may fail to elect a leader before
+/// this member may switch to Tenure's protocol. One election takes up to two timeouts.
 const MAX_LEADERLESS_TIMEOUTS: u32 = 10;
 
-/// Runs the bridge in the member's event loop, and owns the tasks that connect to the peers.
+/// Runs the `Bridge`, which translates between etcd's peer protocol and the replica, in the
+/// member's event loop. Owns the tasks that connect to the peers.
 pub(super) struct Driver {
     shared: Arc<Shared>,
     bridge: Bridge,
@@ -35,7 +36,8 @@ pub(super) struct Driver {
     contacts: BTreeMap<NodeId, MemberInfo>,
     /// For each peer, its URLs and the task that dials them.
     dialed: BTreeMap<NodeId, (Vec<Url>, AbortHandle)>,
-    /// The membership version and the leader after the previous batch.
+    /// The membership version and the leader at the previous call of `after_batch`, to detect a
+    /// change of either.
     seen: Option<(u64, Option<NodeId>)>,
     tick: Duration,
     tasks: JoinSet<()>,
@@ -69,8 +71,9 @@ impl Driver {
         }
     }
 
-    /// Stops following etcd. Once the state is settled, lets the member serve clients or restarts
-    /// it.
+    /// Stops following etcd, after the switch to Tenure's protocol. Once the members have compared
+    /// the states that they inherited from etcd, lets this member serve clients, or restarts it if
+    /// a snapshot has replaced its state.
     fn after_switch(&mut self, replica: &Replica) {
         if self.shared.is_following() {
             tracing::info!(

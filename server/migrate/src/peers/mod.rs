@@ -40,7 +40,8 @@ use crate::format::raftpb;
 
 /// Maximum number of events that are queued for the event loop. Each may be a 1 MiB append.
 const MAX_EVENTS: usize = 64;
-/// Maximum number of posted messages that are read concurrently. etcd posts on four connections.
+/// Maximum number of Raft messages that are read concurrently from POST requests. etcd posts on
+/// four connections.
 const MAX_POSTS: usize = 4;
 
 /// The settings that a migration needs in addition to the member's options.
@@ -50,7 +51,8 @@ pub struct Settings {
     pub auth_token_ttl: Duration,
 }
 
-/// An input for the bridge.
+/// An input that the migration's tasks send to the member's event loop, such as a message from
+/// etcd.
 enum Event {
     Message(raftpb::Message),
     /// A snapshot message whose database is already stored on disk. The reply says whether the
@@ -80,7 +82,8 @@ struct View {
     leader: Vec<Url>,
     /// One peer URL of each member other than the leader and this member.
     others: Vec<Url>,
-    /// The member whose database this member's state descends from.
+    /// The etcd member whose database this member's state was derived from: this member itself, or
+    /// a leader that has sent a snapshot.
     origin: Option<NodeId>,
 }
 
@@ -101,13 +104,15 @@ struct Shared {
     tokens: Tokens,
     /// A single permit that is held while a snapshot is received.
     receiving: Arc<Semaphore>,
-    /// The permits that limit how many posted messages are read concurrently.
+    /// The permits that limit how many Raft messages are read concurrently from etcd's POST
+    /// requests.
     posts: Semaphore,
     /// The signal that the member must restart, because a snapshot is ready to be installed or has
     /// replaced the state.
     restart: Notify,
-    /// Whether the member may accept clients: its keys match those of an etcd member, or its state
-    /// is settled after the switch.
+    /// Whether the member may accept clients: its keys match those of an etcd member or, after the
+    /// switch to Tenure's protocol, the members have compared their states and this member keeps
+    /// its own.
     is_verified: watch::Sender<bool>,
     /// The etcd leader whose keys this member has found equal to its own. It is `None` if this
     /// member's state is a copy of that leader's, since the match then proves nothing.
@@ -190,8 +195,8 @@ impl Migration {
         self.shared.is_following().then(|| self.shared.clone() as Arc<dyn Predecessor>)
     }
 
-    /// Returns the task that compares this member's keys with etcd's until the switch. The caller
-    /// must run it.
+    /// Returns the task that compares this member's keys with etcd's until the member switches to
+    /// Tenure's protocol. The caller must run the task.
     pub fn verifier(&self, service: &Service) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let _ = self.shared.members.set(service.member().membership());
         let verifier = Verifier::new(self.shared.clone(), service.clone(), self.revision);
@@ -205,8 +210,9 @@ impl Migration {
         })
     }
 
-    /// Resolves when the member may accept clients: its keys match those of an etcd member, or its
-    /// state is settled.
+    /// Resolves when the member may accept clients: its keys match those of an etcd member or,
+    /// after the switch to Tenure's protocol, the members have compared their states and this
+    /// member keeps its own.
     pub async fn verified(&self) {
         let _ = self.shared.is_verified.subscribe().wait_for(|&is_verified| is_verified).await;
     }

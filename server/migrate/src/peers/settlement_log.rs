@@ -7,10 +7,12 @@ use tenure_replica::{Rejection, Settlement, StateReport};
 
 use crate::format::members::hex;
 
-/// The delay before the first warning that a member is waiting, and between further warnings.
+/// The delay before the first warning, and between further warnings, that this member is still
+/// waiting for its state from etcd to be confirmed or replaced.
 const WARN_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Logs changes of the settlement, and warns periodically while the member waits for it.
+/// Logs whether the state that this member inherited from etcd has been confirmed, rejected or
+/// replaced, and warns periodically while the member waits for the outcome.
 pub(super) struct SettlementLog {
     settlement: Settlement,
     /// The start of the current wait, or the time of the last warning about it. `None` while the

@@ -96,15 +96,16 @@ impl Reader {
     }
 }
 
-/// Returns the response body for a stream that an etcd member has requested. The body ends at the
-/// switch.
+/// Returns the response body for a stream of Raft messages that the etcd member `peer` has
+/// requested. The body ends when this member switches to Tenure's protocol.
 ///
 /// etcd also requests a second stream only for appends, and considers a member inactive without it.
-/// That stream has no `peer`, and carries only keepalives.
+/// For that stream `peer` is `None`, and the body carries only keepalives.
 ///
-/// etcd's own append stream to the replaced member breaks some time after this member has started.
-/// etcd then considers this member inactive, and refuses to add members, until a stream is opened
-/// again. So the idle stream is closed at growing intervals, which makes etcd reopen it.
+/// This body of keepalives is ended at growing intervals, which makes etcd reopen the stream. The
+/// reason is that etcd's own append stream to the etcd process that this member replaced breaks
+/// some time after this member has started. etcd then considers this member inactive, and refuses
+/// to add members, until a stream is opened again.
 pub(super) fn body(shared: Arc<Shared>, peer: Option<NodeId>) -> Body {
     let max_age = if peer.is_some() { Duration::MAX } else { shared.started.elapsed() * 3 / 2 };
     let (sender, queue) = mpsc::channel(MAX_QUEUED);

@@ -13,9 +13,10 @@ use tokio::time::Instant;
 use super::lock;
 use crate::translate::TokenEvent;
 
-/// Maximum number of tokens. At the limit, the least recently used half is evicted.
+/// Maximum number of auth tokens that a member keeps. At the limit, the least recently used half is
+/// evicted.
 const MAX_TOKENS: usize = 100_000;
-/// The number of random letters in a token, before the dot and the index.
+/// The number of random letters in an auth token, which has the form `LETTERS.INDEX`.
 const PREFIX_LEN: usize = 16;
 
 struct Token {
@@ -73,7 +74,7 @@ impl Tokens {
         }
     }
 
-    /// Waits until there is a token with this prefix, and returns it.
+    /// Waits until an auth token exists whose random part is `prefix`, and returns the whole token.
     pub(super) async fn wait_for(&self, prefix: &str) -> String {
         let mut logins = self.logins.subscribe();
         loop {

@@ -22,19 +22,22 @@ use tokio::time::{Instant, sleep};
 use super::{Event, Shared, View, client, lock};
 use crate::format::members::hex;
 
-/// Minimum interval between two comparisons, once the member serves clients.
+/// Minimum interval between two comparisons of this member's keys with etcd's, once the member
+/// serves clients.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum ratio of the pause between two comparisons to the time of the last hash. A comparison is
-/// expensive, because both members read all keys.
+/// The pause between two comparisons of this member's keys with etcd's is at least this many times
+/// as long as computing the last hash took. A comparison is expensive, because both members read
+/// all keys.
 const PAUSE_RATIO: u32 = 100;
-/// Maximum delay before an inconclusive comparison is retried, while the member waits to serve
-/// clients.
+/// Maximum delay before an inconclusive comparison of this member's keys with etcd's is retried, as
+/// long as the member does not serve clients yet.
 const MAX_RETRY: Duration = Duration::from_secs(5);
 /// The delay before a request to a lagging etcd member is retried, and the minimum delay after an
 /// inconclusive comparison.
 const RETRY: Duration = Duration::from_millis(200);
-/// Maximum number of attempts to get a hash from a lagging etcd member. A member that still lags,
-/// although it has applied all entries that it knows to be committed, permanently lacks a change.
+/// Maximum number of attempts to get a hash from a lagging etcd member. Between attempts that
+/// member applies all entries that it knows to be committed, so if it still lags, its keys count as
+/// different.
 const MAX_BEHIND: usize = 5;
 /// The timeout for a HashKV request to etcd.
 const HASH_TIMEOUT: Duration = Duration::from_mins(5);
@@ -49,8 +52,8 @@ enum Comparison {
     /// The keys are equal up to this revision.
     Equal(i64),
     Different,
-    /// The other member runs Tenure, has found its keys equal to those of this leader, and has not
-    /// copied them from that leader.
+    /// The other member runs Tenure, and reports that its keys match those of the etcd leader with
+    /// this id. Its keys are not a copy of that leader's, so the match is independent evidence.
     Vouches(NodeId),
     Impossible(&'static str),
 }
@@ -63,7 +66,8 @@ enum Response {
     Tenure(Option<NodeId>),
 }
 
-/// The conclusion of one round of comparisons.
+/// The conclusion from comparing this member's keys with those of etcd's leader and, if they
+/// differ, with those of the other members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Verdict {
     /// This member's keys match the leader's up to this revision.
@@ -76,16 +80,19 @@ enum Verdict {
     Unknown(&'static str),
 }
 
-/// The task that compares this member's keys with etcd's, from the member's start until the switch.
+/// The task that compares this member's keys with those of etcd's leader by HashKV, from the
+/// member's start until it switches to Tenure's protocol.
 pub(super) struct Verifier {
     shared: Arc<Shared>,
     service: Service,
-    /// The revision up to which the keys were imported, or were found equal to an etcd member's.
+    /// The revision up to which this member's keys are taken to be right: they were in its store at
+    /// the start, or have since matched an etcd member's.
     trusted_revision: i64,
     /// The leader whose keys most recently matched this member's.
     matched: Option<NodeId>,
-    /// A leader whose keys appear to be wrong. It is remembered because the evidence may be
-    /// compacted away, or the member that supplied it may be replaced.
+    /// An etcd leader whose keys appear to be wrong. It is remembered because the comparison may
+    /// not be repeatable: the revision may be compacted, or the member that disagreed with the
+    /// leader may be replaced.
     suspect: Option<NodeId>,
     /// The time that this member took to compute its last hash.
     hash_time: Mutex<Duration>,
@@ -104,8 +111,8 @@ impl Verifier {
         }
     }
 
-    /// Compares the keys periodically, until this member's turn out to be wrong. The caller drops
-    /// the future at the switch.
+    /// Compares this member's keys with etcd's periodically, and returns if this member's keys turn
+    /// out to be wrong. The caller drops the future when the member switches to Tenure's protocol.
     pub(super) async fn run(mut self) {
         let mut logged_at = None::<Instant>;
         let mut warned_at = Instant::now();

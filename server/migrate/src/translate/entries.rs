@@ -21,8 +21,8 @@ use crate::format::members::{Member, Members, parse_id};
 use crate::format::raftpb::{self, CONF_CHANGE_ENTRY, NORMAL_ENTRY};
 use crate::format::request::{Method, Request, V2Request};
 
-/// The proposal id for requests that an etcd member has proposed. Attempts are numbered from 1, so
-/// no Tenure member waits for this id.
+/// The placeholder proposal id for requests that an etcd member has proposed. Its `attempt` is 0,
+/// while Tenure members count from 1, so no Tenure member waits for this id.
 const ETCD_PROPOSAL_ID: ProposalId =
     ProposalId { member: NodeId(std::num::NonZeroU64::MAX), boot: 0, attempt: 0 };
 
@@ -74,7 +74,7 @@ pub enum Meaning {
     Login {
         /// The name of the user who logs in.
         user: String,
-        /// The random part of the token, without the index.
+        /// The random part of the auth token, which has the form `PREFIX.INDEX`.
         prefix: String,
     },
 }
@@ -86,7 +86,7 @@ pub enum TokenEvent {
     Login {
         /// The name of the user who logs in.
         user: String,
-        /// The random part of the token, without the index.
+        /// The random part of the auth token, which has the form `PREFIX.INDEX`.
         prefix: String,
     },
     /// The tokens of this user are revoked, or with `None` those of all users. They are revoked

@@ -25,8 +25,8 @@ use crate::format::request::{
     Attributes, Authenticate, Header, MemberAttributesSet, Proposal, Request,
 };
 
-/// Returns a request header with an id that no etcd member waits for: etcd's request ids begin with
-/// the low 16 bits of the proposing member's id.
+/// Returns a request header with an id that no etcd member waits for. The id begins with the low 16
+/// bits of this member's id, whereas an etcd member's request ids begin with those of its own.
 fn header(member: NodeId) -> Header {
     Header { id: member.as_u64() << 48 | 1, ..Header::default() }
 }

@@ -71,8 +71,8 @@ impl Operation {
     }
 }
 
-/// Whether only etcd can authorize a command: a transaction of a restricted user with a range that
-/// ends before it begins.
+/// Whether only etcd can decide if a command is permitted. That is so for a transaction with a
+/// range that ends before it begins, from a user who lacks root's access.
 ///
 /// etcd's decision then depends on the shape of the tree in which it keeps the user's permissions.
 pub(crate) fn is_undecidable(command: &Command, users: &Users) -> bool {

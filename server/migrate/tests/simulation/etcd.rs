@@ -14,7 +14,8 @@ use tenure_testkit::Random;
 /// The minimum election timeout, in ticks.
 const ELECTION_TIMEOUT: u64 = 30;
 const HEARTBEAT_INTERVAL: u64 = 5;
-/// The number of applied entries from which a member has compacted its first entry.
+/// The number of applied entries at which a simulated etcd leader treats its first entry as
+/// compacted, and sends a snapshot instead.
 const SNAPSHOT_COUNT: u64 = 1_000;
 
 #[derive(Clone, PartialEq, Debug)]

@@ -85,8 +85,9 @@ fn two_members_with_different_keys_serve_nothing_until_the_third_is_there() {
     world.finish();
 }
 
-/// Returns a world in which member 3 has a wrong value and is the leader after the switch. Member 1
-/// was taken over while it lacked 40 entries, and member 2 is still down.
+/// Returns a simulated cluster that has switched to Tenure's protocol, and whose leader, member 3,
+/// has a wrong value. Member 1 was replaced by Tenure while it lacked 40 entries, and member 2 is
+/// still down.
 fn wrong_leader_and_lagging_follower(kept_entries: u64) -> World {
     let mut world = led_by_three();
     fill(&mut world, 10);
@@ -172,8 +173,9 @@ fn followers_get_past_an_unknown_entry_by_etcds_snapshot() {
     }
 }
 
-/// The restarted leader's snapshot lacks the opaque entry until the leader has committed that entry
-/// again, for which it needs the followers' acknowledgements.
+/// The followers need a snapshot to get past an entry that only etcd can execute. After a restart,
+/// the leader's snapshot lacks that entry until the leader has committed it again, for which it
+/// needs the followers' acknowledgements.
 #[test]
 fn a_leader_that_has_forgotten_the_commit_index_gets_acknowledgements_first() {
     let mut world = led_by_three();

@@ -65,8 +65,8 @@ pub(crate) fn id(number: u64) -> NodeId {
     NodeId::new(number).expect("not zero")
 }
 
-/// Returns the state of an etcd member's database after the entries up to `applied`, and the
-/// translation of that member's whole log.
+/// Converts a simulated etcd member to Tenure's formats. Returns its state after the entries up to
+/// `applied`, and its whole log as Tenure entries.
 fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedState<Kv>, Vec<Entry>) {
     let Divergence { mut has_wrong_value, extra_ttl_s } = etcd.divergence;
     let own_rules = Rules {

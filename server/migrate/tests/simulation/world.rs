@@ -36,7 +36,7 @@ pub(crate) struct World {
     /// The links that drop all messages, as pairs of sender and receiver.
     pub(crate) cut: BTreeSet<(u64, u64)>,
     pub(crate) loss_ppm: u32,
-    /// The number of already applied entries that a take-over keeps in the log.
+    /// The number of already applied entries that stay in a member's log when Tenure replaces etcd.
     pub(crate) kept_entries: u64,
     /// The packets in flight, each with its arrival tick, its sender and its receiver.
     in_flight: Vec<(u64, u64, u64, Packet)>,
@@ -48,7 +48,8 @@ pub(crate) struct World {
     /// The index of the last etcd entry in the log of the first Tenure leader, once there has been
     /// such a leader.
     pub(crate) switched_at: Option<Index>,
-    /// The members that have requested or granted a vote in a term above the fence.
+    /// The members that have requested or granted a vote in one of Tenure's terms, which are those
+    /// above `Term::FENCE`.
     pub(crate) fenced: BTreeSet<u64>,
 }
 
@@ -321,8 +322,9 @@ impl World {
         }
     }
 
-    /// Checks a packet against the rules of the fence, and sends it. Packets may be lost or long
-    /// delayed. They are never duplicated, because etcd would execute a duplicated proposal twice.
+    /// Sends a packet, after asserting that etcd's and Tenure's protocols stay on their own sides
+    /// of the boundary term `Term::FENCE`. Packets may be lost or long delayed. They are never
+    /// duplicated, because etcd would execute a duplicated proposal twice.
     fn send(&mut self, from: u64, to: u64, packet: Packet) {
         match &packet {
             Packet::Etcd(message) => {

@@ -38,8 +38,8 @@ enum Position {
         priority: usize,
         payload: usize,
     },
-    /// In a frame's payload. The fields count the remaining bytes to skip, of the header block
-    /// fragment, and of padding.
+    /// In an HTTP/2 frame's payload. The fields count the bytes that remain of its three sections:
+    /// data to skip, the header block fragment, and padding.
     Payload {
         skip: usize,
         block: usize,

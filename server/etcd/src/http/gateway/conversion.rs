@@ -12,16 +12,18 @@ use tonic::Status;
 
 use crate::convert::to_status;
 
-/// Maximum input size that is converted inline, rather than on the blocking pool.
+/// Maximum input size that is converted between JSON and protobuf in the async task itself, rather
+/// than on the pool for blocking work.
 const MAX_SHORT_BYTES: usize = 64 << 10;
 
-/// A conversion in progress.
+/// A conversion between JSON and protobuf that is in progress.
 pub(super) type Conversion = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
 
-/// Runs the conversions for the messages of one request, or of one response.
+/// Runs the conversions between JSON and protobuf for the messages of one request, or of one
+/// response, and charges their memory to the client.
 pub(super) struct Converter {
     pool: Arc<BlockingPool>,
-    /// The reservation to which unconverted input and conversion results are charged.
+    /// The memory reservation to which unconverted input and conversion results are charged.
     reserved: Arc<Reservation>,
 }
 
@@ -35,8 +37,9 @@ impl Converter {
         self.reserved.take(bytes).map_err(to_status)
     }
 
-    /// Runs the conversion `work`, whose input of `bytes` bytes was charged with `count`. That
-    /// charge is released, and the result is charged instead until it is dropped.
+    /// Runs `work`, a conversion between JSON and protobuf. `bytes` is the size of its input, which
+    /// the caller has charged to the client's memory budget with `count`. That charge is released,
+    /// and the result is charged instead until it is dropped.
     pub(super) fn convert(
         &self,
         bytes: usize,

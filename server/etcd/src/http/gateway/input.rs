@@ -82,7 +82,7 @@ enum State {
     Reading,
     /// The request body has ended, and the rest of the buffered text has yet to be converted.
     Ended,
-    /// No further conversion will start.
+    /// No further JSON object of the request will be converted to a gRPC message.
     Done,
 }
 

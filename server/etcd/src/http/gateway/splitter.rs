@@ -13,22 +13,26 @@ use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Se
 use tonic::Status;
 
 const PREFIX_BYTES: usize = 5;
-/// Maximum encoded size of a part. Only a part with a single field value may be larger.
+/// Maximum size of the piece of a protobuf response that is converted to JSON at once. Only a piece
+/// with a single field value may be larger.
 const PART_BYTES: usize = 64 << 10;
 
-/// An incremental parser that splits the messages of a response into parts.
+/// An incremental parser that splits the protobuf messages of a response into parts, which are
+/// converted to JSON one at a time to bound the memory.
 pub(super) struct Splitter {
     output: MessageDescriptor,
     /// The text before and after the JSON object of each message.
     wrapper: (&'static str, &'static str),
-    /// The stack of large messages that are partly split, with the outermost first.
+    /// The large protobuf messages, nested in one another, that have been consumed only in part,
+    /// with the outermost first.
     open: Vec<Open>,
 }
 
 struct Open {
     descriptor: MessageDescriptor,
     left_bytes: usize,
-    /// The last field that was written. If it is repeated, its array is still open.
+    /// The field of this protobuf message that was last written as JSON. If it is a repeated field,
+    /// its JSON array is not closed yet.
     last: Option<FieldDescriptor>,
 }
 
@@ -60,12 +64,14 @@ impl Splitter {
         }
     }
 
-    /// Whether a message is partly split: some of its parts have been taken, but not all.
+    /// Whether the splitter is in the middle of a large message: it has returned some pieces of the
+    /// message, but not all.
     pub(super) fn is_within_message(&self) -> bool {
         !self.open.is_empty()
     }
 
-    /// Removes the next part from the front of `data`. Returns `None` if more data is needed.
+    /// Removes from the front of `data` the next piece of the protobuf response that can be
+    /// converted to JSON on its own. Returns `None` if more data is needed.
     pub(super) fn next(&mut self, data: &mut BytesMut) -> Option<Part> {
         let before_bytes = data.len();
         let part = match self.open.last() {
@@ -143,7 +149,7 @@ impl Open {
     }
 }
 
-/// The number and the size of an encoded field.
+/// The field number and the size of an encoded protobuf field.
 struct Extent {
     number: u32,
     header_bytes: usize,

@@ -22,8 +22,9 @@ const PREV_KV: u32 = 3;
 /// The approximate size of a chunk of encoded events.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
 
-/// Appends gRPC's prefix and a response to `out`. If the events exceed one chunk, or have values on
-/// disk, they are left out and returned, and the caller must append them.
+/// Appends a watch response to `out`, after gRPC's length prefix. If its events exceed
+/// `CHUNK_BYTES`, or have values on disk, they are left out and returned, and the caller must
+/// append them.
 pub(super) fn begin(
     responder: Responder,
     response: WatchResponse,

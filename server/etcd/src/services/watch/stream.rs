@@ -36,9 +36,10 @@ pub(super) struct WatchStream {
 enum Next {
     Response,
     /// The remaining events of a large response, with the reservation that charges them to the
-    /// client until they are encoded.
+    /// client's memory budget until they are encoded.
     Chunk(Events, Option<Reservation>),
-    /// A chunk whose values are being read from disk, and the state that follows it.
+    /// A batch of events whose values are being read from disk, and the state of the stream after
+    /// that batch.
     Loading(Pin<Box<dyn Future<Output = Result<Events, Error>> + Send>>, Box<Next>),
     Trailers(Status),
     Nothing,
