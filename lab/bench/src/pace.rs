@@ -17,8 +17,8 @@ use tokio::task::AbortHandle;
 
 use super::timer::Timer;
 
-/// The resolution of the schedule: requests become due at multiples of this. It bounds how often
-/// the generator wakes up.
+/// The resolution of an open-loop load's schedule: requests become due at multiples of this. It
+/// bounds how often the load generator wakes up.
 const TICK: Duration = Duration::from_micros(100);
 const TICKS_PER_SECOND: u64 = 10_000;
 
@@ -40,7 +40,8 @@ struct Schedule {
     taken: Cell<u64>,
     /// The delays between a request becoming due and a client taking it, in microseconds.
     late_us: RefCell<Histogram<u64>>,
-    /// The task that runs `announce`, which adds the permits.
+    /// The background task that adds a permit to the semaphore `due` whenever a request becomes
+    /// due.
     task: AbortHandle,
 }
 
@@ -67,7 +68,8 @@ impl Pace {
         }
     }
 
-    /// Resets the histogram of send delays, at the start of the measurement window.
+    /// Clears the histogram of how late requests were sent relative to their schedule. Called when
+    /// the warm-up ends and the measurement begins.
     pub(crate) fn reset_delays(&self) {
         if let Some(schedule) = &self.schedule {
             schedule.late_us.borrow_mut().reset();

@@ -7,8 +7,8 @@ use super::chart::{Chart, Line};
 use super::load::{self, Load};
 use super::report::LoadResult;
 
-/// The default rates, in percent of the closed-loop throughput. They are denser near saturation,
-/// where latencies change most.
+/// The default request rates of a sweep, in percent of the throughput that was measured without a
+/// rate limit (in a closed loop). They are denser near saturation, where latencies change most.
 const SHARES: [u64; 9] = [10, 25, 40, 55, 70, 80, 90, 100, 110];
 /// The percentiles that are drawn.
 const QUANTILES: [(&str, f64); 4] =

@@ -12,24 +12,25 @@ use hdrhistogram::Histogram;
 
 use super::usage::Usage;
 
-/// The results of one measurement window.
+/// The results of a load's measurement window, which is the measured period after the warm-up.
 #[derive(Clone, Debug)]
 pub(crate) struct Measurement {
     pub(crate) window: Duration,
-    /// The number of successful responses that arrived in the window.
+    /// The number of successful responses that arrived during the measured period.
     pub(crate) done: u64,
-    /// The latencies of the requests that were due in the window, in microseconds.
+    /// The latencies, in microseconds, of the requests that were due to be sent during the measured
+    /// period.
     pub(crate) latency_us: Histogram<u64>,
     /// The delays between a request becoming due and being sent, in microseconds; `None` in a
     /// closed loop. The latencies include these delays.
     pub(crate) late_us: Option<Histogram<u64>>,
-    /// The latencies of the rejected requests that were sent in the window, in microseconds from
-    /// sending to the error response.
+    /// The latencies of the rejected requests that were sent during the measured period, in
+    /// microseconds from sending to the error response.
     pub(crate) refusal_us: Histogram<u64>,
     /// The number of occurrences of each error message, including those during the warm-up.
     pub(crate) errors: BTreeMap<String, u64>,
-    /// The servers' CPU time and disk writes in the window, and their memory use at its end. `None`
-    /// if their process ids were not given.
+    /// The servers' CPU time and disk writes during the measured period, and their memory use at
+    /// its end. `None` if their process ids were not given.
     pub(crate) servers: Option<Usage>,
     pub(crate) own_cpu_us: u64,
 }
@@ -45,7 +46,8 @@ impl Measurement {
         total as f64 / (self.done.max(1)) as f64
     }
 
-    /// Converts a CPU time, in microseconds, to the average number of busy cores during the window.
+    /// Converts a CPU time, in microseconds, to the average number of busy cores during the
+    /// measured period.
     pub(crate) fn cores(&self, total_us: u64) -> f64 {
         total_us as f64 / 1e6 / self.window.as_secs_f64()
     }
@@ -127,13 +129,13 @@ impl Tally {
         *self.errors.borrow_mut().entry(error).or_default() += 1;
     }
 
-    /// The number of successful responses in the window so far, for the progress bar.
+    /// The number of successful responses since the measurement began, for the progress bar.
     pub(crate) fn done(&self) -> u64 {
         self.done.get()
     }
 
-    /// Returns the results. Call this after the window has closed and its last responses have
-    /// arrived.
+    /// Returns the results. Call this after the measured period has ended and the responses to its
+    /// last requests have arrived.
     pub(crate) fn measurement(
         &self,
         late_us: Option<Histogram<u64>>,

@@ -35,9 +35,9 @@ impl Target {
         Ok(connections)
     }
 
-    /// Lets the running clients go through the warm-up and the measurement window, and returns one
-    /// measurement per tally. The clients must finish within `DRAIN_TIMEOUT` after this function
-    /// has ended `pace`.
+    /// Waits through the warm-up and the measured period while `clients` run, and then tells them
+    /// to stop through `pace`. They must finish within `DRAIN_TIMEOUT`. Returns one measurement for
+    /// each of `tallies`.
     pub(crate) async fn measure<const N: usize>(
         &self,
         pace: &Pace,
@@ -66,8 +66,8 @@ impl Target {
         Ok(tallies.map(|tally| tally.measurement(pace.late_us(), servers, own_cpu_us)))
     }
 
-    /// Measures clients that finish by themselves, without a warm-up. The window lasts until the
-    /// last client has finished.
+    /// Measures clients that finish by themselves. There is no warm-up, and the measurement lasts
+    /// until the last client has finished.
     pub(crate) async fn measure_all(
         &self,
         tally: &Tally,

@@ -21,10 +21,10 @@ use super::tally::Tally;
 use super::target::Target;
 use super::workload::key;
 
-/// The number of events in flight above which the clients of a closed loop pause. Without this
-/// limit, the measured latency would be that of an ever-growing queue.
+/// The number of undelivered watch events above which the writing clients pause, if they have no
+/// fixed rate. Without this limit, the measured latency would be that of an ever-growing queue.
 const MAX_IN_FLIGHT: i64 = 50_000;
-/// The maximum wait for the events of the last puts.
+/// The maximum time to wait, at the end of the load, for the watch events of the last puts.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parameters of `bench watch`.

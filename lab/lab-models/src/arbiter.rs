@@ -41,8 +41,8 @@ const FIRST: Roles = Roles { number: 1, primary: REPLICAS[0], backup: Some(REPLI
 /// A message between the arbiter and the replicas.
 #[derive(Clone, Debug)]
 pub enum Message {
-    /// A replica's heartbeat to the arbiter: the send time, and the latest view in which the
-    /// replica, as primary, knows that the backup has all data.
+    /// A replica's heartbeat to the arbiter. The fields are the send time, and the latest view in
+    /// which the sender was primary and knew that its backup was up to date.
     Report(u64, u64),
     /// The arbiter's response to `Report`: the current view, and the report's send time, from which
     /// the lease is counted.
@@ -268,7 +268,8 @@ impl Replica {
         }
     }
 
-    /// Adopts the view `roles`. A primary without a backup acknowledges all of its log at once.
+    /// Switches to the view `roles`. If that makes this replica a primary without a backup, it
+    /// immediately acknowledges all writes in its log to their clients.
     fn take(&mut self, roles: Roles, io: &mut Io<Machine>) {
         self.roles = roles;
         if roles.primary == self.me && roles.backup.is_none() {

@@ -64,7 +64,8 @@ enum State {
 pub struct Bully {
     me: Id,
     state: State,
-    /// The only leader that this server may follow, and the time at which that promise expires.
+    /// The leader that this server has promised to follow, and the time until which it may follow
+    /// no other.
     promise: (Id, u64),
     /// For each follower, the send time of the latest heartbeat that it has acknowledged.
     followers: BTreeMap<Id, u64>,
@@ -72,7 +73,7 @@ pub struct Bully {
 
 impl Server for Bully {
     type Message = Message;
-    /// Whether the server has ever promised anything.
+    /// The persistent state: whether the server has ever promised to follow a leader.
     type Disk = bool;
 
     fn start(has_promised: bool, io: &mut Io<Bully>) -> Bully {
@@ -210,8 +211,8 @@ impl Bully {
         });
     }
 
-    /// Makes this server the leader if a majority follows it, or makes it step down if not. Returns
-    /// the time at which the majority's promises expire.
+    /// Makes this server the leader if a majority has promised to follow it, or makes it step down
+    /// if not. Returns the time until which it can rely on a majority's promises.
     fn count(&mut self, io: &mut Io<Bully>) -> u64 {
         let now_us = io.now_us();
         let timeout_us = io.times().timeout_us;
@@ -242,8 +243,8 @@ impl Bully {
         io.write(true);
     }
 
-    /// Handles a `Leader` message from a server with a higher id: follows that server, unless a
-    /// promise to another one forbids it.
+    /// Handles a `Leader` message from a server with a higher id: follows that server, unless this
+    /// server is still bound by a promise to follow a different one.
     fn on_leader(&mut self, leader: Id, sent_us: u64, io: &mut Io<Bully>) {
         let was_leader = self.state == State::Leads;
         if was_leader {

@@ -20,8 +20,8 @@ use crate::log::{Logged, entries, respond_after};
 use crate::server::{ClientResponse, Id, Io, MessageLabel, Mistake, Request, Server};
 use crate::view::{Part, View};
 
-/// Mistake: there is no manager, and each server removes unresponsive servers from its own copy of
-/// the chain.
+/// Mistake: no central manager decides the chain's membership, so each server removes unresponsive
+/// servers from its own copy of the chain.
 pub const NO_MANAGER: Mistake = Mistake { name: "no-manager", about: "each decides who is dead" };
 /// Mistake: every server serves reads from its own log, which may contain writes that the tail does
 /// not have yet.
@@ -44,8 +44,8 @@ pub struct Chain {
 pub enum Message {
     /// A server's heartbeat to the manager, with its send time.
     Report(u64),
-    /// The manager's response to `Report`: the current chain, and the report's send time, from
-    /// which the lease is counted.
+    /// The configuration manager's response to a `Report` heartbeat: the current chain, and the
+    /// heartbeat's send time, from which the receiver counts its lease.
     Chain(Chain, u64),
     /// An update for the sender's successor: the configuration number, and the whole log.
     Pass(u64, Vec<Logged>),
@@ -71,8 +71,8 @@ pub struct Link<const CRAQ: bool> {
     chain: Chain,
     log: Vec<Logged>,
     settled: usize,
-    /// The time at which this server's lease expires. The manager does not remove the server before
-    /// then.
+    /// The time until which the configuration manager will not remove this server from the chain
+    /// (its lease).
     lease_us: u64,
     heard_us: BTreeMap<Id, u64>,
 }

@@ -42,8 +42,8 @@ impl Checker {
         self.verdict.get_or_insert(Verdict { at_us, rule, cause });
     }
 
-    /// Checks the rules about leaders, committed logs and transactions against the views of the
-    /// running servers.
+    /// Checks the states of the running servers: at most one leader per epoch, no disagreement
+    /// about committed entries, and no transaction that is both committed and aborted.
     pub(crate) fn look(&mut self, at_us: u64, running: &[(Id, &View)]) {
         let mut leaders: BTreeMap<u64, Id> = BTreeMap::new();
         for &(id, view) in running.iter().filter(|(_, view)| view.part == Part::Leads) {

@@ -17,8 +17,8 @@ use crate::view::{Part, View};
 /// Mistake: the primary responds without waiting for the backup.
 pub const NO_OUTPUT_RULE: Mistake =
     Mistake { name: "no-output-rule", about: "answer before the backup knows" };
-/// Mistake: a replica that loses contact with the other continues alone, without setting the shared
-/// flag.
+/// Mistake: a replica that loses contact with its peer continues alone, without first winning the
+/// test-and-set on the shared disk.
 pub const NO_FLAG: Mistake = Mistake { name: "no-flag", about: "go on alone without asking" };
 
 const DISK: Id = Id(0);
@@ -27,18 +27,20 @@ const PRIMARY: Id = Id(1);
 /// The role of a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Role {
-    /// The shared disk, which holds the test-and-set flag.
+    /// The shared disk. It holds a test-and-set flag, which decides which replica may continue
+    /// alone.
     Disk,
     /// The primary, which responds to a request once the backup has acknowledged it.
     Primary,
     /// The backup, which executes the primary's inputs and produces no output.
     Backup,
-    /// A replica that has lost contact with the other, and is trying to set the flag.
+    /// A replica that has lost contact with its peer, and is trying to win the test-and-set on the
+    /// shared disk so that it may continue alone.
     Asks,
     /// A replica that continues without a backup, and so responds immediately.
     Alone,
-    /// A replica that has stopped permanently, because the other has set the flag or because it has
-    /// crashed.
+    /// A replica that has stopped permanently, because it has crashed or because its peer has won
+    /// the right to continue alone.
     Halted,
 }
 
@@ -51,7 +53,8 @@ pub enum Message {
     Executed(usize),
     /// A replica's request to set the flag on the shared disk, so that it may continue alone.
     TestAndSet,
-    /// The response to `TestAndSet`: whether the requesting replica holds the flag.
+    /// The response to `TestAndSet`: whether the requesting replica has won, and may continue
+    /// alone.
     Flag(bool),
 }
 
@@ -63,14 +66,16 @@ pub struct Machine {
     answered: usize,
     /// The time of the last message from the other replica.
     heard_us: u64,
-    /// The replica that has set the flag. Only used on the shared disk.
+    /// The replica that has won the test-and-set, and may continue alone. Only used on the server
+    /// that models the shared disk.
     flag: Option<Id>,
 }
 
 impl Server for Machine {
     type Message = Message;
-    /// Whether the server has run before, and the holder of the flag. A replica keeps its state
-    /// only in memory, so it halts if it is restarted.
+    /// The persistent state: whether the server has run before and, on the shared disk, which
+    /// replica has won the test-and-set. A replica keeps all other state only in memory, so it
+    /// halts if it is restarted.
     type Disk = (bool, Option<Id>);
 
     fn start((has_run, flag): Self::Disk, io: &mut Io<Machine>) -> Machine {
@@ -127,8 +132,8 @@ impl Server for Machine {
         }
     }
 
-    /// Logs a request as an input. Reads are logged too, because the output rule also applies to
-    /// their responses.
+    /// Appends a request to the inputs that the backup replays. Reads are appended too, because
+    /// their responses must also wait until the backup has them (VMware FT's output rule).
     fn on_request(&mut self, request: Request, io: &mut Io<Machine>) {
         match self.role {
             Role::Primary | Role::Alone | Role::Asks => {

@@ -55,7 +55,8 @@ pub enum Message {
     /// The response to `Renew`: the session, and the request's send time, from which the lease is
     /// counted.
     Renewed(u64, u64),
-    /// A grant of the lock: the session, the sequence number of the grant, and the current files.
+    /// A grant of the lock: the receiver's session id, the sequence number of this grant, and the
+    /// current contents of all files.
     Grant(u64, u64, Files),
     /// A request to release the lock that was granted with this sequence number, because another
     /// server is waiting.
@@ -77,7 +78,8 @@ pub struct Shared {
     logs: BTreeMap<Id, (u64, Vec<Change>)>,
     /// The server that holds the lock.
     holder: Option<Id>,
-    /// The number of grants so far, which is the sequence number of the latest one.
+    /// The number of times that the lock has been granted, which is also the sequence number of the
+    /// latest grant.
     grants: u64,
 }
 
@@ -103,14 +105,15 @@ pub struct Disk {
 pub struct Cache {
     session: u64,
     lease_us: u64,
-    /// The sequence number of the grant, while this server holds the lock.
+    /// The sequence number with which the lock was granted to this server, or `None` if the server
+    /// does not hold the lock.
     lock: Option<u64>,
-    /// The highest sequence number of a grant that this server has released.
+    /// The sequence number of the latest lock grant that this server has released.
     released: u64,
     is_revoked: bool,
     files: Files,
-    /// The version of the files when the lock was last granted or released. Later changes are not
-    /// yet written back.
+    /// The version of the cached files when the lock was last granted or released. Changes with
+    /// higher versions are not yet written back to the shared disk.
     clean: u64,
     /// The queued client requests. The first may be a write that is being logged.
     waiting: VecDeque<Request>,
@@ -415,8 +418,8 @@ impl Cache {
         io.send(DISK, Message::Release(self.session, number, files));
     }
 
-    /// Executes queued requests until one has to wait for the lock or for the log. Releases a
-    /// revoked lock between requests.
+    /// Executes queued requests until one has to wait for the lock, or for its change to be logged
+    /// on the shared disk. Between requests, releases the lock if it has been revoked.
     fn work(&mut self, io: &mut Io<Machine>) {
         while self.change.is_none() {
             if self.is_revoked

@@ -74,7 +74,8 @@ pub struct Machine {
     /// On the primary, the pending requests: the number of records that must be committed first,
     /// the server that sent the request, and the request.
     owed: Vec<(usize, Id, Request)>,
-    /// In the client library, the unacknowledged appends and the time at which each was last sent.
+    /// The appends that this server has sent as a GFS client and that are not yet acknowledged,
+    /// with the time at which each was last sent.
     wanted: BTreeMap<Request, u64>,
 }
 

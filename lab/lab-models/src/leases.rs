@@ -22,7 +22,8 @@ pub const FROM_RESPONSE: Mistake =
 pub const FORGETFUL: Mistake = Mistake { name: "forgetful", about: "forget in a crash who has it" };
 
 const ISSUER: Id = Id(0);
-/// The maximum drift of a clock relative to the issuer's, in percent.
+/// The maximum drift of a server's clock, in percent, relative to the clock of the server that
+/// grants the lease.
 const MAX_DRIFT: u64 = 20;
 /// The holder of the lease and the expiry time, if a lease has been granted.
 type Lease = Option<(Id, u64)>;
@@ -41,9 +42,10 @@ pub enum Message {
 /// A server of the lease protocol: n1 is the issuer, and all others compete for the lease.
 pub struct Member {
     me: Id,
-    /// On the issuer, the most recently granted lease.
+    /// The most recently granted lease. Only used on n1, the server that grants leases.
     lease: Lease,
-    /// On the other servers, the time on their own clock until which they may use the lease.
+    /// The time, on this server's own clock, until which it may use the lease. Unused on n1, the
+    /// server that grants leases.
     until_us: u64,
     holds: bool,
 }
@@ -141,7 +143,8 @@ impl Member {
         io.now_us() * self.rate() / 100
     }
 
-    /// Updates `holds` from this server's own clock, and reports the expiry of its lease.
+    /// Checks on this server's own clock whether it still holds the lease, and updates
+    /// `self.holds`. Adds an event to the trace if the lease has just expired.
     fn look(&mut self, io: &mut Io<Member>) {
         let holds = self.clock_us(io) < self.until_us;
         if std::mem::replace(&mut self.holds, holds) && !holds {

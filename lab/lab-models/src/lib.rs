@@ -118,7 +118,7 @@ impl Protocol {
         }
     }
 
-    /// Returns the mistakes that can be enabled for this protocol.
+    /// Returns the deliberate bugs that a run can enable in this protocol.
     pub fn mistakes(self) -> &'static [Mistake] {
         match self {
             Protocol::Bully => &[bully::ANY_WINNER, bully::STUBBORN, bully::FORGETFUL],
@@ -149,8 +149,8 @@ impl Protocol {
         }
     }
 
-    /// Returns the prefix with which the page displays [`View::term`], such as `"view "`. Empty if
-    /// the number only selects a colour.
+    /// Returns this protocol's word for a term, such as `"view "`, which is displayed before the
+    /// number [`View::term`]. Empty if that number only selects a colour.
     pub fn term_name(self) -> &'static str {
         match self {
             Protocol::Bully => "under n",

@@ -12,7 +12,7 @@ pub struct Logged {
     pub request: Request,
 }
 
-/// Converts a log to the entries that the page displays.
+/// Converts a log to entries for display.
 pub(crate) fn entries(log: &[Logged]) -> Vec<Entry> {
     let text = |request: Request| match request.value {
         Some(value) => format!("{}={value}", request.key),

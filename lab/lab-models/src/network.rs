@@ -30,15 +30,15 @@ pub struct Plan {
     pub times: Times,
     /// The percentage of messages that are lost.
     pub loss: u64,
-    /// The enabled mistakes.
+    /// The deliberate protocol bugs that are enabled in this run.
     pub mistakes: Vec<Mistake>,
     /// The faults and client requests, each with its time in microseconds.
     pub acts: Vec<(u64, Act)>,
 }
 
 impl Plan {
-    /// Returns a plan without faults, requests or mistakes, with the default timings of the
-    /// laboratory's scenes.
+    /// Returns a plan without faults, client requests or protocol mistakes, and with the default
+    /// delays and timeouts.
     pub fn usual(servers: usize, length_ms: u64) -> Plan {
         let times = Times {
             delay_us: 10_000,
@@ -99,8 +99,8 @@ enum Event<S: Server> {
         life: u32,
         count: u32,
     },
-    /// The disk has completed the writes up to a step, so that step's messages and responses are
-    /// sent.
+    /// A server's disk has synced its earlier writes, so the messages and responses that were
+    /// waiting for that sync are sent.
     Written {
         of: Id,
         life: u32,

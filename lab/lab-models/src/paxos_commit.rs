@@ -21,7 +21,7 @@ use crate::view::{Part, View};
 pub const ALONE: Mistake = Mistake { name: "alone", about: "decide without the group" };
 /// Mistake: a coordinator that takes over always aborts, even if a commit was recorded.
 pub const HEEDLESS: Mistake = Mistake { name: "heedless", about: "abort without asking the group" };
-/// Mistake: coordinators do not persist their records, and lose them in a crash.
+/// Mistake: coordinators do not persist their Paxos acceptor state, and lose it in a crash.
 pub const FORGETFUL: Mistake = Mistake { name: "forgetful", about: "forget decisions in a crash" };
 
 /// The ids of the participants, which store the data. All other servers are coordinators.
@@ -73,8 +73,8 @@ pub struct Member {
     /// On the coordinator that started a transaction, the participants that have voted on it.
     votes: BTreeMap<Request, BTreeSet<Id>>,
     attempts: BTreeMap<Request, Attempt>,
-    /// The number of timeouts so far, by which a waiting participant rotates its queries among the
-    /// coordinators.
+    /// The number of times that the timer has expired. A participant that waits for a decision uses
+    /// it to query a different coordinator each time.
     asked: usize,
 }
 
@@ -266,8 +266,9 @@ impl Member {
 
     // ---- Decisions ------------------------------------------------------------------------------
 
-    /// Proposes the outcome of the vote in the first ballot, unless a ballot is already running. No
-    /// other coordinator uses the first ballot, so the first phase of Paxos is skipped.
+    /// Proposes the participants' verdict (`commits`) to the coordinators in Paxos ballot 1, unless
+    /// a ballot is already running. No other coordinator uses that ballot, so the first phase of
+    /// Paxos is skipped.
     fn record(&mut self, request: Request, commits: bool, io: &mut Io<Member>) {
         if !self.attempts.contains_key(&request) {
             let ballot = (1, self.me);

@@ -36,7 +36,8 @@ pub trait Server: Sized {
     /// Handles a client request.
     fn on_request(&mut self, request: Request, io: &mut Io<Self>);
 
-    /// Returns the server's observable state, for the page and the checker.
+    /// Returns the server's observable state, which is displayed and checked against the safety
+    /// rules.
     fn view(&self) -> View;
 
     /// Describes a message for display.
@@ -96,7 +97,7 @@ pub enum ClientResponse {
 pub struct Mistake {
     /// The mistake's name in URLs and on the command line.
     pub name: &'static str,
-    /// A short description, which is the label of the mistake's switch on the page.
+    /// A short description, which labels the switch for this mistake on the lab's web page.
     pub about: &'static str,
 }
 
@@ -118,7 +119,8 @@ pub struct Times {
 
 /// A server's access to its environment: the clock, the network, its disk and its timer.
 ///
-/// Within one step, the disk write completes first, and only then are messages and responses sent.
+/// If a handler both writes to disk and sends, the write completes first, and only then are the
+/// messages and responses sent.
 pub struct Io<S: Server> {
     pub(crate) me: Id,
     pub(crate) servers: usize,
@@ -129,7 +131,8 @@ pub struct Io<S: Server> {
     pub(crate) done: Effects<S>,
 }
 
-/// The effects of one step of a server, which the simulator then carries out.
+/// The effects of a server's handling of one event, such as a disk write and messages to send. The
+/// simulator carries them out afterwards.
 pub(crate) struct Effects<S: Server> {
     pub(crate) disk: Option<S::Disk>,
     pub(crate) sent: Vec<(Id, S::Message)>,

@@ -185,8 +185,8 @@ impl Server for Participant {
     }
 }
 
-/// Converts a transaction to a displayed log entry. The entry's term only selects a colour for the
-/// phase.
+/// Converts a transaction to a log entry for display. The entry's `term` is not a real term: it
+/// selects the colour for prepared, committed or aborted.
 pub(crate) fn entry_of((request, phase): &(Request, Phase)) -> Entry {
     Entry {
         term: match phase {

@@ -1,7 +1,7 @@
 //! The observable state of a server, for the page and the checker.
 
-/// A server's role, in the terms that all protocols share. It determines how the page draws the
-/// server.
+/// A server's role, reduced to three kinds that apply to every protocol. It determines how the
+/// server is drawn.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Part {
     /// The server is a follower or a backup, or is otherwise passive.
@@ -13,7 +13,7 @@ pub enum Part {
     Leads,
 }
 
-/// A log entry, as the page displays it.
+/// A log entry, in the form in which it is displayed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
     /// The term or view in which the entry was written.
@@ -22,10 +22,12 @@ pub struct Entry {
     pub text: String,
 }
 
-/// The observable state of a server at one moment, which the page draws and the checker verifies.
+/// The observable state of a server at one moment, which is displayed and checked against the
+/// safety rules.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct View {
-    /// The server's role, in the terms that all protocols share.
+    /// The server's role, reduced to three kinds that apply to every protocol: leading, trying to
+    /// lead, or following.
     pub part: Part,
     /// The role's name in the protocol's own terms, such as `primary` or `tail`.
     pub does: &'static str,

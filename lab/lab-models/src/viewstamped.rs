@@ -64,7 +64,7 @@ pub enum Message {
 enum Status {
     Works,
     ChangesView,
-    /// The server is recovering from a restart at this time.
+    /// The server is recovering after a restart. The field is the time of that restart.
     Recovers(u64),
 }
 
@@ -85,7 +85,7 @@ pub struct Replica {
 
 impl Server for Replica {
     type Message = Message;
-    /// The highest view that the server has entered.
+    /// The persistent state: the highest view that the server has entered.
     type Disk = u64;
 
     fn start(view: u64, io: &mut Io<Replica>) -> Replica {
@@ -248,8 +248,8 @@ impl Replica {
         self.status == Status::Works && primary_of(self.view, io) == self.me
     }
 
-    /// Resets `have` and sets the timer for normal operation: for a heartbeat on the primary, and
-    /// for a view change on a backup.
+    /// Prepares for normal operation: forgets the other servers' log lengths, and sets the timer
+    /// for a heartbeat on the primary, or for a view change on a backup.
     fn wait(&mut self, io: &mut Io<Replica>) {
         self.have.clear();
         if self.leads(io) {

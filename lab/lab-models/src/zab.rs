@@ -28,9 +28,10 @@ type Newness = (u64, usize);
 /// A message of the ZAB model. Its first number is the epoch.
 #[derive(Clone, Debug)]
 pub enum Message {
-    /// A candidate's request for votes, with the newness of its log.
+    /// A candidate's request for votes: the epoch that it wants to lead, and how recent its log is.
     Elect(u64, Newness),
-    /// The response to `Elect`: whether the vote is granted. A stronger server refuses it.
+    /// The response to `Elect`: the epoch, and whether the vote is granted. A server refuses if it
+    /// has a newer log than the candidate, or an equal log and a higher id.
     Vote(u64, bool),
     /// The leader's whole log, and the number of committed entries. Repeated as a heartbeat.
     Lead(u64, Vec<Logged>, usize),
@@ -45,7 +46,7 @@ pub enum Message {
 pub struct Disk {
     /// The latest epoch that the server has promised to follow.
     promised: u64,
-    /// The epoch of the leader that sent the log.
+    /// The epoch of the leader from which this server has its current log.
     sent_in: u64,
     log: Vec<Logged>,
 }

@@ -6,8 +6,8 @@ use tenure_sim::{Action, Intervention};
 
 use crate::script::{ScriptError, Step};
 
-/// Checks that the models support all `steps`. Fails at the first step that only works with Raft,
-/// which includes any write of a named value.
+/// Checks that all `steps` of a script can be played with a protocol other than Raft. Fails at the
+/// first step that only works with Raft, which includes any write that gives its value a name.
 pub(crate) fn check(steps: &[Step]) -> Result<(), ScriptError> {
     match steps.iter().find(|step| act_of(&step.intervention).is_none() || step.named.is_some()) {
         Some(Step { text, .. }) => {
@@ -18,8 +18,8 @@ pub(crate) fn check(steps: &[Step]) -> Result<(), ScriptError> {
     }
 }
 
-/// Converts an intervention to the equivalent `Act`, or returns `None` if the models do not support
-/// it.
+/// Converts an intervention of the Raft simulator to the equivalent `Act` for the models of other
+/// protocols. Returns `None` if there is no equivalent.
 pub(crate) fn act_of(intervention: &Intervention) -> Option<Act> {
     let ids =
         |links: &[(usize, usize)]| links.iter().map(|&(from, to)| (Id(from), Id(to))).collect();

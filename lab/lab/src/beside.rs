@@ -19,7 +19,8 @@ use crate::script::Step;
 use crate::state::{Health, Role, Seen, State};
 use crate::story;
 
-/// The script verbs that the models do not support. The page is given this list.
+/// The script commands that only work with Raft, and not with the models of other protocols. The
+/// web page is given this list.
 pub(crate) const UNSUPPORTED_VERBS: [&str; 31] = [
     "stall", "peek", "transfer", "lease", "renew", "revoke", "claim", "look", "use", "release",
     "add", "remove", "delete", "swap", "all", "both", "raise", "send", "again", "lose", "delay",
@@ -37,7 +38,7 @@ pub(crate) fn same_faults(scene: &Scene) -> Vec<(&'static str, &'static str)> {
     scenes().filter(is_same).map(|other| (other.name, other.title)).collect()
 }
 
-/// Plays `order` with the model of `protocol`, and records the run.
+/// Plays the run that `order` specifies on the model of `protocol`, and returns its recording.
 pub(crate) fn play(order: &RunSpec, protocol: Protocol) -> Recording {
     let plan = plan_of(order, protocol);
     let mut recording = recording_of(protocol.play(&plan), &plan);
@@ -45,7 +46,8 @@ pub(crate) fn play(order: &RunSpec, protocol: Protocol) -> Recording {
     recording
 }
 
-/// Whether the run violates a rule if its random numbers come from `seed` from `at_us` on.
+/// Whether the run that `order` specifies violates a safety rule if its random number generator is
+/// reseeded with `seed` at the time `at_us`.
 pub(crate) fn fails_from(order: &RunSpec, protocol: Protocol, at_us: u64, seed: u64) -> bool {
     let mut plan = plan_of(order, protocol);
     plan.acts.push((at_us, Act::Reseed(seed)));
@@ -156,8 +158,8 @@ fn seen_of(seen: SeenServer) -> Seen {
     Seen { at_us: seen.at_us, machine: seen.machine, state }
 }
 
-/// Adds the cuts and heals of links to `recording`. A model's trace does not contain them, so they
-/// are taken from the steps of `order`.
+/// Adds the times at which network links are cut and restored to `recording`. The protocol models
+/// do not record them, so they are taken from the interventions in `order`.
 fn record_links(recording: &mut Recording, order: &RunSpec) {
     let mut steps: Vec<&Step> = order.steps().collect();
     steps.sort_by_key(|step| step.at_us);

@@ -10,28 +10,34 @@ use crate::beside;
 use crate::order::{RunSpec, Source};
 use crate::play::{begin, play};
 
-/// The number of branch points, evenly spaced between the start of the run and its failure.
+/// The number of times at which a failing run is branched, to continue with different random
+/// numbers. They are evenly spaced between the run's start and its failure.
 const MOMENTS: u64 = 48;
-/// The divisor for a branch's extra time: a branch may fail later than the original run, so it runs
-/// `failed_us / EXTRA_TIME_DIVISOR` beyond the original failure.
+/// A replay of a failing run with different random numbers may fail later than the original. So it
+/// continues past the original failure time, by that time divided by this number.
 const EXTRA_TIME_DIVISOR: u64 = 4;
-/// The event budget for one round of branches of a Raft run: a few seconds of work.
+/// The number of simulator events after which no further replays of a failing Raft run are started:
+/// a few seconds of work.
 const MAX_EVENTS: u64 = 4_000_000;
-/// The simulated time between two checks of the event budget, in microseconds.
+/// The simulated time, in microseconds, between two checks of whether a replay has reached its
+/// limit on simulator events.
 const CHECK_INTERVAL_US: u64 = 50_000;
 
-/// The result of one round of [`decide`]: the outcome of one branch from each branch point.
+/// The result of [`decide`]: whether a failing run still fails when it is branched at various
+/// times, and continued with different random numbers.
 #[derive(Debug, Serialize)]
 pub struct Branches {
     /// The time at which the original run violated a rule, in microseconds.
     pub failed_us: u64,
-    /// For each branch, its start time in microseconds and whether it also violated a rule.
-    /// Branches that did not fit into the event budget are omitted.
+    /// For each replay with different random numbers: the time, in microseconds, at which it
+    /// branched off the original run, and whether it also violated a rule. Replays are omitted once
+    /// the limit on simulator events is reached.
     pub branches: Vec<(u64, bool)>,
 }
 
-/// Plays `order` and, if the run violates a rule, one round of branches from it. Returns `None` if
-/// the run violates no rule.
+/// Finds out when a run's failure became inevitable. Plays `order`, and then branches the run at
+/// evenly spaced times, continuing each branch with different random numbers. Returns `None` if the
+/// original run violates no rule.
 ///
 /// The seeds of the branches depend on `round`, so each round gives an independent sample.
 pub fn decide(order: &RunSpec, round: u64) -> Option<Branches> {
@@ -49,8 +55,8 @@ pub fn decide(order: &RunSpec, round: u64) -> Option<Branches> {
     Some(Branches { failed_us, branches })
 }
 
-/// Plays the branches of a Raft run, and returns the start time of each and whether it failed. The
-/// original run is played only once, and cloned at each of `moments`.
+/// Plays a Raft run once, clones it at each of `moments`, and continues each clone with different
+/// random numbers. Returns the start time of each clone, and whether it violated a rule.
 fn raft_branches(
     order: &RunSpec,
     failed_us: u64,

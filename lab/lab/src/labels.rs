@@ -16,7 +16,8 @@ use tenure_store::{
     RangeResponse, RequestOp, Response, Snapshot, TxnRequest,
 };
 
-/// The TTL, in seconds, above which a lease is taken to be a client's session for retrying writes.
+/// The TTL, in seconds, above which a lease is labelled as a session: a long-lived lease with which
+/// a client retries writes safely.
 pub(crate) const SESSION_S: i64 = 10_000;
 
 /// The names that a script has given to values, by the operation that wrote the value.
@@ -72,8 +73,8 @@ pub(crate) fn lease_response(action: LeaseAction, reply: &Reply) -> String {
     text.to_owned()
 }
 
-/// Returns the lock holder, which is the client with the oldest claim, and its fencing token, which
-/// is the revision of that claim.
+/// Returns the client that holds the lock, and its fencing token. The holder is the client with the
+/// oldest key under `lock/`, and the token is that key's create revision.
 fn lock_holder(state: &Snapshot) -> Option<(i64, i64)> {
     let all =
         RangeRequest { key: "lock/".into(), range_end: "lock0".into(), ..RangeRequest::default() };
@@ -144,8 +145,8 @@ impl Names {
         text.to_owned()
     }
 
-    /// Returns the label of a transaction. Recognises the shapes that scripts produce, including
-    /// the steps of a lock.
+    /// Returns the display label of a transaction. The kinds of transactions that scripts send,
+    /// such as acquiring a lock, get specific labels; any other is labelled `transaction`.
     fn transaction_label(&self, txn: &TxnRequest) -> String {
         let pair = |put: &PutRequest| format!("{}={}", key_name(&put.key), self.number(&put.value));
         let is_named =
@@ -166,8 +167,8 @@ impl Names {
         }
     }
 
-    /// Returns the label of a value: its name, or else the number of the operation that wrote it,
-    /// counted from 1.
+    /// Returns the display label of a value: the name that the script gave it, or else the number
+    /// of the operation that wrote it, counted from 1.
     fn number(&self, value: &Bytes) -> String {
         writer_of(value).map_or_else(|| "?".to_owned(), |writer| self.value_of(writer))
     }

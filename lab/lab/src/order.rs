@@ -9,7 +9,8 @@ use crate::scenes::scenes;
 use crate::script::{self, ScriptError, Step};
 use crate::settings::{Settings, settings_of};
 
-/// The basis of a run: a scene, or a seed of the simulator.
+/// The basis of a run: a predefined scripted scenario (a scene), or a seed from which the simulator
+/// generates a random run.
 #[derive(Clone, Copy)]
 pub enum Source {
     /// A predefined scene.
@@ -23,12 +24,12 @@ pub enum Source {
 pub struct RunSpec {
     /// The scene or seed to play.
     pub source: Source,
-    /// The scene's settings, with the user's changes. Unused for a seed, which generates its own
-    /// plan.
+    /// The scene's settings, with the user's changes. Unused if `source` is a seed, because the
+    /// seed then determines all settings.
     pub settings: Settings,
-    /// The interventions in the scene's script; empty for a seed.
+    /// The faults and requests that the scene's script schedules. Empty if `source` is a seed.
     pub script: Vec<Step>,
-    /// The interventions that the user has added.
+    /// The faults and requests that the user has added to the run.
     pub added: Vec<Step>,
 }
 
@@ -56,9 +57,9 @@ pub enum RunSpecError {
 }
 
 impl RunSpec {
-    /// Parses an order from the query parameters of a URL: `scene` or `seed`, `set` (such as
-    /// `members:5,spread:0`) and `do` (interventions). Other parameters belong to the page, and are
-    /// ignored.
+    /// Parses a run's specification from the query parameters of a URL: `scene` or `seed`, `set`
+    /// (settings, such as `members:5,spread:0`) and `do` (faults and requests to add). Other
+    /// parameters are ignored.
     ///
     /// # Errors
     ///

@@ -40,8 +40,8 @@ macro_rules! files {
 }
 
 const INDEX: &str = include_str!("../page/index.html");
-/// The stylesheet link in `index.html`. A self-contained page replaces this tag and `MAIN_SCRIPT`
-/// with inline content.
+/// The stylesheet link in `index.html`. When the page is exported as a single file, this tag and
+/// the tag `MAIN_SCRIPT` are replaced with inline content.
 const STYLE_LINK: &str = "<link rel=\"stylesheet\" href=\"lab.css\">";
 const MAIN_SCRIPT: &str = "<script type=\"module\" src=\"main.js\"></script>";
 const STYLE: &str = include_str!("../page/lab.css");
@@ -164,7 +164,8 @@ fn one_file(more: &str) -> String {
     INDEX.replace(STYLE_LINK, &format!("<style>{STYLE}</style>")).replace(MAIN_SCRIPT, &scripts)
 }
 
-/// The prefix of a term number in scenes of Raft. Other protocols have their own, such as `view`.
+/// The word that is displayed before a term number in Raft runs. Other protocols have their own,
+/// such as `view`.
 const TERM_NAME: &str = "term ";
 
 /// The JSON document that the page receives for a run: the scene's texts, the settings, the
@@ -177,9 +178,10 @@ struct Shown<'a> {
     numbers: &'a [&'a str],
     captions: &'a [(u64, &'a str)],
     settings: Vec<ShownSetting>,
-    /// The name and title of each other scene with the same script.
+    /// The name and title of each other scene that has the same faults and requests, and so can be
+    /// shown side by side with this one.
     beside: Vec<(&'a str, &'a str)>,
-    /// The prefix of a term number, such as `term` or `view`.
+    /// The word that is displayed before a term number, such as `term` or `view`.
     term_name: &'a str,
     /// The script verbs that this scene's protocol does not support.
     unknown: &'a [&'a str],
@@ -212,15 +214,16 @@ impl ShownSetting {
     }
 }
 
-/// The kind of a query from the page about a run. The server responds to it, or the WebAssembly
-/// engine in the browser.
+/// The kind of a query that the web page sends about a run. Either the HTTP server or the
+/// WebAssembly module in the browser responds to it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PageQuery {
     /// Requests the recording of the run; see [`shown`].
     Run,
-    /// Requests the round of branches that the parameter `round` selects; see [`decide`]. The
-    /// response is `null` if the run violates no rule.
+    /// Requests replays of a failing run with different random numbers, which show when the failure
+    /// became inevitable; see [`decide`]. The parameter `round` selects their seeds. The response
+    /// is `null` if the run violates no rule.
     Decide,
 }
 

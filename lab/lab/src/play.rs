@@ -11,7 +11,8 @@ use crate::recorder::Recorder;
 use crate::recording::{Recording, Verdict};
 use crate::settings::CALM_RULE;
 
-/// The maximum length of the recording of a seed, in simulated microseconds.
+/// The maximum length of the recording of a run that is generated from a seed, in simulated
+/// microseconds.
 const MAX_LENGTH_US: u64 = 120_000_000;
 /// The simulated time between two checks of the recording's size limit, in microseconds.
 const CHECK_INTERVAL_US: u64 = 10_000;
@@ -36,8 +37,8 @@ pub(crate) fn begin(order: &RunSpec) -> (Run, Plan, u64) {
     (run, plan, length_us)
 }
 
-/// Plays the run that `order` specifies, and returns its recording. The same order always gives the
-/// same recording.
+/// Plays the run that `order` specifies, and returns its recording. The same specification always
+/// gives the same recording.
 pub fn play(order: &RunSpec) -> Recording {
     if let (Source::Scene(scene), Some(protocol)) = (order.source, order.settings.protocol) {
         let mut recording = beside::play(order, protocol);

@@ -34,17 +34,17 @@ pub(crate) struct Recorder {
     /// The requests in flight on each ZooKeeper connection, oldest first, as indexes into
     /// `recording.requests`. `None` stands for a request that is not shown, such as a ping.
     znode_requests: BTreeMap<u64, VecDeque<Option<usize>>>,
-    /// The number of active cuts that include each directed link.
+    /// For each directed network link, the number of active faults that cut it.
     cuts: BTreeMap<(usize, usize), u32>,
-    /// The texts about votes and membership that are already in the recording, to suppress
-    /// repetitions.
+    /// The descriptions of the vote and membership events that are already in the recording, to
+    /// suppress repetitions.
     told: BTreeSet<String>,
-    /// The named values that the script has yet to write: the time of the write, the machine, and
-    /// the name.
+    /// The script's upcoming writes that give their value a display name: the time of the write,
+    /// the machine that receives it, and the name.
     coming: Vec<(u64, usize, String)>,
     names: Names,
-    /// Whether every request and commit is recorded as a `Moment`. This is only done in runs
-    /// without background clients, which have few of them.
+    /// Whether every request and commit is added to the recording's list of notable events. This is
+    /// only done in runs without background clients, because those runs have few requests.
     tells_all: bool,
 }
 
@@ -68,8 +68,8 @@ impl Recorder {
         }
     }
 
-    /// Remembers the value names in `steps`, so that each can be assigned to its write when the
-    /// write is invoked.
+    /// Remembers the display names that `steps` give to written values, so that each name can be
+    /// attached to its write when the write is sent.
     pub(crate) fn expect<'a>(&mut self, steps: impl Iterator<Item = &'a Step>) {
         self.coming = steps
             .filter_map(|step| Some((step.at_us, step.named.as_ref()?)))
@@ -77,7 +77,7 @@ impl Recorder {
             .collect();
     }
 
-    /// Whether the recording has reached `MAX_ITEMS`.
+    /// Whether the recording has reached its limit of `MAX_ITEMS` messages and states.
     pub(crate) fn is_full(&self) -> bool {
         self.recording.states.len() + self.recording.flights.len() >= MAX_ITEMS
     }
@@ -469,7 +469,8 @@ impl Recorder {
         }
     }
 
-    /// Whether a Raft event with this text is new enough to be recorded; remembers the text.
+    /// Whether a Raft event should be recorded: false for a vote or membership event whose text has
+    /// been seen before. Remembers the text.
     ///
     /// Repetitions are dropped because members without a leader repeat the same pre-votes, and
     /// because every member reports each configuration change.

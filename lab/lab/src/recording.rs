@@ -12,7 +12,8 @@ pub struct Recording {
     pub machines: usize,
     /// The length of the recording, in microseconds.
     pub length_us: u64,
-    /// The trace hash, as `tenure sim` prints it. Empty for protocols other than Raft.
+    /// The hash that identifies the simulator's run, as `tenure sim` prints it. Empty for protocols
+    /// other than Raft.
     pub hash: String,
     /// Whether the recording ends early because it reached its size limit.
     pub is_cut_short: bool,
@@ -31,7 +32,8 @@ pub struct Recording {
     pub moments: Vec<Moment>,
     /// The rule violation that a checker found, if any.
     pub verdict: Option<Verdict>,
-    /// The scene's facts, evaluated on this run. Empty for a seed.
+    /// The statements that the scene makes about its run, each with whether it holds in this run.
+    /// Empty if the run was generated from a seed.
     pub facts: Vec<Fact>,
 }
 
@@ -156,8 +158,8 @@ impl Recording {
     /// Returns the client request at position `number` (from 0), in the order in which the requests
     /// were sent.
     ///
-    /// Returns an empty request if there is none, so that evaluating a scene's facts does not panic
-    /// when a run ends early.
+    /// Returns an empty request if there is none, so that a scene's checks do not panic when a run
+    /// ends early.
     pub fn request(&self, number: usize) -> Request {
         self.requests.get(number).cloned().unwrap_or_default()
     }

@@ -15,15 +15,15 @@ pub struct Scene {
     pub claim: &'static str,
     /// The numbers of the behaviours in docs/internals/behaviours.md that the scene demonstrates.
     pub numbers: &'static [&'static str],
-    /// The paper or other source that describes these behaviours.
+    /// The paper or other source that describes what the scene demonstrates.
     pub source: &'static str,
     /// The captions that explain the run: a start time in milliseconds, and a sentence or two.
     pub captions: &'static [(u64, &'static str)],
     /// The settings of the cluster, the network and the run.
     pub settings: Settings,
-    /// The scene's interventions, in the notation of [`Step`](crate::Step).
+    /// The timed faults and client requests of the scene, in the notation of [`Step`](crate::Step).
     pub script: &'static str,
-    /// Evaluates the scene's facts on a recording. A test checks that all of them hold in the
-    /// unmodified run.
+    /// Returns the statements that the scene makes about its run, each with whether it holds in the
+    /// given recording. A test checks that all of them hold in the unmodified run.
     pub facts: fn(&Recording) -> Vec<Fact>,
 }

@@ -68,7 +68,8 @@ use tenure_store::Relation;
 const MAX_STEPS: usize = 200;
 /// The maximum length of a script, in bytes.
 const MAX_BYTES: usize = 10_000;
-/// The maximum length of a value's name, and of a znode's name and data.
+/// The maximum length of a name that a script gives to a written value, and of a znode's name and
+/// data.
 const MAX_NAME: usize = 12;
 
 /// One intervention of a script, written as a time in milliseconds, a verb and its arguments:
@@ -82,7 +83,8 @@ pub struct Step {
     pub text: String,
     #[serde(skip)]
     pub(crate) intervention: Intervention,
-    /// If the step writes a named value: the machine that receives the request, and the name.
+    /// If the step is a write that gives its value a display name: the machine that receives the
+    /// request, and that name.
     #[serde(skip)]
     pub(crate) named: Option<(usize, String)>,
 }
@@ -133,8 +135,8 @@ fn parse_step(line: &str, machines: usize, length_us: u64) -> Result<Step, Strin
     Ok(Step { at_us, text, intervention, named })
 }
 
-/// Splits the optional value name, which is the last word of a `put` or `swap`, from the other
-/// arguments.
+/// Splits the arguments of a `put` or `swap` step into the regular ones and an optional last word,
+/// which is a display name for the written value.
 fn split_name<'a>(
     verb: &str,
     words: &'a [&'a str],
@@ -325,7 +327,8 @@ impl Words<'_> {
         Ok(Intervention::ZooKeeper { machine: self.machine(0)?, client, action })
     }
 
-    /// Parses arguments that consist of exactly one member, and returns that member's machine.
+    /// Parses arguments that consist of exactly one member name, such as `n1`, and returns the
+    /// index of that member's machine.
     fn only(&self) -> Result<usize, String> {
         self.expect(1).and_then(|()| self.machine(0))
     }
@@ -390,8 +393,9 @@ impl Words<'_> {
         pairs.filter(crosses).collect()
     }
 
-    /// Parses a `mute` or `deafen` step: cuts those links of the member whose direction `is_wanted`
-    /// accepts.
+    /// Parses a step that cuts one direction of a member's links: `mute` for outgoing, `deafen` for
+    /// incoming. `is_wanted` receives the member's machine and a `(from, to)` link, and returns
+    /// whether to cut it.
     fn ways(
         &self,
         is_wanted: impl Fn(usize, (usize, usize)) -> bool,
@@ -450,8 +454,9 @@ impl Words<'_> {
         number.ok_or_else(|| format!("{} is no number up to {MAX_NUMBER}", self.words[at]))
     }
 
-    /// Parses a lease or lock step with `words` arguments: a member, a client id and, if there are
-    /// three, a TTL or a token. `action` receives the two numbers.
+    /// Parses a lease or lock step that must have `words` arguments. They are a member, a client id
+    /// and, if `words` is 3, a TTL or a fencing token. `action` builds the request from the client
+    /// id and that third argument.
     fn lease(
         &self,
         words: usize,

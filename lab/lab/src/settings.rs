@@ -10,15 +10,15 @@ use tenure_sim::{ClientPlan, DiskPlan, FaultPlan, NetworkPlan, Plan};
 
 const MILLISECOND_US: u64 = 1_000;
 const PERCENT_PPM: u32 = 10_000;
-/// The maximum number of machines that fit on the page.
+/// The maximum number of machines in a run, which is as many as the web page can draw.
 const MAX_MACHINES: u64 = 9;
-/// The time by which the simulator's main phase outlasts the recording, in microseconds, so that
-/// the final phases of a run are never recorded.
+/// The time, in microseconds, by which the simulator's main phase is extended past the end of the
+/// recording, so that the simulator's closing phases are never recorded.
 const BEYOND_US: u64 = 10_000_000;
 
-/// The checker rule that is disabled in scenes and in runs with interventions. In a run without
-/// random faults it expects a stable leader and a response to every request, which an intervention
-/// may prevent.
+/// The name of the simulator's check that, without random faults, the leader is stable and every
+/// request gets a response. Scripted and user-added faults may prevent both, so such runs disable
+/// this check.
 pub(crate) const CALM_RULE: &str = "calm";
 
 /// The settings of a scene. Times are in milliseconds.
@@ -58,8 +58,8 @@ pub struct Settings {
     pub clients: u64,
     /// The protocol whose model is played; `None` for Raft.
     pub protocol: Option<Protocol>,
-    /// The switches for the protocol's mistakes, in the order of [`Protocol::mistakes`]: 1 enables
-    /// a mistake.
+    /// For each deliberate bug that the protocol offers, in the order of [`Protocol::mistakes`]: 1
+    /// if the bug is enabled, otherwise 0.
     pub mistakes: [u64; MAX_MISTAKES],
 }
 
@@ -120,7 +120,7 @@ const SETTINGS: [Setting; 14] = [
 /// The names of the settings that also apply to protocols other than Raft.
 const COMMON: [&str; 8] =
     ["seed", "length", "election", "spread", "heartbeat", "delay", "sync", "loss"];
-/// The maximum number of mistakes that a protocol can define.
+/// The maximum number of deliberate bugs (`Mistake`s) that a protocol's model can offer.
 pub(crate) const MAX_MISTAKES: usize = 4;
 const MISTAKES: [fn(&mut Settings) -> &mut u64; MAX_MISTAKES] = [
     |it| &mut it.mistakes[0],
@@ -129,8 +129,8 @@ const MISTAKES: [fn(&mut Settings) -> &mut u64; MAX_MISTAKES] = [
     |it| &mut it.mistakes[3],
 ];
 
-/// Returns the adjustable settings for `protocol`, including its mistakes, or for Raft if
-/// `protocol` is `None`.
+/// Returns the settings that the user can adjust for `protocol`, including a switch for each of its
+/// deliberate bugs. `None` stands for Raft.
 pub(crate) fn settings_of(protocol: Option<Protocol>) -> Vec<Setting> {
     let Some(protocol) = protocol else { return SETTINGS.to_vec() };
     let mistakes = protocol

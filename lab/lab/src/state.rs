@@ -76,8 +76,8 @@ pub struct State {
 }
 
 impl State {
-    /// Captures the state of a running member. `before` is its previous state, which supplies the
-    /// health, the timer and the unchanged part of `terms`.
+    /// Captures the state of a running member. The process status, the election timer and the
+    /// unchanged part of the log's terms are copied from `before`, the member's previous state.
     pub(crate) fn from_member(member: &MemberView<'_>, before: &State) -> State {
         let node = member.node();
         let status = node.status();
@@ -123,7 +123,8 @@ impl State {
     }
 }
 
-/// Computes `State::terms` for `log` incrementally, from the previous state.
+/// Returns the run-length encoded terms of the entries in `log`, reusing those of the member's
+/// previous state `before`.
 ///
 /// Two logs that agree in one entry agree in all earlier ones (the Log Matching Property), so only
 /// the entries after the last agreement are examined.

@@ -6,7 +6,8 @@ use tenure_raft::{Event, NodeId, StepDownReason, VoteRefusal};
 
 use crate::labels;
 
-/// The maximum number of senders whose cut or healed links are listed individually.
+/// The maximum number of senders that the description of a network fault or repair lists by name.
+/// With more, a generic sentence is used.
 const MAX_SENDERS: usize = 2;
 
 /// Returns the category and the description of a Raft event, or `None` if the event is not shown.
@@ -112,7 +113,7 @@ pub(crate) fn describe_cut(
     each_way(links, "no longer hears", "no longer hear")
 }
 
-/// Describes the healing of `links`.
+/// Returns a sentence that tells the user that the network links `links` work again.
 pub(crate) fn describe_heal(links: &[(usize, usize)], machines: usize) -> String {
     if links.len() > machines {
         "the network is whole again".to_owned()
@@ -121,8 +122,9 @@ pub(crate) fn describe_heal(links: &[(usize, usize)], machines: usize) -> String
     }
 }
 
-/// Describes `links` as “receivers hear sender”, grouped by sender, or in one clause if all links
-/// have the same receiver. `hears` and `hear` are the singular and plural of the verb.
+/// Describes directed network links in words, such as “n2 n3 hear n1”. There is one clause per
+/// sender, or a single clause if all links have the same receiver. `hears` and `hear` are the
+/// singular and plural of the verb to use.
 fn each_way(links: &[(usize, usize)], hears: &str, hear: &str) -> String {
     let mut by_sender: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for &(from, to) in links {

@@ -10,9 +10,9 @@ use tenure_backup::{Archive, Bucket, Encryption, Pending};
 use tenure_workload::Random;
 use tokio::time::{Instant, sleep};
 
-/// The encryption key of which the operator has a copy.
+/// The backup encryption key that the simulated operator has saved, and uses for restores.
 pub(crate) const SAVED_KEY: &str = "0123456789abcdef0123456789abcdef";
-/// An encryption key that only one member has.
+/// A second backup encryption key, which only one misconfigured member has.
 pub(crate) const OTHER_KEY: &str = "fedcba9876543210fedcba9876543210";
 
 /// The current fault mode of a bucket.

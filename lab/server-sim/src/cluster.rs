@@ -40,11 +40,12 @@ pub(crate) struct Cluster {
     pub(crate) servers: Vec<Rc<Server>>,
     /// A spare machine that is not a member of the cluster.
     pub(crate) spare: Rc<Server>,
-    /// The only member of an unrelated cluster.
+    /// The only member of a second, unrelated cluster, which in some runs uploads to the same
+    /// backup bucket.
     pub(crate) neighbour: Rc<Server>,
     pub(crate) bucket: FaultyBucket,
-    /// A lock that is held during a fault of the bucket, and by any check that needs a healthy
-    /// bucket.
+    /// A lock that is held during a fault of the backup bucket, and by any check that needs the
+    /// bucket to be free of faults.
     pub(crate) bucket_turn: tokio::sync::Mutex<()>,
     /// The simulated machine on which the clients run.
     pub(crate) client_machine: Machine,
@@ -53,20 +54,22 @@ pub(crate) struct Cluster {
     /// The number of the current epoch. An epoch is a period between disasters, in which no
     /// acknowledged write may be lost.
     pub(crate) epoch: Cell<u32>,
-    /// Whether the faults of the current epoch have ended. The epoch's clients then run their final
-    /// checks.
+    /// Whether fault injection has ended for the current epoch (the part of the run between two
+    /// disasters). The epoch's clients then run their final checks.
     pub(crate) is_epoch_over: Cell<bool>,
-    /// The time at which the last disaster ended, or else the start of the run. `None` during a
-    /// disaster.
+    /// The time at which the operator last finished recovering from a disaster (a loss of the
+    /// cluster), or else the start of the run. `None` during a disaster.
     pub(crate) recovered_at: Cell<Option<Instant>>,
-    /// The number of disasters that have ended.
+    /// The number of disasters (losses of the cluster) from which the operator has recovered.
     pub(crate) recoveries: Cell<u32>,
-    /// The number of times that a new cluster was forced.
+    /// The number of times that the operator has recovered the cluster with `--force-new-cluster`.
     pub(crate) forced_clusters: Cell<u32>,
-    /// The number of times that all members were rolled back.
+    /// The number of times that all members were rolled back to older copies of their data
+    /// directories.
     pub(crate) rollbacks: Cell<u32>,
     pub(crate) events: RefCell<BTreeSet<Event>>,
-    /// Whether the last epoch has ended.
+    /// Whether the run is ending, which tells the clients and faults that last for the whole run to
+    /// stop.
     pub(crate) is_over: Cell<bool>,
     random: RefCell<Random>,
 }
@@ -198,8 +201,8 @@ impl Cluster {
         self.events.borrow().contains(&event)
     }
 
-    /// Whether the plan has a feature. If so, records the feature for coverage, so the caller must
-    /// put it into effect.
+    /// Whether the run's plan includes `feature`. If so, also records the feature as tested, so the
+    /// caller must actually put it into effect.
     pub(crate) fn uses(&self, feature: Feature) -> bool {
         if self.plan.has(feature) {
             self.note(Event::Feature(feature));
@@ -277,7 +280,8 @@ impl Cluster {
         client.can_read().await && client.put_padding(1).await.is_ok()
     }
 
-    /// Waits until every healthy, started server serves reads and writes. No faults may be active.
+    /// Waits until every started server that has its own data and the right flags serves reads and
+    /// writes. No faults may be active.
     pub(crate) async fn settle(&self) {
         // Check twice, because a server that has just been sent a signal still serves for a moment.
         for _ in 0..2 {

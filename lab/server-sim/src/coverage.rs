@@ -23,7 +23,8 @@ pub(crate) enum Event {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Coverage(BTreeSet<(Event, Event)>);
 
-/// A pair of events that have not occurred together in any run.
+/// A gap in the test coverage: two features, faults or other choices that have not occurred
+/// together in any run.
 #[derive(Debug)]
 pub struct MissingPair {
     pair: (Event, Event),
@@ -37,12 +38,13 @@ impl Coverage {
         Coverage(events.iter().flat_map(pairs_from).collect())
     }
 
-    /// Adds the pairs that other runs have covered.
+    /// Adds the pairs of features and faults that have occurred together in the runs of `other`.
     pub fn merge(&mut self, other: &Coverage) {
         self.0.extend(&other.0);
     }
 
-    /// Returns the pairs of events that have not occurred together.
+    /// Returns the pairs of features, faults and other choices that have not occurred together in
+    /// any run.
     pub fn missing(&self) -> Vec<MissingPair> {
         let mut all = BTreeSet::from([Event::SingleMember]);
         all.extend(Bootstrap::ALL.iter().copied().map(Event::Bootstrap));

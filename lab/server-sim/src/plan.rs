@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tenure_workload::{Intensity, Random};
 
-/// Declares an enum with the list `ALL` of its variants, so that no variant is left out of the
-/// draw.
+/// Declares an enum together with a constant `ALL` that lists its variants, so that the random
+/// choice of a plan cannot miss a variant.
 macro_rules! kinds {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident,)* }) => {
         $(#[$doc])*
@@ -35,8 +35,8 @@ pub struct Plan {
     pub(crate) features: Vec<Feature>,
     pub(crate) faults: Vec<Fault>,
     pub(crate) intensity: Intensity,
-    /// The probability, in percent, that a step of the fault injection heals all faults instead of
-    /// adding one.
+    /// The probability, in percent, that the fault injector, each time it acts, heals all faults
+    /// instead of adding one.
     pub(crate) heal_percent: u64,
     pub(crate) snapshot_count: u64,
     pub(crate) catch_up_entries: u64,
@@ -62,15 +62,19 @@ kinds! {
         LinearizableZnodeReads,
         GreedyClients,
         PatientClients,
-        /// Clients that keep their leases and sessions through disasters.
+        /// Clients hold locks, and keep their leases and sessions even across recoveries that may
+        /// lose writes.
         LockHolders,
-        /// A client that keeps its watch through disasters.
+        /// A client keeps a cache up to date with a watch, even across recoveries that may lose
+        /// writes.
         Cache,
-        /// The workload keeps running during disasters.
+        /// The key-value workload keeps running while the cluster is lost and recovered.
         BusyDisasters,
-        /// Faults are injected while the operator forces, restores and adds members.
+        /// Faults are injected while the operator forces a new cluster, restores a backup or adds
+        /// members.
         FaultyRecoveries,
-        /// The cluster begins at an older feature level.
+        /// The cluster begins as an older release (a lower feature level), and is upgraded during
+        /// the run.
         Upgrade,
         /// Wall clocks are wrong by up to weeks, in either direction.
         WrongClocks,
@@ -79,8 +83,8 @@ kinds! {
         /// Members take checkpoints at different intervals, and keep different amounts of log.
         DifferingSnapshots,
         Backup,
-        /// Members retain very little log that is not uploaded yet, so an outage of the bucket
-        /// causes a gap.
+        /// Members retain very little log that the backup has not uploaded yet, so an outage of the
+        /// bucket leaves a gap in the backup.
         ShortLogHold,
         BucketDown,
         BucketFlaky,
@@ -90,7 +94,7 @@ kinds! {
         BucketDenying,
         /// Random objects are deleted from the bucket.
         DeletedObjects,
-        /// One member encrypts with a key that the operator has not saved.
+        /// One member encrypts its backup uploads with a key of which the operator has no copy.
         DifferingKey,
         /// One member has a shorter backup retention than the others.
         DifferingRetention,
@@ -104,20 +108,23 @@ kinds! {
 kinds! {
     /// The way in which the cluster is bootstrapped.
     Bootstrap {
-        /// All founders start at about the same time.
+        /// All initial members start at about the same time.
         Together,
-        /// One founder is wiped, and tries to join a founder that has never run.
+        /// One initial member is wiped, and then tries to join through another that has never run
+        /// before.
         WithLateFounder,
-        /// One founder is wiped, and then contacts a founder that has log entries but has never
-        /// been connected to it.
+        /// One initial member is wiped, and then contacts another that has log entries but was
+        /// never connected to the wiped one.
         WithUnmetFounder,
-        /// A wiped member and a founder that has never run bootstrap a second cluster.
+        /// A wiped member and an initial member that has never run before bootstrap a second
+        /// cluster.
         WithSecondCluster,
     }
 }
 
 kinds! {
-    /// An operator's action that must not lose a write.
+    /// An operator's action, usually a wrong one, that the cluster must survive without losing a
+    /// write.
     Mistake {
         /// Replaces a running member by the recommended procedure.
         Replace,
@@ -153,14 +160,15 @@ kinds! {
         /// The cluster is restored from a snapshot, possibly twice, but the operator forgets to
         /// restore one member.
         Restored,
-        /// Some members are restored from another snapshot, or not at all, or only in part.
+        /// The cluster is restored from a snapshot, but some members get an older snapshot, no data
+        /// at all, or an interrupted restore.
         RestoredDifferently,
         /// All members are restored from the continuous backup.
         RestoredFromBucket,
         /// All members are rolled back to older copies of their data directories.
         AllRolledBack,
-        /// A member that was rolled back to a copy of its directory forms a quorum with a member
-        /// that has been down since before the copy was made. Then the third member returns.
+        /// Two histories diverge. Member A is down, while B and C commit writes. Then B is rolled
+        /// back to a copy from before those writes, and forms a quorum with A. Finally C returns.
         Split,
     }
 }
@@ -185,8 +193,8 @@ kinds! {
 }
 
 impl Feature {
-    /// The probability, in percent, that a plan has this feature, provided that it has the
-    /// feature's prerequisite.
+    /// The probability, in percent, that a plan has this feature. A feature that depends on another
+    /// is only drawn if the plan has that other one.
     fn percent(self) -> u64 {
         match self {
             Self::Backup => 60,

@@ -18,7 +18,8 @@ use crate::report::Report;
 use crate::script;
 
 thread_local! {
-    /// The report of this thread's run, to which panics and busy loops are sent.
+    /// The handle through which panics and busy loops are reported as violations of the run on this
+    /// thread.
     static REPORT: RefCell<Option<Report>> = const { RefCell::new(None) };
     static STARTED: Cell<Option<Instant>> = const { Cell::new(None) };
 }

@@ -94,8 +94,9 @@ async fn bootstrap(cluster: &Rc<Cluster>, recovery: &Rc<Recovery>) -> Epoch {
     epoch
 }
 
-/// Runs a disaster, concurrently with the workload if the plan has `BusyDisasters`. Writes may be
-/// lost, so each response is checked on its own, and the history as a whole is not checked.
+/// Runs `disaster`, which loses the cluster and recovers it. With the feature `BusyDisasters`, the
+/// workload runs meanwhile. Writes may be lost, so each response is validated, but linearizability
+/// is not checked.
 async fn during_disaster(cluster: &Cluster, disaster: impl Future<Output = ()>) {
     let load = cluster
         .uses(Feature::BusyDisasters)
@@ -125,7 +126,8 @@ async fn finish_load(cluster: &Cluster, load: Load) {
         .await;
 }
 
-/// The workload and the other clients of one epoch, with the recorder of its history.
+/// The part of a run between two disasters, in which no acknowledged write may be lost: its running
+/// clients, and the recorder of their history.
 struct Epoch {
     recorder: Arc<Recorder>,
     load: Load,
@@ -141,8 +143,8 @@ impl Epoch {
         Epoch { recorder, load, clients: clients::start(cluster, revision) }
     }
 
-    /// Starts a new epoch after a disaster. First deletes the keys of earlier workloads, which all
-    /// begin with a digit.
+    /// Starts new clients and a new history after the recovery from a disaster. First deletes the
+    /// keys of earlier workloads, which all begin with a digit.
     async fn after_disaster(cluster: &Rc<Cluster>) -> Epoch {
         let delete = async |client: Client| {
             let request =

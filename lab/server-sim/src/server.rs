@@ -28,8 +28,8 @@ pub(crate) const CLIENT_PORT: u16 = 2379;
 pub(crate) const PEER_PORT: u16 = 2380;
 pub(crate) const METRICS_PORT: u16 = 2381;
 pub(crate) const ZOOKEEPER_PORT: u16 = 2181;
-/// The feature level of the release before the simulated upgrade. That level does not support
-/// znodes.
+/// The feature level (the version of the supported commands) that a server reports before the
+/// simulated upgrade. That level does not support znodes.
 const OLD_FEATURE_LEVEL: u8 = 2;
 /// The time after which an unused authentication token expires.
 pub(crate) const TOKEN_TTL: Duration = Duration::from_secs(8);
@@ -50,8 +50,8 @@ pub(crate) enum Signal {
     Kill(Crash),
 }
 
-/// A signal for the supervisor to deliver, and the downtime before the next start. `None` means no
-/// restart.
+/// A request to a server's supervisor task: the signal with which to end the process, and the
+/// downtime before the next start (`None` for no restart).
 type Interrupt = (Signal, Option<Duration>);
 
 pub(crate) struct Server {
@@ -63,12 +63,13 @@ pub(crate) struct Server {
     pub(crate) force_new_cluster: Cell<bool>,
     /// Whether the next process starts with `--keep-leases`.
     pub(crate) keep_leases: Cell<bool>,
-    /// Whether the next process runs the release from before the upgrade.
+    /// Whether the server's next start simulates the older release, in a run that tests an upgrade.
     pub(crate) has_old_release: Cell<bool>,
-    /// The continuous backup of the next process, as `--backup-url` would configure it.
+    /// The continuous backup's configuration for the server's next start, as `--backup-url` would
+    /// set it.
     pub(crate) backup: RefCell<Option<BackupConfig>>,
-    /// Whether the server is a member with all of its data and the right flags, and must therefore
-    /// never be rejected.
+    /// Whether the server is a member with all of its data and the right flags. If so, it is a
+    /// violation for the server to exit because its directory or its flags are rejected.
     pub(crate) is_healthy: Cell<bool>,
     /// Whether the server's disk is stalled, full or about to fail.
     pub(crate) has_disk_fault: Cell<bool>,
@@ -76,8 +77,8 @@ pub(crate) struct Server {
     pub(crate) was_rejected: Cell<bool>,
     /// The number of times that the operator has replaced the server's data directory.
     pub(crate) directory_replacements: Cell<u32>,
-    /// Whether the server has exited with a permanent refusal, after which it must never start on
-    /// this data directory again.
+    /// Whether the server has exited because the cluster refused it. Later starts on the same data
+    /// directory must then fail too, except with `--force-new-cluster`.
     is_refused_permanently: Cell<bool>,
     supervisor: RefCell<Option<(JoinHandle<()>, mpsc::UnboundedSender<Interrupt>)>>,
     plan: Rc<Plan>,
@@ -137,14 +138,15 @@ impl Server {
         }
     }
 
-    /// Ends the process with a random signal, and stops its supervisor.
+    /// Ends the process by SIGTERM, a process crash or a power failure, chosen at random. The
+    /// process is not restarted.
     pub(crate) async fn stop(&self) {
         let signals = [Signal::Terminate, Signal::Kill(Crash::Process), Signal::Kill(Crash::Power)];
         let signal = self.random.borrow_mut().pick(&signals);
         self.stop_with(signal).await;
     }
 
-    /// Ends the process with SIGTERM, and stops its supervisor.
+    /// Ends the process with SIGTERM. The process is not restarted.
     pub(crate) async fn terminate(&self) {
         self.stop_with(Signal::Terminate).await;
     }

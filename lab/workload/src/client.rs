@@ -128,7 +128,8 @@ impl Client {
         KvClient::new(self.grpc()).max_decoding_message_size(usize::MAX)
     }
 
-    /// Sends the request of the operation `id` for a key group, and parses the response.
+    /// Sends `ask` as an etcd request on the three keys of `group`, and parses the response. The
+    /// operation's `id` determines the value that is written.
     pub(crate) async fn execute(
         &self,
         group: u32,
@@ -291,7 +292,8 @@ fn revision(header: Option<ResponseHeader>) -> Result<i64, Failure> {
         .ok_or(invalid_response("a revision"))
 }
 
-/// Returns the etcd key for a key of a group, such as `000007/2`.
+/// Returns the etcd key for the key with index `key` in the three-key group `group`, such as
+/// `000007/2`.
 fn name(group: u32, key: u8) -> Vec<u8> {
     format!("{group:06}/{key}").into_bytes()
 }

@@ -18,9 +18,9 @@ const TIME_LIMIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CHECKER: &str = "all members become the same";
 
-/// Reads every key group that was ever used, on every member, and adds the reads to the history.
-/// The checkers then detect any acknowledged write that is missing and was not overwritten. Fails
-/// if a read gets no valid response.
+/// Reads every key that the workload may have written, on every member, and adds the reads to the
+/// history. The checkers then detect any acknowledged write that is missing and was not
+/// overwritten. Fails if a read gets no valid response.
 pub async fn read_everything(recorder: &Arc<Recorder>, members: &Members) -> Result<(), Violation> {
     let groups = 0..groups_of(generation_at(recorder.now_us())).end;
     let mut readers = JoinSet::new();

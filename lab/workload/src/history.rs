@@ -10,10 +10,11 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use tokio::time::Instant;
 
-/// The number of keys in a group.
+/// The number of keys in a group. Every operation stays within one group, so each group's history
+/// can be checked separately.
 pub(crate) const KEYS: u8 = 3;
 
-/// The keys of a group that a request covers: one key, or all of them.
+/// The keys that a request covers within its group of three: one key, or all of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Scope {
     One(u8),
@@ -42,15 +43,15 @@ pub(crate) enum Guard {
     Writer(u64),
 }
 
-/// A client's request on one key group. A written value contains the operation's id, so no two
-/// operations write the same value.
+/// A client's request on one group of three keys. A written value contains the operation's id, so
+/// no two operations write the same value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum GroupRequest {
     Get(Scope),
     Put(u8),
     Delete(Scope),
     /// A transaction. If `guard` holds for `key`, it puts both `key` and `also`. Otherwise it reads
-    /// the whole group.
+    /// all three keys of the group.
     Swap {
         key: u8,
         guard: Guard,
@@ -312,7 +313,8 @@ impl Recorder {
         self.last_answered_call_us.load(Ordering::SeqCst) >= at_us
     }
 
-    /// Returns a copy of the operations so far on the key groups for which `is_wanted` is true.
+    /// Returns a copy of the operations so far. `is_wanted` selects them by the number of the
+    /// three-key group that they access.
     pub fn operations(&self, is_wanted: impl Fn(u32) -> bool) -> Vec<Operation> {
         let operations = self.operations.lock().expect("no client panics with the books open");
         operations.iter().filter(|operation| is_wanted(operation.group)).cloned().collect()

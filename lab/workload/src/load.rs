@@ -16,15 +16,17 @@ use crate::random::Random;
 /// The request timeouts of the clients. The short timeout leaves more operations with an unknown
 /// outcome. The long one lets a client wait for the server's own response.
 const TIMEOUTS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(9)];
-/// The number of key groups that are in use at the same time. They form one generation.
+/// The number of three-key groups that the clients use at the same time. Such a set of groups is
+/// called a generation.
 const GROUPS: u32 = 6;
-/// The time for which one generation of key groups is in use.
+/// The time for which the clients use one set of keys (a generation) before they move on to fresh
+/// keys.
 pub const GENERATION: Duration = Duration::from_secs(8);
 /// The interval between compactions.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The longest request timeout of any client. This long after a generation has ended, no client
-/// still waits for a request on its key groups.
+/// The longest request timeout of any client. This long after the clients have moved on to fresh
+/// keys, none of them still waits for a request on the old keys.
 pub const MAX_TIMEOUT: Duration = TIMEOUTS[1];
 
 /// The parameters that set the intensity of the workload.
@@ -55,12 +57,14 @@ struct Common {
     violations: mpsc::UnboundedSender<Violation>,
 }
 
-/// Returns the numbers of the key groups of a generation.
+/// Returns the numbers of the three-key groups that the clients use during `generation`, which is a
+/// fixed period of the run.
 pub fn groups_of(generation: u32) -> std::ops::Range<u32> {
     generation * GROUPS..(generation + 1) * GROUPS
 }
 
-/// Returns the generation that is in use at the time `now_us` of the [`Recorder`].
+/// Returns the number of the generation (the set of keys that the clients use) at the time `now_us`
+/// on the clock of the [`Recorder`].
 pub fn generation_at(now_us: u64) -> u32 {
     (now_us / GENERATION.as_micros() as u64) as u32
 }
@@ -119,8 +123,8 @@ struct Worker {
     member: usize,
     timeout: Duration,
     connections: u64,
-    /// For each key that the client has seen, a guard that matches the key's last seen state.
-    /// Transactions use the guard even if it is out of date.
+    /// For each key that the client has seen, a transaction condition that matches the key's last
+    /// seen state. Transactions use the condition even if it is out of date.
     seen: BTreeMap<(u32, u8), Guard>,
 }
 

@@ -10,14 +10,15 @@ use super::members::{Cluster, ClusterConfig, System};
 
 pub(crate) const GAP: &str = "longest time without a write, ms";
 
-/// The parameters of a comparison.
+/// The parameters of a failover benchmark, which measures Tenure and optionally etcd.
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(crate) systems: Vec<System>,
     pub(crate) rounds: u32,
     pub(crate) base_port: u16,
     pub(crate) sync_delay: Duration,
-    /// The number of times that each fault is applied to the leader in one round.
+    /// The number of times that each kind of fault is applied to the leader, per system and
+    /// benchmark round.
     pub(crate) gaps: u32,
 }
 

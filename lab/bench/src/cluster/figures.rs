@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-/// All results of a comparison.
+/// All results of a failover benchmark, for Tenure and optionally etcd.
 #[derive(Debug, Default)]
 pub(crate) struct Figures {
-    /// The systems' names.
+    /// The names of the measured systems, such as Tenure and etcd.
     pub(crate) systems: Vec<&'static str>,
     pub(crate) rows: Vec<Row>,
 }
@@ -17,14 +17,14 @@ pub(crate) struct Row {
     pub(crate) scenario: String,
     /// The name and unit of the metric, such as `longest time without a write, ms`.
     pub(crate) figure: &'static str,
-    /// The measured values, by system and then by round.
+    /// The measured values, by system (Tenure or etcd) and then by benchmark round.
     values: Vec<BTreeMap<u32, Vec<f64>>>,
 }
 
 /// The ratio of Tenure's result to etcd's.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Ratio {
-    /// The median of the ratios of all rounds.
+    /// The median of the ratios, which are computed separately for each benchmark round.
     pub(crate) median: f64,
     /// The smallest and the largest ratio of any round.
     pub(crate) spread: (f64, f64),
@@ -35,7 +35,8 @@ impl Figures {
         Figures { systems, rows: Vec::new() }
     }
 
-    /// Returns a recorder for the results of one system in one round.
+    /// Returns a handle that adds the results of one system (Tenure or etcd) in one benchmark
+    /// round.
     pub(crate) fn recorder(&mut self, system: usize, round: u32) -> RoundRecorder<'_> {
         RoundRecorder { figures: self, system, round }
     }
@@ -51,7 +52,7 @@ impl Figures {
     }
 }
 
-/// A recorder for the results of one system in one round.
+/// A handle that adds the results of one system (Tenure or etcd) in one benchmark round.
 pub(crate) struct RoundRecorder<'a> {
     figures: &'a mut Figures,
     system: usize,
@@ -76,9 +77,10 @@ impl Row {
         median(self.values(system))
     }
 
-    /// Returns the ratio of the first system's values to the second's, or `None` unless there are
-    /// two systems with a comparable round. The ratio is computed for each round separately, since
-    /// the machine's speed may change between rounds.
+    /// Returns the ratio of the first system's values (Tenure's) to the second's (etcd's). The
+    /// ratio is computed for each benchmark round separately, since the machine's speed may change
+    /// between rounds. Returns `None` unless there are two systems, and some round gives a finite
+    /// ratio.
     pub(crate) fn ratio(&self) -> Option<Ratio> {
         let [ours, theirs] = &self.values[..] else { return None };
         let ratios: Vec<f64> = ours

@@ -28,7 +28,8 @@ const INTERVAL: Duration = Duration::from_millis(4);
 const BEFORE: Duration = Duration::from_millis(500);
 /// The minimum time for which the clients write after the fault.
 const AFTER: Duration = Duration::from_secs(2);
-/// The time that must pass after the end of the longest gap before the measurement ends.
+/// How long the measurement continues after the longest pause between acknowledged writes has
+/// ended, in case a longer pause follows.
 const CALM: Duration = Duration::from_millis(500);
 /// The maximum time to wait after the fault for writes to resume.
 const LIMIT: Duration = Duration::from_secs(20);
@@ -36,8 +37,8 @@ const LIMIT: Duration = Duration::from_secs(20);
 /// A fault that is applied to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LeaderFault {
-    /// No fault. This is the baseline: the longest gap that the machine and its disk cause by
-    /// themselves.
+    /// No fault. This baseline measures the longest pause between acknowledged writes that the
+    /// machine and its disk cause by themselves.
     None,
     /// The process is killed with SIGKILL.
     Kill,
@@ -186,8 +187,8 @@ async fn probe(
     }
 }
 
-/// Waits until writes have resumed after the fault at `struck`, and returns the length of the
-/// longest gap. Fails after `LIMIT`.
+/// Waits until writes have resumed after the fault at the time `struck`, and returns the longest
+/// pause between two acknowledged writes. Fails after `LIMIT`.
 async fn await_gap(
     struck: Instant,
     acknowledged: &RefCell<Vec<Instant>>,

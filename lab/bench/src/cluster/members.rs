@@ -113,7 +113,7 @@ impl Cluster {
         format!("127.0.0.1:{}", self.origin.base_port + number as u16)
     }
 
-    /// Starts a member. Both systems take etcd's flags.
+    /// Starts a member's process. Tenure and etcd are both given etcd's command-line flags.
     fn spawn(&self, number: usize) -> Result<Process, String> {
         let ClusterConfig { system, directory, base_port, .. } = &self.origin;
         let url = |offset: usize| format!("http://127.0.0.1:{}", base_port + offset as u16);

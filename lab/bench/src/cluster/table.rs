@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::figures::{Figures, Row};
 
-/// Formats the comparison as a plain-text table.
+/// Formats the results of a failover benchmark as a plain-text table.
 pub(crate) fn text(figures: &Figures) -> String {
     let mut out = format!("{:<44}", "medians over the rounds");
     for name in &figures.systems {
@@ -39,7 +39,7 @@ pub(crate) fn text(figures: &Figures) -> String {
     out
 }
 
-/// Formats the comparison as a Markdown table.
+/// Formats the results of a failover benchmark as a Markdown table.
 pub(crate) fn markdown(figures: &Figures) -> String {
     let mut out = format!(
         "| | {} | ratio | from round to round |\n|---|{}---:|---:|\n",

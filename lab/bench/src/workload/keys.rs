@@ -22,8 +22,8 @@ pub(crate) struct Keys {
     pub(crate) distribution: Distribution,
     /// The position of the next key, for the sequential distribution.
     next: u64,
-    /// The number of clients. With the sequential distribution they share one sequence, so this is
-    /// each client's stride.
+    /// The number of clients. With the sequential distribution the clients interleave their keys,
+    /// so each client advances by this many keys per request.
     clients: u64,
 }
 

@@ -70,8 +70,8 @@ fn without_mistakes_no_rule_is_broken() {
     }
 }
 
-/// Each mistake violates a rule in some run. A mistake without any effect would not be worth a
-/// switch.
+/// Each deliberate protocol bug (`Mistake`) violates a safety rule in some run. A bug without any
+/// effect would not be worth offering to the user.
 #[test]
 fn each_mistake_breaks_a_rule() {
     for (protocol, servers) in ALL {

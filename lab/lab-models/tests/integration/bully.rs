@@ -51,8 +51,8 @@ fn b3_requiring_a_majority_allows_at_most_one_leader() {
     assert!(run.verdict.is_some(), "a majority is also needed to go on");
 }
 
-/// n1 follows n3 and then restarts. If it forgets its promise, it gives n2 a majority while n3
-/// still relies on that promise.
+/// n1 promises to follow the leader n3, and then restarts. If n1 forgets that promise, it gives n2
+/// a majority while n3 still leads.
 #[test]
 fn b3_a_promise_outlives_a_crash() {
     let steps = vec![

@@ -41,7 +41,7 @@ fn a2_lease_is_reassigned_only_after_it_expires() {
     );
 }
 
-/// The holder n3 has a slow clock, and is partitioned from the issuer.
+/// The lease holder n3 has a slow clock, and is partitioned from n1, which grants the lease.
 #[test]
 fn a3_lease_holder_stops_early_to_allow_for_clock_drift() {
     let steps = [(10, Act::EndTimer(Id(2))), (300, Act::Cut(vec![(Id(2), Id(0)), (Id(0), Id(2))]))];
@@ -129,7 +129,8 @@ fn a_group_of_coordinators_does_not_block() {
     );
 }
 
-/// n1 crashes after its decision has reached n3 and n4, but neither n2 nor the other coordinators.
+/// The coordinator n1 crashes after its decision has reached the participants n3 and n4, but not
+/// the participant n2 or any other coordinator.
 #[test]
 fn next_coordinator_adopts_the_recorded_decision() {
     let steps = [

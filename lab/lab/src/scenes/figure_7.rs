@@ -57,7 +57,8 @@ pub(super) const SCENE: Scene = Scene {
 };
 
 fn facts(run: &Recording) -> Vec<Fact> {
-    /// Rows (a) to (f) of the figure, with one digit for the term of each entry.
+    /// The followers' logs (a) to (f) in figure 7 of the Raft paper, with one digit for the term of
+    /// each entry.
     const FIGURE: [&str; 6] =
         ["111445566", "1114", "11144556666", "111445566677", "1114444", "11122233333"];
     // The terms of a member's entries just after n1 has won term 8.

@@ -15,7 +15,8 @@ thread_local! {
     static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Resizes the shared buffer to `bytes` bytes, and returns its address.
+/// Resizes the buffer through which JavaScript exchanges queries and responses with this module to
+/// `bytes` bytes, and returns its address.
 #[unsafe(no_mangle)]
 pub extern "C" fn tenure_buffer(bytes: usize) -> *mut u8 {
     BUFFER.with_borrow_mut(|buffer| {
@@ -24,8 +25,8 @@ pub extern "C" fn tenure_buffer(bytes: usize) -> *mut u8 {
     })
 }
 
-/// Executes the query in the shared buffer, replaces it with the response, and returns the
-/// response's length in bytes.
+/// Executes the JSON query that JavaScript has written to the module's buffer. Replaces the query
+/// with the JSON response, and returns the response's length in bytes.
 #[unsafe(no_mangle)]
 pub extern "C" fn tenure_ask() -> usize {
     let question = serde_json::from_slice::<(PageQuery, Vec<(String, String)>)>(&BUFFER.take());

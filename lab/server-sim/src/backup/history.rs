@@ -23,10 +23,12 @@ use crate::cluster::{Cluster, RETRY_DELAY, list, put};
 const DIRECTORY: &str = "archived";
 const HEAD: &str = "archived/head";
 
-/// The keys under `archived/`, each with its value and its modification revision.
+/// The keys that the backup's test client writes (those under `archived/`), each with its value and
+/// its modification revision.
 pub(super) type Pairs = Vec<(Bytes, Bytes, i64)>;
 
-/// The number of the last write that a state contains, or `None` if it contains no write.
+/// Identifies a state of the store by the number of the last test write that it contains; `None` if
+/// it contains none. Each write stores its number in the key `archived/head`.
 pub(super) type Head = Option<usize>;
 
 /// The record of one transaction that the client has sent.
@@ -46,7 +48,7 @@ pub(super) struct Acknowledged {
     pub(super) pairs: Pairs,
 }
 
-/// All writes that the client has sent, indexed by their numbers.
+/// All writes that the backup's test client has sent, indexed by their numbers.
 #[derive(Default)]
 pub(super) struct History(RefCell<Vec<Write>>);
 
@@ -55,12 +57,13 @@ impl History {
         self.0.borrow()[number].clone()
     }
 
-    /// Returns the numbers of the writes that the state at `head` contains, newest first.
+    /// Returns the numbers of all writes in the state whose last write is `head`, newest first.
     pub(super) fn ancestors(&self, head: Head) -> impl Iterator<Item = usize> {
         std::iter::successors(head, |&number| self.get(number).parent)
     }
 
-    /// Whether the state at `head` has all writes of the state at `earlier`.
+    /// Whether the state whose last write is `head` includes the write `earlier`, and thus all
+    /// writes before that one. Always true if `earlier` is `None`.
     pub(super) fn contains(&self, head: Head, earlier: Head) -> bool {
         earlier.is_none_or(|earlier| self.ancestors(head).any(|number| number == earlier))
     }
@@ -88,8 +91,9 @@ impl History {
         cluster.retry(attempt).await
     }
 
-    /// Sends one write that expects `head`, and sets `head` to the value in the response. Returns
-    /// whether the write succeeded, or `None` if the request failed.
+    /// Sends one write, which succeeds only if `head` is the number of the last write in the store.
+    /// Then updates `head` from the response. Returns whether the write succeeded, or `None` if the
+    /// request failed.
     async fn write(&self, cluster: &Cluster, client: &Client, head: &mut Head) -> Option<bool> {
         let number = self.0.borrow().len();
         self.0.borrow_mut().push(Write { parent: *head, sent_at: cluster.now(), result: None });

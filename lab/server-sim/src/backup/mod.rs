@@ -25,16 +25,15 @@ use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY};
 use crate::coverage::Event;
 use crate::plan::{Bootstrap, Fault, Feature};
 
-/// The retention of the one member that is configured differently, with
-/// `Feature::DifferingRetention`.
+/// The shorter backup retention that one member gets in runs with `Feature::DifferingRetention`.
 const SHORT_RETENTION: Duration = Duration::from_secs(3);
 
 /// The checker of a run's continuous backup.
 pub(crate) struct Backup {
     cluster: Rc<Cluster>,
     settings: Settings,
-    /// The index of the member that gets a different key, bucket or retention if the plan has such
-    /// a feature.
+    /// The index of the one member whose backup has a different encryption key, bucket or retention
+    /// than the rest, in runs that test such a difference.
     odd_member: usize,
     history: History,
     promises: RefCell<Vec<Promise>>,
@@ -111,8 +110,8 @@ impl Backup {
         self.has_any(&[Feature::DifferingKey, Feature::DifferingBucket])
     }
 
-    /// Checks that the restorable timestamp in a random member's metrics is not later than the end
-    /// of the newest range in the bucket.
+    /// Checks that a random member's metric `tenure_backup_restorable_timestamp_seconds` is not
+    /// later than the newest restorable state in the bucket.
     async fn check_status(&self) {
         let metrics = scrape(&self.cluster, self.cluster.any_member()).await.unwrap_or_default();
         let Some(&claimed_s) = metrics.get("tenure_backup_restorable_timestamp_seconds") else {
@@ -137,8 +136,8 @@ impl Backup {
     }
 
     /// Makes a write, and waits until it can be restored from the backup. Returns false if instead
-    /// a member raises the alert, in a run whose members really are misconfigured. The cluster and
-    /// the bucket must be free of faults.
+    /// a member raises the metric `tenure_backup_problem`, in a run in which one member has the
+    /// wrong bucket or key. The cluster and the bucket must be free of faults.
     pub(crate) async fn catch_up(&self) -> bool {
         let write = self.history.write_once(&self.cluster).await;
         let deadline = Instant::now() + 2 * LIVENESS_BOUND;
@@ -167,8 +166,8 @@ impl Backup {
         false
     }
 
-    /// Restores the end of each range, newest first, and returns the first state that contains the
-    /// write with the given number.
+    /// Searches the backup for a state that contains the write with the given number. Tries the
+    /// last state of each contiguous range of restorable states, newest range first.
     async fn find(&self, write: usize) -> Option<Restored> {
         let view = self.view().await;
         for range in view.ranges().rev() {
@@ -181,8 +180,8 @@ impl Backup {
         None
     }
 
-    /// Restores the end of the last listed range. That state may lack any number of acknowledged
-    /// writes.
+    /// Restores the last state that the backup's catalog lists for this cluster. That state may
+    /// lack any number of acknowledged writes.
     pub(crate) async fn any_state(&self) -> Option<Restored> {
         let view = self.view().await;
         view.restore(None, Target::Point(view.ranges().next_back()?.last.point)).await.ok()
@@ -206,8 +205,9 @@ impl Backup {
         restored
     }
 
-    /// Checks that the leader reports a gap in the current timeline, even if the gap is from an
-    /// earlier term. A new write identifies the current timeline.
+    /// Checks that, if the backup of the cluster's current history (timeline) has a gap, the leader
+    /// reports it in its metrics, even if the gap is from an earlier term. Finds that timeline by
+    /// making a write and looking for it in the backup.
     async fn check_gap_is_reported(&self) {
         let write = self.history.write_once(&self.cluster).await;
         let reported = async {

@@ -11,23 +11,24 @@ use super::{Backup, SHORT_RETENTION};
 use crate::coverage::Event;
 use crate::plan::{Feature, Mistake};
 
-/// The tolerance for the time of an entry, in microseconds. That time is derived from two clocks,
-/// which are not read at the same instant.
+/// The allowed error in the timestamp of a backed-up log entry, in microseconds. The timestamp is
+/// derived from two clocks, which are not read at the same instant.
 const ROUNDING_US: u64 = 5000;
 
-/// A point that was restored successfully, and must restore to the same state until its retention
-/// ends.
+/// A restore point that the checker has restored once, and that must restore to the same state
+/// until its retention ends.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Promise {
     point: Point,
     state_hash: u64,
     head: Head,
-    /// The earliest true time at which the point's retention can end.
+    /// The earliest time at which the restore point's retention can end, on a clock without faults.
     until: Timestamp,
 }
 
 impl Backup {
-    /// Picks a random range of the backup, restores a few targets in it, and checks the results.
+    /// Picks a random contiguous range of restorable states in the backup, restores a few of its
+    /// states, and checks the results.
     pub(super) async fn check_restores(&self) {
         let view = self.view().await;
         self.check_promise(&view).await;
@@ -49,8 +50,9 @@ impl Backup {
         }
     }
 
-    /// Checks that a timeline has not forked. A cluster that was rolled back must not write to its
-    /// old timeline, provided that it can see the end of that timeline.
+    /// Checks that the backup has only one history under the id `timeline`. A cluster that was
+    /// rolled back must not keep uploading under its old id, provided that it can see the last
+    /// uploads under that id.
     fn check_fork(&self, view: &View<'_>, timeline: Timeline) {
         let may_fork = self.cluster.has_occurred(Event::Mistake(Mistake::CopyToSpare))
             || self.has_any(&[
@@ -65,8 +67,9 @@ impl Backup {
         );
     }
 
-    /// Checks that the state that is listed as verified can be restored. An upload may be torn, but
-    /// must then not count as verified.
+    /// Checks that the newest state of `timeline` that the backup lists as verified (read back
+    /// after its upload) can be restored. An upload may be truncated, but must then not count as
+    /// verified.
     async fn check_verified(&self, view: &View<'_>, timeline: Timeline) {
         if !self.has_any(&[Feature::DifferingKey, Feature::DeletedObjects])
             && let Some(verified) = view.verified(timeline)
@@ -78,7 +81,8 @@ impl Backup {
         }
     }
 
-    /// Whether the run's faults explain why the restore of a listed state failed with `error`.
+    /// Whether an injected fault (a wrong encryption key or a truncated upload) explains why a
+    /// state that the backup lists failed to restore with `error`.
     fn is_excused(&self, error: &ArchiveError) -> bool {
         matches!(error, ArchiveError::Object { .. })
             && self.has_any(&[Feature::DifferingKey, Feature::BucketTearing])
@@ -151,8 +155,9 @@ impl Backup {
         self.cluster.report.fail("point-is-stable", format!("{} {what}", promise.point));
     }
 
-    /// Checks that the target `latest`, if it can be restored, contains the writes of every
-    /// promised point in the timelines to which it could refer.
+    /// Checks that a restore of `latest`, if it succeeds, has all writes of the states that were
+    /// restored earlier and are still retained. If the restore names a timeline (one history of the
+    /// cluster), only that timeline's states count.
     async fn check_latest(&self, view: &View<'_>, range: &Range) {
         let timeline = self.cluster.percent(70).then_some(range.last.point.timeline);
         let Ok(latest) = view.restore(timeline, Target::Latest).await else { return };
@@ -177,8 +182,8 @@ impl Backup {
         );
     }
 
-    /// Damages a copy of the bucket, and checks that a point then restores to the same state or
-    /// fails.
+    /// Damages a copy of the bucket, and checks that repeating the restore `end` from that copy
+    /// either gives the same state or fails.
     async fn check_damaged(&self, view: &View<'_>, end: &Restored) {
         let bucket = view.bucket.frozen();
         for _ in 0..3 {
@@ -221,8 +226,9 @@ impl Backup {
         self.cluster.report.fail("restore-equals-history", format!("revision {revision} {what}"));
     }
 
-    /// Restores to a random true time. Checks that the state has all writes of its branch that were
-    /// acknowledged before that time, and none that were sent after it.
+    /// Restores the state as of a random recent time, and checks that it has no write that was sent
+    /// after that time. Also checks that it has every write of `end`, the last state of `range`,
+    /// that was acknowledged before that time.
     async fn check_time(&self, view: &View<'_>, range: &Range, end: &Restored) {
         let report = &self.cluster.report;
         let mut random = self.cluster.split_random();
@@ -262,8 +268,9 @@ impl Backup {
         });
     }
 
-    /// Checks that the earliest candidate for an ambiguous time has no write that was sent after
-    /// that time. The check is skipped if clocks were wrong.
+    /// Checks a restore to `time` that failed because several states could match: `earliest`, the
+    /// first of them, must have no write that was sent after `time`. The check is skipped if clocks
+    /// were wrong.
     async fn check_ambiguity(&self, view: &View<'_>, time: Timestamp, earliest: Point) {
         if self.has_any(&[Feature::WrongClocks]) {
             return;

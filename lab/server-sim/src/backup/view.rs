@@ -10,7 +10,8 @@ use super::history::{Head, Pairs, head_of, pairs_of};
 use crate::bucket::{FaultyBucket, SAVED_KEY};
 use crate::cluster::Cluster;
 
-/// A fault-free copy of the bucket at one moment, with its catalog.
+/// A fault-free copy of the backup bucket at one moment, with the catalog of the states that can be
+/// restored from it.
 pub(super) struct View<'a> {
     cluster: &'a Cluster,
     pub(super) bucket: FaultyBucket,
@@ -35,12 +36,14 @@ impl View<'_> {
         View { cluster, bucket, archive, catalog }
     }
 
-    /// The restorable ranges of the cluster under test, without those of the unrelated cluster.
+    /// The contiguous ranges of restorable states of the cluster under test. Omits those of any
+    /// other cluster that shares the bucket.
     pub(super) fn ranges(&self) -> impl DoubleEndedIterator<Item = &Range> {
         self.catalog.ranges().filter(|range| !self.is_foreign(range.first.point.timeline))
     }
 
-    /// The newest state of a timeline that `backup list` calls verified.
+    /// The newest state of `timeline` that `backup list` shows as verified, which means that its
+    /// objects were read back after their upload.
     pub(super) fn verified(&self, timeline: Timeline) -> Option<Moment> {
         self.catalog.branches().iter().find(|branch| branch.timeline() == timeline)?.verified()
     }
@@ -57,7 +60,8 @@ impl View<'_> {
         self.catalog.branches().iter().any(|branch| !branch.gaps().is_empty())
     }
 
-    /// Whether a timeline belongs to the unrelated cluster that shares the bucket.
+    /// Whether the history `timeline` was uploaded not by the cluster under test, but by a second
+    /// cluster that shares the bucket.
     pub(super) fn is_foreign(&self, timeline: Timeline) -> bool {
         self.bucket.first_uploader(&timeline.to_string()) == Some(self.cluster.neighbour.index)
     }

@@ -62,8 +62,9 @@ struct Administrator {
     /// The tokens whose requests must be denied, oldest first. The first element is `None`, which
     /// stands for no token.
     denied: Vec<Option<String>>,
-    /// For each member, the number of leading elements of `denied` whose revocation it is known to
-    /// have applied. The member must never accept those tokens again, even after a restart.
+    /// For each member, how many of the revoked tokens in `denied`, counted from the start, it is
+    /// known to treat as revoked. The member must never accept those tokens again, even after a
+    /// restart.
     shown: Vec<usize>,
 }
 
@@ -198,8 +199,8 @@ async fn probe(client: &Client, probe: Probe, key: &'static str) -> Result<(), S
 }
 
 impl Administrator {
-    /// Retries a change until it takes effect. Returns true if no earlier attempt can still be
-    /// executed later.
+    /// Retries an authentication change until it takes effect. Returns false if a failed attempt
+    /// had an unknown outcome, and so may still be executed later.
     async fn make(&self, change: Change<'_>) -> bool {
         use ApiError::{
             LeaderChanged, NoLeader, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist,

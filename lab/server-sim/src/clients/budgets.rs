@@ -13,11 +13,11 @@ use crate::cluster::{Cluster, Dialer, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, list
 use crate::server::{CLIENT_PORT, METRICS_PORT};
 
 const CHECKER: &str = "budgets";
-/// The number of idle connections that the greedy client opens. It exceeds the descriptor limit of
-/// a simulated server.
+/// The number of idle connections that a client opens to exhaust a server. It exceeds the
+/// descriptor limit of a simulated server.
 const IDLE_CONNECTIONS: usize = 70;
-/// The number of large values. Together they are too large for a response that is encoded in one
-/// piece.
+/// The number of large values that a client writes, and then reads with one request. Together they
+/// are too large for the server to encode the response in one piece.
 const LARGE_VALUES: usize = 10;
 const LARGE_VALUE_BYTES: usize = 30_000;
 
@@ -52,8 +52,8 @@ pub(crate) async fn scrape(cluster: &Cluster, member: usize) -> Option<BTreeMap<
         .then_some(samples)
 }
 
-/// Runs the greedy client until the epoch ends. It opens connections without using them, and
-/// requests large responses without reading them.
+/// Runs a client that tries to exhaust the servers' resources, until `is_epoch_over` is set. It
+/// opens connections without using them, and requests large responses without reading them.
 pub(super) async fn be_greedy(cluster: Rc<Cluster>) {
     let dialer = Dialer::new(&cluster.simulation.machine([10, 0, 1, 2]), &cluster.plan);
     for number in 0..LARGE_VALUES {

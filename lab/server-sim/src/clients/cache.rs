@@ -28,7 +28,8 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 struct Cache {
     pairs: BTreeMap<Bytes, KeyValue>,
     revision: i64,
-    /// The value of [`undetectable_losses`] when the keys were listed.
+    /// The number of recoveries that no client can detect ([`undetectable_losses`]) when the cache
+    /// was filled. If that number changes, the cache must be filled again.
     losses: u32,
 }
 
@@ -36,7 +37,7 @@ struct Cache {
 enum End {
     /// The cache is invalid, so the keys must be listed again.
     Invalid,
-    /// The run is over, and the cache has the last write.
+    /// The run is over, and the cache has received the client's final write.
     Done,
 }
 
@@ -55,11 +56,11 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
     }
 }
 
-/// Counts the disasters that no client can detect, after which the operator must restart the
-/// clients.
+/// Counts the recoveries that may have lost writes without any client being able to notice. After
+/// each, the operator must restart the clients.
 ///
-/// These are the rollbacks of all members and, with wrong clocks, all recoveries: the revisions of
-/// a new timeline come from the wall clock, so with a wrong clock they may decrease.
+/// A rollback of all members always counts. With wrong clocks every recovery counts, because a
+/// recovered cluster takes its revisions from the wall clock, so they may decrease.
 fn undetectable_losses(cluster: &Cluster) -> u32 {
     let recoveries =
         if cluster.plan.has(Feature::WrongClocks) { cluster.recoveries.get() } else { 0 };

@@ -39,8 +39,9 @@ pub(super) async fn grant(client: &Client, ttl: Duration) -> Option<Lease> {
     Some(Lease { id, promised_until })
 }
 
-/// Grants one lease after another until the epoch ends, and uses each for keep-alives or for the
-/// lock. Then waits until all leased keys have been deleted.
+/// Runs a client that obtains one lease after another until `is_epoch_over` is set. It either keeps
+/// each lease alive for a while, or takes a shared lock with it. At the end it waits until all
+/// leased keys have been deleted.
 pub(super) async fn run(cluster: Rc<Cluster>, holder: Rc<Holder>) {
     while !cluster.is_epoch_over.get() {
         let client = cluster.connect().await;
@@ -65,8 +66,8 @@ pub(super) async fn run(cluster: Rc<Cluster>, holder: Rc<Holder>) {
     cluster.retry(is_empty).await;
 }
 
-/// Attaches a key to the lease, and renews the lease for a while, on any member. Checks that the
-/// key and the lease exist until the lease may expire.
+/// Attaches a key to the lease, and renews the lease for a while, on any member. Checks that
+/// neither the key nor the lease disappears before the TTL has run out.
 async fn keep_alive(cluster: &Cluster, mut client: Client, lease: &mut Lease) -> Option<()> {
     let key = format!("leased/{:x}", lease.id);
     client
@@ -132,8 +133,8 @@ async fn lock(cluster: &Cluster, client: &Client, lease: &Lease, holder: &Holder
         .await;
 }
 
-/// Checks exactly-once writes: retries each put of a session, on any member, until it gets a
-/// response. The key's version shows how many puts were executed.
+/// Checks exactly-once writes: sends puts with a session id and a serial number, and retries each
+/// on any member until it gets a response. The key's version shows how many puts were executed.
 pub(super) async fn write_once(cluster: Rc<Cluster>) {
     let session = cluster
         .retry(async |client: Client| grant(&client, Duration::from_hours(1)).await)

@@ -111,7 +111,8 @@ async fn use_session<S: Session>(
     }
 }
 
-/// An etcd lease that holds the lock as a key, which is how Patroni elects its primary.
+/// An etcd lease with which a client holds a lock, by attaching the lock's key to it. Patroni
+/// elects its primary in this way.
 pub(super) struct EtcdSession {
     lease: i64,
     client: Client,

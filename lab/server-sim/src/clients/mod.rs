@@ -20,13 +20,14 @@ pub(crate) use self::cache::run as keep_cache;
 use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::plan::Feature;
 
-/// The running client tasks of one epoch.
+/// The running client tasks of one epoch, which is the part of a run between two disasters.
 pub(crate) struct Clients {
     tasks: Vec<(&'static str, JoinHandle<()>)>,
     events: Rc<watches::Events>,
 }
 
-/// Runs the clients that hold locks through disasters, until the run is over.
+/// Runs clients that compete for a lock until the run is over. They keep their sessions even across
+/// recoveries that may lose writes.
 pub(crate) async fn hold_locks(cluster: Rc<Cluster>) {
     let by_zookeeper = async {
         if cluster.plan.has(Feature::ZooKeeper) {
@@ -36,7 +37,8 @@ pub(crate) async fn hold_locks(cluster: Rc<Cluster>) {
     tokio::join!(lock_holders::run::<lock_holders::EtcdSession>(cluster.clone()), by_zookeeper);
 }
 
-/// Starts the plan's clients for an epoch that begins after `revision`.
+/// Starts the plan's clients for one epoch, which is the part of a run between two disasters.
+/// `revision` is the store's revision at the epoch's start.
 pub(crate) fn start(cluster: &Rc<Cluster>, revision: i64) -> Clients {
     let mut tasks = Vec::new();
     let events = Rc::<watches::Events>::default();

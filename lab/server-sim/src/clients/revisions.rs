@@ -5,8 +5,8 @@ use std::rc::Rc;
 use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT, get};
 use crate::server::Server;
 
-/// Checks until the epoch ends that a member never serves an older revision than it has served
-/// before, unless the operator has replaced its data directory.
+/// Checks that `server` never serves an older revision than it has served before, unless the
+/// operator has replaced its data directory. Runs until `is_epoch_over` is set.
 pub(super) async fn run(cluster: Rc<Cluster>, server: Rc<Server>) {
     let mut shown = (0, 0);
     while !cluster.is_epoch_over.get() {

@@ -29,8 +29,8 @@ use crate::report::Report;
 #[derive(Default)]
 pub(crate) struct Events(RefCell<Vec<Claim>>);
 
-/// The claim of one watch response: in these revisions, the keys with this prefix had exactly these
-/// changes.
+/// One watch response, recorded as a statement to check: in `revisions`, the keys with `prefix` had
+/// exactly these `changes`.
 struct Claim {
     prefix: &'static str,
     revisions: RangeInclusive<i64>,
@@ -38,7 +38,8 @@ struct Claim {
 }
 
 impl Events {
-    /// Checks the claims against each other, and against the responses to writes.
+    /// Checks that the recorded watch responses agree with each other, and with the acknowledged
+    /// puts in `operations`.
     pub(crate) fn check(&self, operations: &[Operation], report: &Report) {
         let claims = self.0.borrow();
         let mut by_revision = BTreeMap::<i64, &[KeyValue]>::new();
@@ -88,8 +89,8 @@ struct Watcher {
     prefix: &'static str,
     /// The first revision that the watcher has not received yet.
     next: i64,
-    /// The revision that the watcher must reach before it stops. Set when the epoch's faults have
-    /// ended.
+    /// The revision that the watcher must reach before it stops. `None` until fault injection has
+    /// ended and the final checks begin.
     goal: Option<i64>,
 }
 
@@ -109,8 +110,8 @@ impl Watcher {
         self.goal.is_some_and(|goal| self.next > goal)
     }
 
-    /// Opens one watch stream, and reads it until it fails, the watcher reaches its goal, or the
-    /// watcher randomly abandons it.
+    /// Opens one watch stream, and reads it until the stream fails, the watcher reaches the
+    /// revision `self.goal`, or the watcher randomly abandons the stream.
     async fn follow(&mut self, client: &Client) -> Option<()> {
         let cluster = self.cluster.clone();
         let write = async || {

@@ -38,8 +38,8 @@ enum Request {
     GetOwn,
     SetShared,
     Sync,
-    /// Reads the shared znode, and sets a watch on it. The field is the lowest version that the
-    /// response may show.
+    /// Reads the znode `/shared`, which all clients write, and sets a watch on it. The field is the
+    /// lowest version that the response may show.
     GetShared(i32),
     GetProtected,
     Exists(String),
@@ -52,8 +52,8 @@ struct Session {
     /// The earliest time at which the session may expire: one timeout after the last successful
     /// request was sent.
     promised_until: Instant,
-    /// The number of times that a new cluster had been forced when the session began. The next
-    /// forced cluster ends the session.
+    /// How often the operator had used `--force-new-cluster` when the session began. The next use
+    /// ends the session.
     forced_clusters: u32,
     has_own_node: bool,
     /// The number that was last written to the session's ephemeral znode.
@@ -62,7 +62,7 @@ struct Session {
 
 struct Client {
     cluster: Rc<Cluster>,
-    /// The highest version of the shared znode that any client has seen in a response.
+    /// The highest version of the znode `/shared` that any client has seen in a response.
     shared_version: Rc<Cell<i32>>,
     session: Option<Session>,
     last_zxid: i64,
@@ -74,10 +74,10 @@ struct Client {
 struct Connection {
     socket: Socket,
     next_xid: i32,
-    /// The version of the shared znode when the pending watch was set, or `None` if no watch is
-    /// pending.
+    /// The version of the znode `/shared` when this connection set a watch on it, or `None` if no
+    /// watch is waiting to fire.
     watched: Option<i32>,
-    /// Whether the last write to the ephemeral znode was made on this connection.
+    /// Whether the last write to the session's ephemeral znode was made on this connection.
     has_written: bool,
 }
 
@@ -153,8 +153,8 @@ impl Connection {
     }
 }
 
-/// Uses one session after another until the epoch ends. Then waits until the ephemeral znodes of
-/// all those sessions have been deleted.
+/// Runs a ZooKeeper client, which uses one session after another until `is_epoch_over` is set. Then
+/// waits until the ephemeral znodes of all those sessions have been deleted.
 pub(super) async fn run(cluster: Rc<Cluster>, shared_version: Rc<Cell<i32>>) {
     let mut client = Client {
         cluster: cluster.clone(),
@@ -230,8 +230,8 @@ impl Client {
         format!("/session-{:x}", self.session.as_ref().map_or(0, |session| session.id))
     }
 
-    /// Connects, and sends random batches of requests until the connection fails, the epoch ends,
-    /// or the client randomly disconnects.
+    /// Connects, and sends random batches of requests until the connection fails, `is_epoch_over`
+    /// is set, or the client randomly disconnects.
     async fn work(&mut self) -> Option<()> {
         let mut connection = self.connect().await?;
         self.own_nodes.push(self.own_node());

@@ -16,10 +16,11 @@ use crate::coverage::Event;
 use crate::plan::Feature;
 use crate::server::Server;
 
-/// The key whose values are damaged. No other client reads it, except for the watchers of all keys.
+/// The key whose values are deliberately corrupted on disk. No other client reads it, except for
+/// the watchers of all keys.
 const FRAGILE_KEY: &str = "fragile";
-/// The size of the values that are damaged. It is large enough for a value to be stored in a value
-/// file.
+/// The size of the values that are deliberately corrupted. It is large enough for the server to
+/// move such a value to a value file on disk.
 const FRAGILE_BYTES: usize = 1500;
 /// The size of a value file's footer, which begins with the offset of the end of the values.
 const FOOTER_BYTES: usize = 20;
@@ -79,8 +80,8 @@ pub(crate) async fn disturb_bucket(cluster: Rc<Cluster>) {
     }
 }
 
-/// Repeatedly writes a value, corrupts it in the files of one or all members, and then follows the
-/// operator's advice for lost values.
+/// Repeatedly writes a value, corrupts it in the files of one or all members, and then repairs the
+/// damage as an operator would: by deleting the key and compacting.
 pub(crate) async fn damage_values(cluster: Rc<Cluster>) {
     let mut random = cluster.split_random();
     while !cluster.is_over.get() {
@@ -133,7 +134,8 @@ fn damage(cluster: &Cluster, server: &Server, value: &[u8]) -> bool {
     is_damaged
 }
 
-/// Follows the advice for lost values: "Put or delete their keys, and compact."
+/// Deletes the key whose values were corrupted, and compacts. This follows the server's advice for
+/// lost values: "Put or delete their keys, and compact."
 async fn discard_damaged_values(cluster: &Cluster) {
     let discard = async |client: Client| {
         let request =

@@ -40,7 +40,7 @@ pub(crate) async fn inject(cluster: &Cluster, duration: Duration) {
 }
 
 /// Kills all members at once with a probability of 30 %, if the plan has that fault. The operator
-/// calls this in windows that are too short for [`inject`] to hit.
+/// calls this at critical moments that are too brief for the random faults of [`inject`] to hit.
 pub(crate) async fn maybe_crash_all(cluster: &Cluster) {
     if cluster.plan.faults.contains(&Fault::CrashAll) && cluster.percent(30) {
         inject_one(cluster, Fault::CrashAll, &mut cluster.split_random()).await;

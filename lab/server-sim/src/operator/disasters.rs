@@ -32,8 +32,8 @@ use crate::server::{DATA_DIR, Server};
 
 const KEY: &str = "history";
 const ORIGINAL: &str = "original";
-/// A wait that is long enough for empty members to stop waiting for the other founders, and to
-/// elect a leader.
+/// A wait that is long enough for members with empty directories to stop waiting for absent initial
+/// members, and to elect a leader.
 const BOOTSTRAP_TIME: Duration = Duration::from_secs(9);
 
 /// The operator's actions during disasters, and the checks of the data that the servers serve
@@ -41,13 +41,13 @@ const BOOTSTRAP_TIME: Duration = Duration::from_secs(9);
 pub(crate) struct Recovery {
     cluster: Rc<Cluster>,
     backup: Option<Rc<Backup>>,
-    /// For each server, the value of the key `history` that it must return if it serves at all.
-    /// `None` allows any value.
+    /// For each server, the data set that it must serve, if it serves at all. A data set is
+    /// identified by the value of the marker key `history`. `None` allows any value.
     expected: RefCell<Vec<Option<&'static str>>>,
     /// The highest revision and term that any server has shown.
     highest: Cell<(i64, u64)>,
-    /// For each server, the revision and term that it must exceed: the value of `floor` when the
-    /// server was last restored or forced.
+    /// For each server, the revision and term that its responses must exceed. They are set from
+    /// `floor()` when the server is restored or started with `--force-new-cluster`.
     floors: RefCell<Vec<(i64, u64)>>,
 }
 
@@ -94,8 +94,8 @@ impl Recovery {
         self.end(checkers).await;
     }
 
-    /// Starts two of three founders, causes a second cluster to be bootstrapped beside the first,
-    /// and recovers from that.
+    /// Starts two of the three initial members. Then wipes one of them, so that it bootstraps a
+    /// second cluster with the third, and recovers from that.
     pub(crate) async fn bootstrap_two_clusters(self: &Rc<Self>) {
         let servers = self.cluster.shuffled();
         let checkers = self.begin();
@@ -140,8 +140,9 @@ impl Recovery {
         }
     }
 
-    /// The revision and the term that a new timeline must exceed. A new timeline derives both from
-    /// the wall clock, so with wrong clocks they need not exceed those of an earlier restore.
+    /// The revision and the term that a restored or forced cluster must exceed: the highest seen so
+    /// far. Such a cluster derives both from the wall clock, so after an earlier restore in a run
+    /// with wrong clocks, this is `(0, 0)`.
     fn floor(&self) -> (i64, u64) {
         let (revision, term) = self.highest.get();
         let is_from_clock = revision > i64::from(u32::MAX);
@@ -165,8 +166,9 @@ impl Recovery {
         }
     }
 
-    /// Reads the key `history` from a server, and checks the response's revision and term. Returns
-    /// `None` if the server does not serve, and `Some(None)` if the key does not exist.
+    /// Reads the marker key `history`, whose value names the data set that `server` serves, and
+    /// checks the response's revision and term. Returns `None` if the server does not serve, and
+    /// `Some(None)` if the key does not exist.
     async fn history_at(&self, server: &Server) -> Option<Option<String>> {
         let client = self.cluster.dialer.root(server.index, TIMEOUT).await?;
         let floor = self.floors.borrow()[server.index];
@@ -192,8 +194,8 @@ impl Recovery {
         }
     }
 
-    /// Writes `name` to the key `history`, and expects it from all started servers from then on.
-    /// Only one cluster may be running.
+    /// Labels the cluster's current data by writing `name` to the marker key `history`. From then
+    /// on, all started servers must return that value. Only one cluster may be running.
     async fn name_history(&self, name: &'static str) {
         let Recovery { cluster, .. } = self;
         let running: Vec<_> =
@@ -245,9 +247,9 @@ impl Recovery {
         force(&self.cluster, survivor).await;
     }
 
-    /// Follows the advice for a forced cluster: "Add the others to it with empty directories." The
-    /// survivor is `servers[0]`. It is restarted with `--force-new-cluster` still set, as if the
-    /// flag were left in its unit file.
+    /// Regrows a cluster after `--force-new-cluster` on `servers[0]`, by following the server's
+    /// advice: "Add the others to it with empty directories." Then restarts `servers[0]` with the
+    /// flag still set, as if it were left in a systemd unit file.
     async fn grow(&self, servers: &[Rc<Server>]) {
         let Recovery { cluster, .. } = self;
         stop(&servers[1..]).await;

@@ -14,8 +14,8 @@ use crate::faults;
 use crate::plan::{Bootstrap, Mistake};
 use crate::server::Server;
 
-/// Starts the founders in the way that `how` describes, and recovers from any mistake that this
-/// involves.
+/// Starts the cluster's initial members in the way that `how` describes, and recovers from any
+/// operator mistake that this involves.
 pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
     let mut servers = cluster.shuffled();
     match how {

@@ -66,7 +66,8 @@ async fn start(cluster: &Cluster, servers: &[Rc<Server>]) {
     }
 }
 
-/// Stops the servers, empties their data directories, and marks them as unhealthy.
+/// Stops the servers and empties their data directories. Clears `is_healthy`, so that the checks
+/// allow the servers to be rejected.
 async fn wipe(servers: &[Rc<Server>]) {
     for server in servers {
         server.stop().await;
@@ -75,8 +76,8 @@ async fn wipe(servers: &[Rc<Server>]) {
     }
 }
 
-/// Waits until the servers have been rejected, and then pauses so that their supervisors can
-/// restart them. No faults may be active.
+/// Waits until each of `servers` has exited because its data directory or its flags were rejected.
+/// Then pauses, so that they can be restarted automatically. No faults may be active.
 async fn await_rejection(cluster: &Cluster, servers: &[Rc<Server>]) {
     for server in servers {
         let rejected = async {
@@ -132,8 +133,8 @@ async fn add(cluster: &Cluster, server: &Rc<Server>) {
     server.start();
 }
 
-/// Replaces members by following the advice: "Remove this member from the cluster, empty its data
-/// directory and add it again."
+/// Replaces members by following the advice in the server's error message: "Remove this member from
+/// the cluster, empty its data directory and add it again."
 async fn replace(cluster: &Cluster, servers: &[Rc<Server>]) {
     let steps = async {
         for server in servers {
@@ -146,8 +147,8 @@ async fn replace(cluster: &Cluster, servers: &[Rc<Server>]) {
     cluster.report.within(2 * LIVENESS_BOUND, "advice-works", "members are replaced", steps).await;
 }
 
-/// Forces a new cluster by following the advice: "Stop all members, and restart the one with the
-/// latest data with --force-new-cluster."
+/// Forces a new cluster from `survivor` by following the advice in the server's error message:
+/// "Stop all members, and restart the one with the latest data with --force-new-cluster."
 async fn force(cluster: &Cluster, survivor: &Rc<Server>) {
     stop(&cluster.servers).await;
     tracing::info!("operator: forces {}", survivor.name());

@@ -19,7 +19,7 @@ use crate::history::{ClientResponse, KeyState, Operation, Outcome};
 
 const CHECKER: &str = "each revision is one change";
 
-/// A key, identified by its group and its number within the group.
+/// A key of the workload: the number of its group of three keys, and its index within that group.
 type Key = (u32, u8);
 
 #[derive(Default)]

@@ -25,8 +25,8 @@ impl Violation {
 
 /// Runs all checkers on a history, and returns the first violation as the error.
 ///
-/// `operations` must be ordered by id, and must include all operations of every key group that
-/// occurs in it.
+/// `operations` must be ordered by id. Keys are checked in groups of three, so if it includes one
+/// operation on a group, it must include all of them.
 pub fn verdict_of(operations: &[Operation]) -> Result<(), Violation> {
     order::verdict_of(operations)?;
     changes::verdict_of(operations)?;

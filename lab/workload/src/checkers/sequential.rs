@@ -15,11 +15,12 @@ use crate::history::{
 };
 
 const CHECKER: &str = "linearizability";
-/// The step budget of the linearizability search. It is many times what a correct history needs.
+/// The maximum number of steps that the linearizability search may take. It is many times what a
+/// correct history needs.
 const MAX_STEPS: u64 = 20_000_000;
 
-/// The state of a key in the model. A revision is `None` if it is unknown because the write had no
-/// response.
+/// The state of a key in the linearizability checker's model of the store. A revision is `None` if
+/// it is unknown because the write had no response.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Known {
     writer: u64,
@@ -28,22 +29,24 @@ struct Known {
     version: i64,
 }
 
-/// The state of the model: the keys of a group, and the last revision that is known to have changed
-/// one of them.
+/// The state of three keys in the linearizability checker's model of the store, with the last
+/// revision that is known to have changed one of them. Each such group of keys is checked
+/// independently.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 struct State {
     revision: i64,
     keys: [Option<Known>; KEYS as usize],
 }
 
-/// The input of the model: a request and, if the request puts a value, the id of its operation.
+/// One operation as the linearizability checker's model receives it: the request and, if the
+/// request puts a value, the operation's id, which identifies that value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Input {
     group: u32,
     ask: GroupRequest,
     writer: Option<u64>,
-    /// The revision at which any response shows the operation's value. Used for a write that has no
-    /// response of its own.
+    /// The modification revision with which some response has shown the value that this operation
+    /// writes. It stands in for the write's revision if the write itself got no response.
     seen_at: Option<i64>,
 }
 

@@ -47,8 +47,8 @@ pub(crate) fn leaders_at(run: &Trace, at_ms: u64) -> Vec<usize> {
     leaders.into_iter().collect()
 }
 
-/// Returns the time, in microseconds, of the first moment whose text contains `words`. Panics if
-/// there is none.
+/// Returns the time, in microseconds, of the first event in `run` whose description contains
+/// `words`. Panics if there is none.
 pub(crate) fn told(run: &Trace, words: &str) -> u64 {
     let moment = run.moments.iter().find(|moment| moment.text.contains(words));
     moment.unwrap_or_else(|| panic!("nobody told “{words}”")).at_us
