@@ -15,7 +15,7 @@ use bytes::Bytes;
 use tenure_replica::Codec;
 use tenure_store::Command;
 
-/// The highest feature level that this version supports.
+/// The highest feature level (version of the commands and state) that this release supports.
 pub(crate) const FEATURE_LEVEL: u8 = 3;
 
 /// A store [`Command`] as a command of the replicated state machine. The wrapper implements

@@ -17,21 +17,23 @@ use tenure_store::{
     ResponseOp, SortOrder, SortTarget, TxnRequest, TxnResponse,
 };
 
-/// Returns the key of the claim that `lease` has to the lock or election `name`.
+/// Returns the key `NAME/LEASE`, which represents `lease` in the queue of the lock or election
+/// `name`.
 pub fn key(name: &[u8], lease: i64) -> Bytes {
     [name, format!("/{lease:x}").as_bytes()].concat().into()
 }
 
-/// Returns the key range, as `(key, range_end)`, that contains all claims to `name`.
+/// Returns the key range, as `(key, range_end)`, that contains the keys of the holder and all
+/// waiters of the lock or election `name`.
 pub fn interval(name: &[u8]) -> (Bytes, Bytes) {
     // `0` is the byte that follows `/` in ASCII.
     ([name, b"/"].concat().into(), [name, b"0"].concat().into())
 }
 
-/// Builds the transaction that writes a claim and reads it back. Pass the response to
-/// [`Claim::from_response`].
+/// Builds the transaction that joins the queue of the lock `name`: it puts the key `NAME/LEASE` and
+/// reads it back. Pass the response to [`Claim::from_response`].
 ///
-/// An existing claim keeps its position in the queue.
+/// If the key already exists, it keeps its position in the queue.
 pub fn enqueue(name: &[u8], lease: i64, value: Bytes) -> TxnRequest {
     let key = key(name, lease);
     let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
@@ -42,7 +44,8 @@ pub fn enqueue(name: &[u8], lease: i64, value: Bytes) -> TxnRequest {
     }
 }
 
-/// Builds the request that reads the oldest claim to `name`, which holds the lock.
+/// Builds the request that reads the key of the holder of the lock `name`, which is the oldest key
+/// in the lock's queue.
 pub fn holder(name: &[u8]) -> RangeRequest {
     let (key, range_end) = interval(name);
     let sort_target = SortTarget::Create;
@@ -50,8 +53,8 @@ pub fn holder(name: &[u8]) -> RangeRequest {
     RangeRequest { key, range_end, sort_target, sort_order, limit: 1, ..RangeRequest::default() }
 }
 
-/// Builds the request that reads the claim directly ahead in the queue: the newest claim whose
-/// fencing token is below `fencing_token`.
+/// Builds the request that reads the key directly ahead of a waiter in the queue of the lock
+/// `name`: the newest key whose create revision is below the waiter's `fencing_token`.
 pub fn predecessor(name: &[u8], fencing_token: i64) -> RangeRequest {
     RangeRequest {
         sort_order: SortOrder::Descend,
@@ -60,13 +63,14 @@ pub fn predecessor(name: &[u8], fencing_token: i64) -> RangeRequest {
     }
 }
 
-/// Builds a transaction that executes `operation` only if the claim at `key` still has this fencing
-/// token.
+/// Builds a transaction that executes `operation` only if the lock key `key` still exists with
+/// `fencing_token` as its create revision.
 pub fn if_held(key: Bytes, fencing_token: i64, operation: RequestOp) -> TxnRequest {
     if_equal(key, Operand::CreateRevision(fencing_token), operation)
 }
 
-/// Builds a transaction that deletes the claim at `key` if it still has this fencing token.
+/// Builds a transaction that releases a lock by deleting `key`, if the key's create revision is
+/// still `fencing_token`.
 pub fn release(key: Bytes, fencing_token: i64) -> TxnRequest {
     if_held(key.clone(), fencing_token, delete(key))
 }
@@ -81,34 +85,37 @@ fn if_equal(key: Bytes, operand: Operand, operation: RequestOp) -> TxnRequest {
     TxnRequest { compare, success: vec![operation], failure: Vec::new() }
 }
 
-/// One call's view of its claim, which is its position in the queue of a lock or election.
+/// A claim to a lock or election: the key that holds a client's position in the queue, as one lock
+/// call sees it. Several calls with the same lease share the key.
 #[derive(Clone, Debug)]
 pub struct Claim {
-    /// The claim's key, `NAME/LEASE`.
+    /// The key `NAME/LEASE`, which holds the client's position in the lock's queue.
     pub key: Bytes,
     /// The id of the lease that the key is attached to.
     pub lease: i64,
-    /// The key's create revision, which orders the queue.
+    /// The key's create revision, which determines its position in the lock's queue.
     pub fencing_token: i64,
-    /// The revision at which this call last wrote the key. This is the key's mod revision until
-    /// another call with the same lease writes the key.
+    /// The revision at which the lock call that owns this `Claim` last wrote the key. This is the
+    /// key's mod revision until another call with the same lease writes the key.
     written_at: i64,
-    /// Whether the lock is known not to have been granted for this claim, because this call created
-    /// the claim or has seen a predecessor. This holds only until another call writes the claim.
+    /// Whether the client certainly has not been granted the lock, because this lock call created
+    /// the key or has seen an older key in the queue. This holds only until another call with the
+    /// same lease writes the key.
     is_unheld: bool,
 }
 
 /// The next action of a call that waits for a lock, as returned by [`Claim::next_step`].
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// Enqueue again, because the claim is gone: its lease has expired, or an earlier call has
-    /// withdrawn it.
+    /// Join the lock's queue again, because the waiter's key is gone: its lease has expired, or an
+    /// earlier call with the same lease has deleted it.
     Enqueue,
-    /// Wait until this key (the predecessor) or the call's own claim is deleted, and then read both
-    /// again.
+    /// Wait until this key, which is directly ahead in the lock's queue, or the waiter's own key is
+    /// deleted. Then read both keys again.
     WaitFor(Bytes),
-    /// Execute this transaction, which rewrites the claim. If it succeeds, pass its revision to
-    /// [`Claim::on_rewritten`] and grant the lock; otherwise enqueue again.
+    /// Execute this transaction, which writes the waiter's key again so that no other call with the
+    /// same lease can withdraw it. If it succeeds, pass its revision to [`Claim::on_rewritten`] and
+    /// grant the lock; otherwise join the queue again.
     Rewrite(TxnRequest),
     /// Grant the lock to the client.
     Grant,
@@ -131,8 +138,9 @@ impl Claim {
         Claim { key, lease, fencing_token: create_revision, written_at: revision, is_unheld }
     }
 
-    /// Decides what the call does next, given the current key-value pairs of its own claim and of
-    /// its [`predecessor`].
+    /// Decides what a call that waits for the lock does next. `own` is the current key-value pair
+    /// at this claim's key, and `predecessor` is the pair directly ahead in the queue, as read by
+    /// [`predecessor`].
     ///
     /// Both must be read from the same state, which must be no older than this call's last write.
     pub fn next_step(&mut self, own: Option<KeyValue>, predecessor: Option<KeyValue>) -> Step {
@@ -162,17 +170,17 @@ impl Claim {
         self.written_at = revision;
     }
 
-    /// Whether the lock is known not to have been granted for this claim, so that a cancelled call
-    /// may withdraw the claim.
+    /// Whether the client certainly has not been granted the lock, so that a cancelled lock call
+    /// may delete its key from the queue.
     ///
-    /// If this is false, the call may still withdraw the claim if a linearizable read finds a
+    /// If this is false, the call may still delete the key if a linearizable read finds a
     /// [`predecessor`].
     pub fn is_unheld(&self) -> bool {
         self.is_unheld
     }
 
-    /// Builds a transaction that deletes the claim, unless another call has written it since this
-    /// call did.
+    /// Builds a transaction that leaves the lock's queue by deleting this claim's key, unless
+    /// another lock call with the same lease has written the key since this call did.
     pub fn withdrawal(&self) -> TxnRequest {
         if_equal(self.key.clone(), Operand::ModRevision(self.written_at), delete(self.key.clone()))
     }

@@ -36,7 +36,8 @@ pub struct Kv {
     /// part of the replicated state.
     operations: OperationCounts,
     max_inline_keys: usize,
-    /// Set only during an offline replay that continues in spite of lost values.
+    /// The state of an offline log replay that continues even if values cannot be read; `None` in
+    /// normal operation.
     salvage: Option<Salvage>,
     /// Whether existing leases can still be renewed after this member has been forced to start a
     /// new cluster.
@@ -111,15 +112,15 @@ impl Kv {
         Kv { max_inline_keys: keys, ..self }
     }
 
-    /// Sets whether existing leases can still be renewed after a forced new cluster. By default
+    /// Sets whether existing leases can still be renewed after `--force-new-cluster`. By default
     /// they cannot, so they expire.
     #[must_use]
     pub fn with_keep_leases(self, keep_leases: bool) -> Kv {
         Kv { keep_leases, ..self }
     }
 
-    /// Enables salvage mode, in which a command that needs a lost value is applied with a
-    /// substitute.
+    /// Enables salvage mode, in which a command that needs an unreadable value is applied with
+    /// substitute bytes of the same length and checksum.
     ///
     /// The state may then differ from that of other members, so use the machine only to call
     /// [`Self::salvaged`].
@@ -163,9 +164,9 @@ impl Kv {
         self.storage.status(&self.store)
     }
 
-    /// Applies a command by calling `execute`, and then handles its by-products: counts its
-    /// operations, drops its garbage in the background, and sends notifications of znode changes
-    /// and compactions.
+    /// Applies a command by calling `execute`. Then counts the command's key operations, frees the
+    /// data that it removed in the background, and sends notifications of znode changes and
+    /// compactions.
     fn apply_with<E>(
         &mut self,
         context: &mut Context<'_>,
@@ -476,10 +477,10 @@ impl ClusterHooks for Kv {
         tenure_store::check(command, &Limits::NONE).is_ok()
     }
 
-    /// Returns the digest by which members compare inherited states.
+    /// Returns the digest by which members compare the states that they have taken over from etcd.
     ///
-    /// `data_hash` covers only the keys. `rank` is the auth revision, so that a tie goes to the set
-    /// of users that has seen more changes.
+    /// `data_hash` covers only the keys. `rank`, the tie-breaker among states with the same keys,
+    /// is the auth revision, so that the state with more changes to its users wins.
     fn digest(&self) -> Digest {
         let hash = self.store.state_hash().0;
         let data_hash = self.store.keys_hash();

@@ -12,7 +12,7 @@ use tenure_store::{Command, LeaseCommand, LeaseResponse, MAX_LEASES_IN_ENTRY, Re
 
 use crate::{Proposal, Written};
 
-/// Minimum time between two batches, in microseconds.
+/// Minimum time between two proposed batches of lease renewals, in microseconds.
 const INTERVAL_US: u64 = 20_000;
 
 /// A member's pending lease renewals. Each renewal has a `W`, which identifies the request that

@@ -11,8 +11,8 @@ use crate::{Kv, ValueStatus};
 /// A replica whose state machine is the key-value store.
 pub type Replica = tenure_replica::Replica<Kv>;
 
-/// An immutable view of the store for serving reads, with the cluster time and term at which it was
-/// taken.
+/// An immutable view of the store for serving reads, with the time on the cluster's clock and the
+/// Raft term at which it was taken.
 #[derive(Clone, Debug)]
 pub struct ReadPoint {
     /// The snapshot of the store.
@@ -45,13 +45,15 @@ pub struct Status {
     /// The size of the index in bytes. The index is the part of the store that cannot be moved to
     /// value files, and so must fit in memory.
     pub index_bytes: u64,
-    /// The limit on `index_bytes` above which puts are rejected, if there is a limit.
+    /// The limit on `index_bytes`, the part of the store that must stay in memory, above which puts
+    /// are rejected; `None` if there is no limit.
     pub index_limit_bytes: Option<u64>,
     /// The approximate memory that the store occupies on this member, in bytes.
     pub resident_bytes: u64,
     /// Statistics of the value files.
     pub values: ValueStatus,
-    /// Whether there are [lost values](KvReplica::lost_values).
+    /// Whether this member has [lost values](KvReplica::lost_values): values that it cannot read,
+    /// and that no other member has supplied in time.
     pub has_lost_values: bool,
     /// The active alarms.
     pub alarms: Vec<Alarm>,
@@ -61,7 +63,8 @@ pub struct Status {
 
 /// Extension methods that give access to the store of a [`Replica`].
 ///
-/// The store is always available, because background workers operate on a fork of it.
+/// The store is always available, because background workers operate on a copy-on-write clone of
+/// it.
 pub trait KvReplica {
     /// The store, with all entries that this member has applied.
     fn store(&self) -> &Store;

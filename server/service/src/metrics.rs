@@ -91,7 +91,8 @@ impl WatchGauges {
         self.queued_bytes.set(watches.queued_bytes() as i64);
     }
 
-    /// Updates the `cursors` gauge, which takes a pass over all streams.
+    /// Updates the `cursors` gauge, the number of watches that are catching up from the history.
+    /// This takes a pass over all streams.
     pub(crate) fn count_cursors(&self, watches: &Watches) {
         self.cursors.set(watches.cursors() as i64);
     }

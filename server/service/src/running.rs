@@ -56,7 +56,8 @@ pub struct Options {
     /// The member's election timeout, from which the minimum lease TTL is derived.
     pub election_timeout: Duration,
     /// The memory that this member may use, in bytes; `None` for no limit. Two thirds are for the
-    /// index, up to an eighth for clients, and up to a thirty-second for the value cache.
+    /// store's in-memory index, up to an eighth for clients' connections and requests, and up to a
+    /// thirty-second for the value cache.
     pub memory_budget_bytes: Option<u64>,
     /// The amount of history that automatic compaction retains.
     pub auto_compaction: AutoCompaction,

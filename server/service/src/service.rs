@@ -33,8 +33,8 @@ use crate::metrics::Metrics;
 use crate::predecessor::Predecessor;
 use crate::watch::Hub;
 
-/// Maximum number of keys that a request's own task examines to establish that a command needs no
-/// values from files. A larger command is checked on a blocking thread.
+/// Maximum number of keys that are examined on a request's own task to check, before a command is
+/// proposed, that it reads no values from files. A larger command is checked on a blocking thread.
 const MAX_CHECKED_KEYS: usize = 1024;
 
 /// A handle to the service that makes requests on behalf of one caller. Cheap to clone.
@@ -88,14 +88,14 @@ pub(crate) struct Shared {
 pub enum AuthReadiness {
     /// The member has not caught up since its start. Requests wait.
     NotYet,
-    /// The member has no leader or has lost values, and may not have applied all changes to users
-    /// in its own log. Requests are rejected.
+    /// Requests are rejected. The member cannot catch up now, because it has no leader or cannot
+    /// read some values, and its own log may have changes to users that it has not applied.
     NotWhileAlone,
-    /// The member has no leader, but has applied all changes to users in its own log. The cluster
-    /// may have enabled authentication since.
+    /// The member has no leader, but has applied all changes to users that are in its own log. The
+    /// rest of the cluster may have enabled authentication without this member's knowledge.
     OfOwnLog,
-    /// The member has applied all changes to users in its own log, but may never catch up, because
-    /// it has lost values.
+    /// The member has applied all changes to users that are in its own log, but may never catch up,
+    /// because it has values that it can neither read nor repair.
     Blocked,
     /// The member has caught up, and can authorize any request.
     Yes,
@@ -258,8 +258,8 @@ impl Service {
         }
     }
 
-    /// Validates a command, and wraps it with its session and caller. Returns the proposal and its
-    /// admission cost.
+    /// Validates a command, and wraps it with its session and caller. Returns the proposal, and the
+    /// number of bytes that admission control charges for it.
     fn check(
         &self,
         mut command: Command,

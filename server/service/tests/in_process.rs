@@ -50,7 +50,7 @@ async fn grant(service: &Service, ttl_s: i64) -> i64 {
     service.grant(0, ttl_s, None).await.unwrap().response.0
 }
 
-/// Spawns a call of `lock` with this lease, and waits until its claim is queued.
+/// Spawns a call of `lock` with this lease, and waits until the call has joined the lock's queue.
 async fn contend(service: &Service, lease: i64) -> JoinHandle<Result<HeldLock, Error>> {
     let service = service.clone();
     let call = tokio::spawn(async move { service.lock(LOCK, lease, Bytes::new()).await });

@@ -64,7 +64,7 @@ mod zstd {
 
 /// An uninhabited stand-in for the compressor in WebAssembly builds.
 ///
-/// zstd needs a C library, which the laboratory's browser build does not have. The simulator does
+/// zstd needs a C library, which the simulator's browser build does not have. The simulator does
 /// not compress values.
 #[cfg(target_family = "wasm")]
 pub(super) enum Compressor {}

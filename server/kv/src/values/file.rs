@@ -21,14 +21,14 @@ use super::table::{Entry, Table, put_entry};
 
 const MAGIC: &[u8; 8] = b"TENUREV2";
 const FOOTER_BYTES: usize = 20;
-/// Maximum number of values that are sampled for a dictionary.
+/// Maximum number of values that are sampled to build a file's compression dictionary.
 const MAX_SAMPLES: usize = 128;
-/// Maximum number of bytes that a dictionary takes from each sampled value.
+/// Maximum number of bytes that a file's compression dictionary takes from each sampled value.
 const SAMPLE_BYTES: usize = 16 << 10;
 /// Number of values that are compressed as a trial, to decide whether to compress a file.
 const PROBES: usize = 16;
 
-/// An open value file, with its table and dictionary in memory.
+/// An open value file, with its table of contents and its compression dictionary in memory.
 #[derive(Debug)]
 pub(super) struct File {
     pub(super) id: FileId,
@@ -38,8 +38,8 @@ pub(super) struct File {
 }
 
 impl File {
-    /// Opens a value file by reading its table and dictionary. Fails with `InvalidData` if they or
-    /// the footer are corrupt.
+    /// Opens a value file by reading its table of contents and its compression dictionary. Fails
+    /// with `InvalidData` if they or the footer are corrupt.
     pub(super) fn open(info: FileInfo, reader: Arc<dyn SharedFile>) -> io::Result<File> {
         let damaged = || io::Error::from(io::ErrorKind::InvalidData);
         let footer_offset = info.len_bytes.checked_sub(FOOTER_BYTES as u64).ok_or_else(damaged)?;

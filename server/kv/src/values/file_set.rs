@@ -10,25 +10,27 @@ use tenure_store::{Cursor, Revision, ValueFile, ValueFiles, ValueRef};
 
 use super::file::File;
 
-/// An open value file, with its liveness and damage status.
+/// An open value file, with a record of which of its values the store still needs, and of whether
+/// the file is damaged.
 #[derive(Clone, Debug)]
 pub(super) struct OpenFile {
-    /// The main revisions of the file's first and last value.
+    /// The revisions of the file's first and last value, without their sub-revisions.
     span: (i64, i64),
     pub(super) file: Arc<File>,
     pub(super) len_bytes: u64,
     /// The total size of the file's values before compression.
     pub(super) plain_bytes: u64,
-    /// The uncompressed size of the values that were live at the last scan. Fewer may be live by
-    /// now.
+    /// The uncompressed size of the file's values that the store still needed when it was last
+    /// scanned. The store may need fewer by now.
     pub(super) live_bytes: u64,
-    /// A bitmap by position in the file, with a bit set for each value that was dead at the last
-    /// scan. `None` before the first scan.
+    /// A bitmap by position in the file, with a bit set for each value that the store no longer
+    /// needed when it was last scanned. `None` before the first scan.
     dead: Option<Arc<[u64]>>,
     /// Whether the file is known to be damaged, so that a checkpoint should rewrite it.
     pub(super) is_damaged: bool,
-    /// Whether a rewrite has failed to read some of the file's values. The file is not rewritten
-    /// again until the next scan or report of damage; a repair causes a scan.
+    /// Whether an attempt to rewrite the file has failed to read some of its values. No new attempt
+    /// is made until damage is reported again or the store is next scanned for needed values, as it
+    /// is after a repair.
     pub(super) is_stuck: bool,
 }
 
@@ -48,7 +50,8 @@ impl OpenFile {
         }
     }
 
-    /// Returns the values that were live at the last scan, or all values before the first scan.
+    /// Returns the file's values that the store still needed when it was last scanned, or all
+    /// values before the first scan.
     pub(super) fn live_values(&self) -> impl Iterator<Item = ValueRef> {
         let is_live = |position: usize| {
             self.dead.as_ref().is_none_or(|dead| dead[position / 64] >> (position % 64) & 1 == 0)
@@ -61,8 +64,9 @@ impl OpenFile {
             .map(|(_, value)| value)
     }
 
-    /// Whether the file has any live value. `live_bytes` alone does not show this: an empty value
-    /// has no bytes, but still needs its table entry.
+    /// Whether the file has any value that the store still needed when it was last scanned.
+    /// `live_bytes` alone does not show this: an empty value has no bytes, but still needs its
+    /// entry in the file.
     pub(super) fn is_live(&self) -> bool {
         self.live_bytes > 0 || self.live_values().next().is_some()
     }

@@ -46,10 +46,11 @@ fn batch(values: impl Iterator<Item = ValueRef>) -> impl Iterator<Item = ValueRe
     })
 }
 
-/// Encodes a request for a batch of the damaged values, or returns `None` if no value is damaged.
+/// Encodes a request that asks another member for some of this member's damaged values. Returns
+/// `None` if no value is damaged.
 ///
-/// The starting point varies with `attempt`, so that values that no member has do not block the
-/// repair of the rest.
+/// The first value to ask for varies with `attempt`, so that values that no member has do not block
+/// the repair of the rest.
 pub(crate) fn request(storage: &Storage, attempt: u64) -> Option<Bytes> {
     let first = storage.damaged.get_min()?;
     let last = storage.damaged.get_max()?;

@@ -19,12 +19,14 @@ pub struct Salvaged {
     pub state: Snapshot,
     /// The values that could not be read.
     pub lost: Vec<LostValue>,
-    /// The log indexes of the entries that were applied with a placeholder for a lost value. A
-    /// comparison in these entries may have had a different result originally.
+    /// The log indexes of the entries that needed a lost value, and were applied with dummy bytes
+    /// in its place. A transaction's comparison in these entries may have had a different result
+    /// originally.
     pub uncertain_entries: Vec<u64>,
 }
 
-/// The state of an offline replay that tolerates lost values.
+/// The state of an offline log replay that continues even if values cannot be read from their
+/// files.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Salvage {
     uncertain_entries: Vec<u64>,

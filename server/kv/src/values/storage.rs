@@ -18,34 +18,36 @@ use tenure_store::{
 use super::file::{self, File};
 use super::file_set::{FileSet, LostFile, OpenFile};
 
-/// Divisor that sets how often the records are scanned for live values: a scan is due when
-/// compactions have dropped 1/`SCAN_FRACTION` of the state's size.
+/// Divisor that sets how often the store is scanned to find which values in files it still needs: a
+/// scan is due when compactions have dropped 1/`SCAN_FRACTION` of the store's size.
 ///
 /// This keeps the cost of a scan per dropped record low, and bounds the garbage that has not been
 /// detected yet.
 const SCAN_FRACTION: u64 = 16;
-/// Divisor that defines a small file: its live values are less than 1/`SMALL_FRACTION` of a full
-/// file.
+/// A value file counts as small, and may be merged with others, if the values in it that are still
+/// needed take less than 1/`SMALL_FRACTION` of the maximum file size.
 const SMALL_FRACTION: u64 = 8;
-/// Number of small files at which they are merged.
+/// Small value files are merged once there are this many of them.
 const MAX_SMALL_FILES: usize = 8;
-/// Upper bound on the automatic growth of a full file, because offsets in a file have 32 bits.
+/// Upper bound when the maximum size of a value file is raised automatically to keep the number of
+/// files down. Offsets in a file have only 32 bits.
 const MAX_FILE_BYTES: u64 = 2 << 30;
 
 /// Options for storing large values in files. Each member may use different options.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ValueOptions {
-    /// Minimum size of a value that is stored in a file. If this exceeds [`MOVABLE_VALUE_BYTES`],
-    /// the index takes more memory than the memory budget accounts for.
+    /// Minimum size of a value that is stored in a file. The memory budget assumes that values of
+    /// [`MOVABLE_VALUE_BYTES`] or more are in files, so with a higher threshold the store takes
+    /// more memory than the budget accounts for.
     pub threshold_bytes: usize,
     /// The size below which the state counts as small. While the keys and their history take less
     /// memory than this, only [large](tenure_store::LARGE_VALUE_BYTES) values are stored in files.
     pub small_state_bytes: u64,
-    /// The total uncompressed size of the values in a full file. This is also roughly the most that
-    /// one checkpoint rewrites.
+    /// The total uncompressed size of values at which a value file is full. This is also roughly
+    /// the most data that one checkpoint rewrites from old files to new ones.
     pub file_bytes: u64,
-    /// Target for the maximum number of value files, each of which takes a file descriptor. Full
-    /// files grow beyond `file_bytes` to stay within this number.
+    /// Target for the maximum number of value files, each of which takes a file descriptor. If
+    /// necessary, files are made larger than `file_bytes` to stay within this number.
     pub max_files: usize,
     /// Whether values are compressed.
     pub compress: bool,
@@ -112,10 +114,11 @@ pub(crate) struct Storage {
     import: Option<Arc<dyn ValueFile>>,
     /// The total size of the history that compactions have dropped since the member started.
     dropped_bytes: u64,
-    /// The value of `dropped_bytes` at the last scan for live values; `None` forces a scan.
+    /// The value of `dropped_bytes` when the store was last scanned to find the values that it
+    /// still needs; `None` forces a scan.
     scanned_at: Option<u64>,
     repaired: u64,
-    /// The value of `repaired` at the last checkpoint.
+    /// The number of values that had been repaired (`repaired`) at the time of the last checkpoint.
     saved_repairs: u64,
     version: u64,
 }
@@ -141,8 +144,9 @@ impl Storage {
         store.values_mut().set_files(self.files.clone());
     }
 
-    /// Resets the damage and scan state after the store was loaded from a full or incremental
-    /// snapshot, and attaches the files to the store.
+    /// Handles the loading of `store` from a full or incremental snapshot: forgets which values are
+    /// damaged, forces a new scan for the values that the store needs, and attaches the value files
+    /// to the store.
     pub(crate) fn on_loaded(&mut self, store: &mut Store) {
         self.scanned_at = None;
         self.damaged.clear();
@@ -203,8 +207,8 @@ impl Storage {
         self.damaged.iter().map(|value| value.revision).collect()
     }
 
-    /// Returns the uncompressed size of a full file, raised above the configured size if that is
-    /// necessary to stay within `max_files`.
+    /// Returns the total uncompressed size of values at which a value file is full. This is the
+    /// configured `file_bytes`, or more if that is necessary to stay within `max_files`.
     ///
     /// Apart from a few small files, every file holds a fixed fraction of this size or more, so
     /// this size bounds the number of files.
@@ -216,8 +220,9 @@ impl Storage {
 
     /// Estimates the disk space that the next checkpoint needs for value files.
     ///
-    /// The estimate covers the unsaved values and the rewrite of one file. A checkpoint that has no
-    /// room to rewrite several files rewrites only one, which frees space for the next.
+    /// The estimate covers the values that are not in a file yet, and the rewrite of one existing
+    /// file. A checkpoint that has no room to rewrite several files rewrites only one, which frees
+    /// space for the next.
     pub(crate) fn next_write_bytes(&self, store: &Store) -> u64 {
         let unsaved_bytes = store.values().unsaved_bytes();
         // The additional fifth is for the table entries of the unsaved values.
@@ -242,7 +247,8 @@ impl Storage {
     }
 
     /// Implements [`Files::save_files`](tenure_replica::capability::Files::save_files): writes the
-    /// unsaved values, rewrites the files that are due, and removes files without live values.
+    /// values that are not in a file yet, rewrites sparse, small or damaged files, and removes
+    /// files whose values are no longer needed.
     pub(crate) fn save(
         &mut self,
         store: &mut Store,
@@ -327,8 +333,9 @@ impl Storage {
         Ok(())
     }
 
-    /// Scans the store's records to determine which values are live. Marks all other values in
-    /// files as dead, and drops the unsaved and damaged values that are no longer live.
+    /// Scans the store's records to find the values that it still needs (the live values). All
+    /// other values are marked as dead in their files, and are no longer waiting to be written or
+    /// repaired.
     ///
     /// Returns the live values that this member has neither in memory nor in an open file.
     fn scan(&mut self, store: &mut Store) -> Vec<ValueRef> {
@@ -444,7 +451,8 @@ impl Storage {
     }
 
     /// Implements [`Files::open_files`](tenure_replica::capability::Files::open_files): switches to
-    /// the files of a checkpoint, and frees the unsaved values that the new files contain.
+    /// the value files of a checkpoint, and frees the in-memory copies of the values that the new
+    /// files contain.
     pub(crate) fn open(&mut self, store: &mut Store, files: &dyn SnapshotFiles) {
         let known: BTreeMap<_, _> = self.files.open.iter().map(|it| (it.file.id, it)).collect();
         let mut set = FileSet::default();
@@ -490,7 +498,8 @@ impl Storage {
     }
 
     /// Implements [`Files::adopt_files`](tenure_replica::capability::Files::adopt_files): takes
-    /// over the files of the fork that wrote a checkpoint.
+    /// over the value files of `saved`, the copy of this storage that was used to write a
+    /// checkpoint.
     pub(crate) fn adopt(&mut self, saved: &Storage) {
         *self = Storage { dropped_bytes: self.dropped_bytes, ..saved.clone() };
     }

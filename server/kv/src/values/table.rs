@@ -16,8 +16,8 @@ use std::ops::Range;
 use bytes::{Buf, BufMut};
 use tenure_store::{Revision, ValueRef};
 
-/// Number of table entries per entry of the sparse index. This bounds how many entries a lookup
-/// decodes.
+/// The in-memory index of a value file lists one in this many of the file's table entries. This
+/// bounds how many entries a lookup decodes.
 const INDEX_INTERVAL: usize = 16;
 
 /// A decoded table entry: a value's reference, and the byte range that the value occupies in the
@@ -36,14 +36,15 @@ struct Cursor {
     value_offset: u32,
 }
 
-/// The encoded table of a value file, validated and indexed.
+/// The table of contents of a value file, which lists each value and its location. The table is
+/// validated and indexed, but stays encoded.
 #[derive(Debug)]
 pub(super) struct Table {
     bytes: Box<[u8]>,
     /// The sparse index: the revision and cursor of every [`INDEX_INTERVAL`]th entry.
     index: Box<[(Revision, Cursor)]>,
     len: usize,
-    /// The main revisions of the first and the last value.
+    /// The revisions of the first and the last value, without their sub-revisions.
     pub(super) span: (i64, i64),
     /// The total size of the values before compression.
     pub(super) plain_bytes: u64,

@@ -19,19 +19,21 @@ use super::watches::Watches;
 
 /// Number of znodes that are prefetched at a time. This many fit into the CPU's L1 cache.
 const READ_AHEAD: usize = 128;
-/// The request size at which a batch is full. The last request of a batch may take it beyond this
-/// size.
+/// The total size at which no more of a connection's requests are added to one log entry. The last
+/// request may take the total beyond this size.
 const MAX_BATCH_BYTES: usize = 256 << 10;
-/// Backpressure limit: a connection's requests wait while it has this much output that the caller
-/// has not taken.
+/// Backpressure limit: a connection's requests are not served while this many bytes of its
+/// responses and events wait for `Processor::take_output`.
 const MAX_OUTPUT_BYTES: usize = 1 << 20;
-/// Limit on the total cost of the pending watch events of all connections.
+/// Limit on the pending watch events of all connections, in bytes. An event is charged for its size
+/// and for the work of triggering it.
 ///
 /// Events cannot be delayed by backpressure. Above this limit, a connection that has more than an
 /// equal share of the limit is closed instead. This bounds the memory of events to twice the limit,
 /// and the duration of one [`Processor::advance`] to a fraction of a second.
 const MAX_EVENT_BYTES: usize = 32 << 20;
-/// Number of ACL bytes whose check is charged like one byte of an event.
+/// Divisor for the cost of checking a znode's ACL for a watch event: the ACL's size divided by this
+/// number counts towards `MAX_EVENT_BYTES`.
 const ACL_DISCOUNT: usize = 8;
 /// Number of watched paths of a closed connection that are removed in one step, which takes about a
 /// millisecond.
@@ -49,13 +51,14 @@ struct Pending<T> {
 /// A log entry that a connection has proposed, and that has not been applied yet.
 #[derive(Debug, Clone, Copy)]
 struct InFlight {
-    /// The number of requests at the front of the queue that the entry covers and that have no
-    /// response yet.
+    /// The number of the connection's oldest queued requests that belong to this log entry and have
+    /// no response yet.
     requests: usize,
-    /// The local time at which the entry was proposed. The leader stamps the entry after this
-    /// moment.
+    /// The local time at which the entry was proposed. The leader assigns the entry's timestamp
+    /// later, so this is a lower bound on when the entry renews the session.
     since: Time,
-    /// The wall-clock time in the entry, which is used to match the entry with its outcome.
+    /// The wall-clock time that was written into the entry. The result of applying the entry
+    /// carries the same time, which is how the two are matched.
     time_ms: i64,
     /// Whether the entry may change anything other than the session's expiry time.
     has_writes: bool,
@@ -73,10 +76,12 @@ struct Connection<T> {
     renewed_at: Time,
     output: Vec<Output<T>>,
     output_bytes: usize,
-    /// Bounds on the memory that responses keep alive: first for the pending output, then for the
-    /// output that the caller took last.
+    /// Upper bounds on the memory of the znodes that this connection's responses refer to. Element
+    /// 0 covers the responses that wait in `output`, and element 1 those that `take_output`
+    /// returned last.
     pinned: [Pinned; 2],
-    /// The cost of the watch events that were triggered since the caller last took the output.
+    /// The bytes that count towards `MAX_EVENT_BYTES` for this connection's watch events since the
+    /// last `take_output`.
     event_bytes: usize,
     is_closed: bool,
 }
@@ -86,7 +91,9 @@ struct Connection<T> {
 #[derive(Debug, Clone, Copy, Default)]
 struct Pinned {
     bytes: u64,
-    /// The value of [`Tree::replaced_bytes`] before the first response of the group.
+    /// The value of [`Tree::replaced_bytes`] before the first of the responses that this bound
+    /// covers. Only znodes that were replaced since then can be kept alive by those responses
+    /// alone.
     since: u64,
 }
 
@@ -113,7 +120,7 @@ pub struct Usage {
 /// output](Processor::take_output), repeating both until there is no more output.
 #[derive(Debug, Clone)]
 pub struct Processor<T> {
-    /// The tree after all outcomes that have been processed.
+    /// The znode tree as of the last call to `advance`, or the initial tree before that call.
     tree: Arc<Tree>,
     connections: BTreeMap<u64, Connection<T>>,
     by_session: BTreeMap<i64, u64>,
@@ -178,8 +185,9 @@ impl<T> Processor<T> {
         )
     }
 
-    /// Returns an upper bound on the memory that is kept alive only by the unsent responses of
-    /// connection `id`, in bytes. The output that the caller took last counts as unsent.
+    /// Returns an upper bound, in bytes, on the old znode versions that only the unsent responses
+    /// of connection `id` keep in memory. The responses that `take_output` returned last count as
+    /// unsent.
     pub fn pinned_bytes(&self, id: u64) -> u64 {
         let pinned = self.connections.get(&id).into_iter().flat_map(|connection| connection.pinned);
         pinned.map(|it| it.bytes.min(self.tree.replaced_bytes().saturating_sub(it.since))).sum()
@@ -345,11 +353,11 @@ impl<T> Processor<T> {
         std::mem::take(&mut self.ready)
     }
 
-    /// Closes all connections that have a session if there is a gap between the zxids `reached` and
-    /// `next`.
+    /// Closes all connections that have a session if transactions were skipped, that is, if `next`,
+    /// the zxid from which the next update starts, differs from `reached`, the last zxid processed.
     ///
-    /// A gap follows a snapshot from the leader: events are missing, and sessions may have moved to
-    /// other members. Clients recover from both by reconnecting.
+    /// Such a gap follows a snapshot from the leader: events are missing, and sessions may have
+    /// moved to other members. Clients recover from both by reconnecting.
     fn check_continuity(&mut self, reached: i64, next: i64) {
         if reached != next {
             for id in self.by_session.values().copied().collect::<Vec<_>>() {
@@ -515,8 +523,9 @@ impl<T> Connection<T> {
         self.send(Output::Response { tag, zxid: tree.zxid(), result });
     }
 
-    /// Moves the writes of the oldest requests into a batch, with a barrier for each run of reads.
-    /// Returns the batch, the number of requests that it covers, and their size in bytes.
+    /// Moves the writes of the oldest requests into a list for one log entry. Each run of reads is
+    /// represented by a `Write::Barrier`, which marks the point at which the reads are served.
+    /// Returns the list, the number of requests that it covers, and their size in bytes.
     fn next_batch(&mut self, max_bytes: usize) -> (Vec<Write>, usize, usize) {
         let mut writes = Vec::new();
         let mut requests = 0;

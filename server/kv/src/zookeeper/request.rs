@@ -183,7 +183,7 @@ impl<T> Output<T> {
         }
     }
 
-    /// Estimates the work of encoding this output, in bytes.
+    /// Estimates the work of encoding this output, expressed as an equivalent number of bytes.
     pub fn cost_bytes(&self) -> usize {
         QUEUED_BYTES
             + match self {

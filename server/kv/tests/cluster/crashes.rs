@@ -105,9 +105,9 @@ fn come_back(disks: &Disks, acknowledged: u64) -> Cluster {
     cluster
 }
 
-/// Runs the workload repeatedly, crashing at each successive change to the disk that `which`
-/// selects, and checks the recovery. Returns the number of checkpoint segments after the run that
-/// completes.
+/// Runs the write workload repeatedly, crashing after 0, 1, 2, … changes to the disk that `which`
+/// selects, and checks the recovery each time. Returns the number of checkpoint segments after the
+/// first run that finishes before its crash.
 fn cut_everywhere(which: fn(&Disks) -> &MemoryDisk, writes: u64, at_least: u64) -> usize {
     for changes in 0.. {
         let disks = Disks::default();
@@ -171,8 +171,8 @@ fn behind() -> (Cluster, u64, u64) {
     (cluster, leader, behind)
 }
 
-/// Crashes a follower at each change that installing a checkpoint makes to the disk that `which`
-/// selects, and checks that the follower recovers.
+/// Makes a follower install a checkpoint repeatedly, crashing it after 0, 1, 2, … changes to the
+/// disk that `which` selects, and checks that the follower recovers each time.
 fn cut_install_everywhere(which: fn(&Disks) -> &MemoryDisk, at_least: u64) {
     for changes in 0.. {
         for how in crashes(2) {

@@ -65,11 +65,11 @@ fn a_doubled_forward_is_executed_once() {
     assert_eq!(cluster.get_versioned(follower, "key"), Some(("value".to_owned(), 1)));
 }
 
-/// The leader must not reject a duplicate of a forward that it has already appended.
+/// The leader must not reject a duplicate of a forwarded write that it has already appended.
 ///
-/// Leader A appends B's write, is partitioned, and steps down. Then a second copy of the forward
-/// reaches A. If A rejected the copy with "not the leader", B would retry the write at the next
-/// leader, although A's entry could still be committed.
+/// Leader A appends B's write, is partitioned, and steps down. Then a second copy of the forwarded
+/// write reaches A. If A rejected the copy with "not the leader", B would retry the write at the
+/// next leader, although A's entry could still be committed.
 #[test]
 fn a_duplicate_forward_is_not_rejected_if_the_original_is_in_a_log() {
     let mut cluster = Cluster::new(Options::default());
@@ -173,8 +173,8 @@ fn a_lost_forward_costs_a_retry_and_not_the_whole_timeout() {
     assert_eq!(cluster.get_versioned(follower, "key"), Some(("value".to_owned(), 1)));
 }
 
-/// A follower does not resend its forwards to a leader that is only slow. The follower sends probes
-/// without the commands instead, with exponential backoff.
+/// A follower does not forward its writes a second time to a leader that is only slow. The follower
+/// sends probes without the commands instead, with exponential backoff.
 #[test]
 fn a_slow_request_is_not_sent_twice() {
     let mut cluster = Cluster::new(Options { forward_repeat_us: 200_000, ..Options::default() });
@@ -229,8 +229,9 @@ fn only_what_was_lost_is_sent_again() {
     assert_eq!(*sent.borrow(), 9);
 }
 
-/// A follower limits the bytes of its forwards in flight. A write that times out while this limit
-/// holds it back is reported as certainly not executed.
+/// A follower limits the total size of the writes that it has forwarded and that are still in
+/// flight. A write that times out while it waits at this limit is reported as certainly not
+/// executed.
 #[test]
 fn forwarded_bytes_in_flight_are_bounded() {
     let mut cluster = Cluster::new(Options { max_forwarded_bytes: 200, ..Options::default() });

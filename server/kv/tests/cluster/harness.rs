@@ -74,8 +74,8 @@ fn how(record: MemberRecord, options: &Options) -> Start {
 }
 
 impl Member {
-    /// Starts member `number` from its disks, as a server does. `size` is the number of founders; a
-    /// member with a higher number joins the cluster.
+    /// Starts member `number` from its disks, as a server does. Members 1 to `size` form the
+    /// initial configuration; a member with a higher number joins the existing cluster.
     pub(crate) fn open(
         number: u64,
         size: u64,
@@ -212,7 +212,8 @@ impl Cluster {
         cluster
     }
 
-    /// Sets the number of founders, for a test that starts the members itself with `boot`.
+    /// Sets the number of members in the initial configuration, for a test that starts the members
+    /// itself with `boot`.
     pub(crate) fn resize(&mut self, size: u64) {
         self.size = size;
     }

@@ -107,8 +107,8 @@ fn a_survivor_keeps_all_that_was_acknowledged_and_takes_in_new_members() {
     cluster.assert_equal_states();
 }
 
-/// After a power failure at any point, the member has either its old configuration or is the only
-/// member. In the first case the operation can be repeated.
+/// After a power failure at any point of `--force-new-cluster`, the member either has its old
+/// configuration or is the only member. In the first case the operation can be repeated.
 #[test]
 fn survives_power_loss_during_force_new_cluster() {
     let (survivor, disks, mut cluster) = loss();

@@ -297,8 +297,8 @@ fn p3_incremental_parts_are_appended_to_a_received_checkpoint() {
     cluster.members[&behind].replica.store().check_invariants();
 }
 
-/// A follower that has its own checkpoint is sent only the newer parts, and stores them after its
-/// own parts.
+/// A follower that already has a checkpoint is sent an incremental snapshot with only the newer
+/// changes, and stores it on top of its own checkpoint.
 #[test]
 fn p3_a_follower_is_sent_only_what_it_lacks() {
     let mut cluster =

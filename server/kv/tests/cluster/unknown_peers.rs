@@ -16,8 +16,8 @@ use crate::harness::{Cluster, id};
 
 const UNKNOWN_PEER: u64 = 9;
 
-/// Encodes `command` as the payload of a log entry, with the proposal id (`member`, `boot`,
-/// `attempt`).
+/// Encodes `command` as the payload of a log entry. The entry claims to be proposal number
+/// `attempt` from the run of `member` that `boot` identifies.
 fn command_of(member: u64, boot: u64, attempt: u64, command: &Command) -> Bytes {
     let mut bytes = vec![1, 1, 0, 0];
     for number in [member, boot, attempt] {
@@ -165,8 +165,9 @@ fn a_leaderless_member_accepts_only_raft_messages_from_unknown_peers() {
     assert!(!hears(&cluster, &heartbeat));
 }
 
-/// Intercepts the forwards that are sent during one tick, and delivers them with each command
-/// replaced by `with(member, boot, attempt)`.
+/// Intercepts the `Forward` messages that are sent during one tick, and delivers them with each
+/// command replaced by the result of `with`. The arguments of `with` are the fields of the
+/// command's `ProposalId`.
 fn replace_forwards(cluster: &mut Cluster, with: impl Fn(NodeId, u64, u64) -> Bytes) {
     let captured = std::rc::Rc::new(std::cell::RefCell::new(Vec::new()));
     let kept = captured.clone();

@@ -56,7 +56,8 @@ pub struct BlockingPool {
     passwords: FairQueue,
     responses: FairQueue,
     backups: FairQueue,
-    /// The total size of the data that the state has dropped since the member started.
+    /// The total size of the data that the store has dropped since the member started. Responses in
+    /// flight may still keep such data alive.
     dropped_bytes: AtomicU64,
 }
 
@@ -144,8 +145,8 @@ impl BlockingPool {
         [&self.reads, &self.responses, &self.hashes, &self.passwords, &self.backups]
     }
 
-    /// Waits for a read permit and a response permit, returned in that order, regardless of the
-    /// length of the queues.
+    /// Waits for a permit for a large read and a permit to send a large response, and returns them
+    /// in that order. This waits even if the queues for these permits are full.
     ///
     /// This is for the response to a request that was already executed, and so can no longer be
     /// rejected.
@@ -157,8 +158,8 @@ impl BlockingPool {
     /// Runs `work` on a pool thread, unless the returned receiver is dropped before the work
     /// starts.
     ///
-    /// Move the permits into `work`, so that they are held until it finishes. Then there is never
-    /// more work than permits, no matter how many clients cancel their requests.
+    /// Move any permits from this pool into `work`, so that they are held until it finishes. Then
+    /// there is never more work than permits, no matter how many clients cancel their requests.
     pub fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -191,7 +192,8 @@ impl BlockingPool {
         self.dropped_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// The total size in bytes of the data that the state has dropped since the member started.
+    /// The total size in bytes of the data that the store has dropped since the member started. Its
+    /// growth during a response estimates the memory that only that response keeps alive.
     pub fn dropped_bytes(&self) -> u64 {
         self.dropped_bytes.load(Ordering::Relaxed)
     }

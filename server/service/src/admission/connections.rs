@@ -34,13 +34,14 @@ const KEEPALIVE_PROBES: u32 = 9;
 /// even if the responses share their bytes (ADR 48).
 #[cfg(target_os = "linux")]
 const MAX_UNSENT_BYTES: u32 = 32 << 10;
-/// Time to wait for an evicted connection to release its permit before another connection is
-/// evicted.
+/// At the connection limit, the time to wait for an evicted connection to close before another
+/// connection is evicted.
 const EVICTION_RETRY: Duration = Duration::from_millis(100);
-/// Maximum number of connections that wait for a permit at one listener.
+/// Maximum number of new connections that wait at one listener while the connection limit is
+/// reached.
 ///
 /// Further connections are closed, so that their clients try another member, and so that they do
-/// not block new connections that can get a permit.
+/// not block new connections for which another connection can be evicted.
 const MAX_WAITING: usize = 8;
 /// Backoff after a failure to accept a connection, for example for lack of descriptors or memory.
 const RETRY: Duration = Duration::from_millis(50);
@@ -65,13 +66,13 @@ pub struct Connections {
 pub struct Acceptor {
     connections: Connections,
     listener: Listener,
-    /// Accepted connections that wait for a permit, oldest first.
+    /// Accepted sockets that wait because the connection limit is reached, oldest first.
     waiting: VecDeque<(Socket, RemoteAddr)>,
     full: LogThrottle,
     failed: LogThrottle,
 }
 
-/// A connection that has a permit, before its TLS handshake.
+/// A new connection that has been admitted under the connection limit, before its TLS handshake.
 pub struct Incoming {
     connections: Connections,
     socket: Socket,
@@ -88,8 +89,9 @@ pub struct Accepted {
     pub stream: Stream,
     /// The client's address.
     pub remote: RemoteAddr,
-    /// The connection's entry in the limiter. The front end reports requests to it; until the first
-    /// request, the connection is among the first to be evicted.
+    /// The connection's entry in the `ConnectionLimiter`, which chooses a connection to evict at
+    /// the connection limit. The front end records requests here; a connection that has sent no
+    /// request is among the first to be evicted.
     pub slot: Arc<ConnectionSlot>,
     /// The connection's account in the memory budget.
     pub client: Arc<Client>,
@@ -138,8 +140,9 @@ impl Connections {
         }
     }
 
-    /// Acquires a permit for a new connection, evicting other connections if necessary. Returns
-    /// `None` if no connection can be evicted for this host.
+    /// Acquires a permit to keep a new connection from `remote` open, evicting other connections if
+    /// the connection limit is reached. Returns `None` if no connection may be evicted in favour of
+    /// that host.
     async fn find_permit(&self, remote: RemoteAddr) -> Option<OwnedSemaphorePermit> {
         if let Ok(permit) = self.descriptors.clone().try_acquire_owned() {
             return Some(permit);
@@ -200,7 +203,7 @@ impl Connections {
 }
 
 impl Acceptor {
-    /// Waits for the next connection that gets a permit.
+    /// Waits for the next connection that can be admitted under the connection limit.
     ///
     /// This is not cancel safe: dropping the future may lose a connection.
     pub async fn next(&mut self) -> Incoming {

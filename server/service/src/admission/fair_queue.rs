@@ -20,12 +20,13 @@ pub(crate) struct Policy {
     /// Maximum total cost of the outstanding permits. A single permit may cost more if it is the
     /// only one.
     pub(crate) capacity: usize,
-    /// Maximum number of waiting requests, assuming that each costs 1. No client may take more
-    /// places in the queue than it leaves free for other clients.
+    /// Maximum number of waiting requests, assuming that each asks for a permit of cost 1. No
+    /// client may take more places in the queue than it leaves free for other clients.
     pub(crate) max_waiting: usize,
     /// Maximum time that a request waits before it is rejected.
     pub(crate) max_wait: Duration,
-    /// The cost by which a client may run ahead of other clients without losing priority.
+    /// The burst allowance of a client: the total permit cost that it may use beyond its fair share
+    /// before its requests are queued behind those of other clients.
     pub(crate) credit: u64,
     /// Whether clients control how long a permit is held. If so, no client gets more permits than
     /// it leaves free for other clients.
@@ -55,12 +56,13 @@ impl Policy {
 #[derive(Clone)]
 pub(crate) struct FairQueue(Arc<Shared>);
 
-/// The shared state of a [`FairQueue`]. While no request waits, a short-lived permit takes only a
-/// few atomic operations and no lock.
+/// The state that the clones of a [`FairQueue`] share. While no request waits, acquiring a permit
+/// takes only a few atomic operations and no lock, unless the policy has `is_long_lived` set.
 struct Shared {
     policy: Policy,
     used: AtomicUsize,
-    /// The number of requests in the scheduler. It is written under the lock, and read without it.
+    /// The number of requests that wait for a permit. This count is written with `state` locked,
+    /// and read without the lock.
     waiting: AtomicUsize,
     refusals: AtomicU64,
     state: Mutex<State>,
@@ -68,7 +70,8 @@ struct Shared {
 
 struct State {
     scheduler: Scheduler<oneshot::Sender<Permit>>,
-    /// The holder of each outstanding long-lived permit. A client appears once per permit.
+    /// The clients that hold permits, with one element per permit. Tracked only if the policy has
+    /// `is_long_lived` set.
     holders: Vec<ClientId>,
 }
 
@@ -76,7 +79,8 @@ struct State {
 pub struct Permit {
     queue: FairQueue,
     cost: usize,
-    /// The client that holds the permit, if the permit is long-lived.
+    /// The client that holds the permit. Recorded only if the queue limits each client's share of
+    /// the permits (`Policy::is_long_lived`).
     holder: Option<ClientId>,
 }
 
@@ -134,9 +138,9 @@ impl FairQueue {
         self.wait(1, usize::MAX).await
     }
 
-    /// Whether a request of the current client with this cost would be shed now. If
-    /// `only_behind_own` is set, the result is true only if other requests of the same connection
-    /// are waiting.
+    /// Whether load shedding would now reject the current client's request for a permit of this
+    /// cost. If `only_behind_own` is set, the result is true only if other requests of the same
+    /// connection are waiting.
     pub(crate) fn would_shed(&self, cost: usize, only_behind_own: bool) -> bool {
         if self.0.waiting.load(SeqCst) == 0 {
             return false;
@@ -196,7 +200,8 @@ impl FairQueue {
         Some(Waiter { queue: self.clone(), ticket, permit })
     }
 
-    /// Admits requests in the scheduler's order, as long as they fit.
+    /// Sends permits to waiting requests in the scheduler's order, until the next request does not
+    /// fit into the free capacity.
     fn hand_out(&self, State { scheduler, holders }: &mut State) {
         // Publish the number of waiters before looking for capacity. If there is no capacity, the
         // next permit to be dropped then sees that a request is waiting.
@@ -234,8 +239,8 @@ struct Waiter {
 }
 
 impl Drop for Waiter {
-    /// Removes the request from the queue. The receiver is dropped afterwards, which releases a
-    /// permit that arrived too late.
+    /// Removes the request from the queue. If a permit was already sent to the request, that permit
+    /// is released afterwards, when the `permit` receiver is dropped.
     fn drop(&mut self) {
         let mut state = self.queue.lock();
         state.scheduler.remove(self.ticket);

@@ -7,7 +7,8 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Descriptors reserved for the member itself: checkpoints, the data directory, listeners, the
-/// async runtime, standard streams, DNS lookups, and client connections that wait for a permit.
+/// async runtime, standard streams, DNS lookups, and new client connections that wait at the
+/// connection limit.
 const RESERVED: u64 = 64;
 /// Maximum descriptors for value files and log segments, which are all kept open. This is enough
 /// for several hundred gibibytes.
@@ -16,7 +17,7 @@ const MAX_DATA_FILES: u64 = 16_384;
 /// descriptors for clients.
 const MIN_LIMIT: u64 = 192;
 /// Maximum descriptors for incoming peer connections. This is twice what a cluster ever needs, with
-/// two lanes from each other member.
+/// two connections (urgent and bulk) from each other member.
 const MAX_PEERS: u64 = 256;
 /// Maximum descriptors for connections at the peer port that have not completed the handshake.
 const MAX_UNKNOWN_PEERS: u64 = 128;
@@ -45,7 +46,8 @@ pub fn descriptors() -> Option<(usize, u64)> {
     ))
 }
 
-/// The number of file descriptors that each use may take.
+/// The division of the process's file descriptors among client connections, peer connections and
+/// value files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FdBudget {
     /// Maximum client connections.
@@ -54,8 +56,8 @@ pub struct FdBudget {
     pub peers: usize,
     /// Maximum connections at the peer port that have not completed the handshake.
     pub unknown_peers: usize,
-    /// Maximum value files. The same number again is reserved for log segments, and for deleted
-    /// files that are still being read.
+    /// Maximum number of value files. An equal number of descriptors is reserved for log segments
+    /// and for deleted files that are still being read.
     pub value_files: usize,
 }
 

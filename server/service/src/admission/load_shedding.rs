@@ -14,10 +14,11 @@ use tokio::time::Instant;
 /// The target for the longest queueing delay of a write, and the period over which throughput is
 /// measured.
 pub(crate) const PERIOD: Duration = Duration::from_secs(2);
-/// Minimum limit on a host's backlog. It applies even if no write is admitted, as during an
-/// election.
+/// Lower bound for the adaptive limit on the total size of one host's waiting writes. The limit
+/// stays this high even if no write is admitted, as during an election.
 const MIN_BYTES: usize = 4 << 20;
-/// The backlog that each connection may always have, regardless of the number of connections.
+/// The total size of waiting writes that each connection may always have without being shed,
+/// regardless of the number of connections.
 const MIN_SHARE_BYTES: usize = 16 << 10;
 
 /// The size of one host's waiting writes, and the adaptive limit on that size.
@@ -25,16 +26,17 @@ const MIN_SHARE_BYTES: usize = 16 << 10;
 pub(crate) struct Backlog {
     bytes: usize,
     bytes_by_connection: BTreeMap<u64, usize>,
-    /// The start of the current measurement period.
+    /// The start of the current period over which the host's write throughput is measured.
     since: Option<Instant>,
-    /// The cost of the writes that left the queue to be executed in the current period.
+    /// The total size of the writes that have left the queue to be executed since the time `since`.
     begun_bytes: usize,
     max_bytes: Option<usize>,
 }
 
 impl Backlog {
-    /// Whether a write of this size would be shed: the backlog is over its limit, and the write
-    /// would give its connection more than an equal share of the limit.
+    /// Whether a write of `bytes` on `connection` would be shed. This happens if the host's waiting
+    /// writes exceed their limit, and this write would give its connection more than an equal share
+    /// of that limit.
     pub(crate) fn refuses(&self, connection: u64, bytes: usize) -> bool {
         let own_bytes = self.cost_of(connection) + bytes;
         let share_of = |max: usize| (max / self.bytes_by_connection.len()).max(MIN_SHARE_BYTES);

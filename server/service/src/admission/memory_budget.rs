@@ -29,20 +29,23 @@ use crate::error::{Error, Limit};
 
 /// Maximum budget for all clients together, not counting [`FREE_BYTES`] for each connection.
 const MAX_BYTES: usize = 512 << 20;
-/// The free allowance of a connection, which does not count against the budget. It covers the
-/// connection and one small request.
+/// The memory that each connection may use without counting against the budget that all clients
+/// share. This allowance covers the connection itself and one small request.
 const FREE_BYTES: usize = 64 << 10;
-/// Maximum number of connections that get the free allowance.
+/// Maximum number of connections whose first `FREE_BYTES` of memory do not count against the
+/// budget. Further connections count in full.
 const MAX_FREE: usize = 16 << 10;
-/// The memory that any connection may use, if necessary by evicting the largest connections.
+/// The memory that any one connection can reserve even when the shared budget is exhausted. The
+/// connections that use the most memory are then closed to make room.
 ///
-/// Until the evicted connections have closed, the total may exceed the budget by this amount. This
-/// is also the minimum budget.
+/// Until those connections have closed, the total may exceed the budget by this amount. This is
+/// also the minimum budget.
 const RESERVED_BYTES: usize = 64 << 20;
-/// The amount of memory that one round of evictions aims to free.
+/// When the memory budget is exhausted, connections are closed until their memory adds up to this
+/// many bytes.
 const FREED_BYTES: usize = 16 << 20;
-/// Time after which another round of evictions may start, even if the connections of the previous
-/// round have not released their memory.
+/// After connections were told to close because the memory budget is exhausted, the longest wait
+/// for them to release their memory before more connections may be closed.
 const FREED_AFTER: Duration = Duration::from_secs(1);
 /// The flow control window of a request stream: the number of bytes that a client may send before
 /// the server reads them.
@@ -126,7 +129,7 @@ pub struct MemoryBudget {
 struct Connected {
     last_number: u64,
     clients: BTreeMap<u64, Arc<Client>>,
-    /// The clients that the last round of evictions has signalled to close.
+    /// The clients that were last told to close their connections because the budget was exhausted.
     leaving: Vec<Weak<Client>>,
     last_told: Option<Instant>,
     told: LogThrottle,
@@ -164,7 +167,8 @@ impl MemoryBudget {
         self.connected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The memory that all clients use beyond their free allowance, and the limit on it, in bytes.
+    /// The memory that all clients use beyond the `FREE_BYTES` of each connection, and the limit on
+    /// it, in bytes.
     pub fn usage(&self) -> Usage {
         Usage { used: self.reserved_bytes.load(Ordering::Relaxed), limit: self.max_bytes }
     }
@@ -306,8 +310,8 @@ impl Client {
         Err(Error::Overloaded(Limit::ClientMemory))
     }
 
-    /// Adds `bytes` without checking any limit. Returns the new totals of this client and of the
-    /// budget.
+    /// Charges `bytes` more to this client without checking any limit. Returns this client's new
+    /// total, and the new total that all clients have charged to the shared budget.
     fn count(&self, bytes: usize) -> (usize, usize) {
         let before = self.reserved_bytes.fetch_add(bytes, Ordering::Relaxed);
         let own = before + bytes;
@@ -322,8 +326,8 @@ impl Client {
             .fetch_sub(self.beyond_free(before - bytes, before), Ordering::Relaxed);
     }
 
-    /// Returns the part of the usage between `from` and `to` bytes that exceeds this client's free
-    /// allowance.
+    /// Returns how much of a growth in this client's usage, from `from` to `to` bytes, counts
+    /// against the shared budget. The client's first `free_bytes` do not count.
     fn beyond_free(&self, from: usize, to: usize) -> usize {
         to.max(self.free_bytes) - from.max(self.free_bytes)
     }
@@ -401,7 +405,8 @@ impl Reservation {
     /// Wraps `data` in a buffer that adds `bytes` to this reservation until the buffer is dropped.
     /// Fails like [`Self::take`].
     ///
-    /// The buffer also keeps the reservation itself alive, so the rest of it stays charged too.
+    /// The buffer also keeps the reservation alive, so everything else that the reservation covers
+    /// stays charged too.
     pub fn hold<T>(self: &Arc<Self>, data: T, bytes: usize) -> Result<Bytes, Error>
     where
         T: AsRef<[u8]> + Send + 'static,

@@ -46,7 +46,8 @@ pub type ResponseStream<P> = mpsc::Receiver<Result<P, Error>>;
 ///
 /// With a `permit` for a large response, the chunks are produced on the blocking pool; without one,
 /// `source` must not block. The stream ends with [`Error::Stalled`] if the client reads nothing for
-/// `stall_timeout`, and with [`Error::Overloaded`] if the response keeps too much old state alive.
+/// `stall_timeout`. It ends with [`Error::Overloaded`] if the client's memory budget cannot cover
+/// the data that the store has dropped but the unsent chunks still refer to.
 pub fn send<S: Source>(
     source: S,
     pool: &Arc<BlockingPool>,
@@ -69,12 +70,15 @@ struct Rest<S> {
     kept: Kept,
 }
 
-/// The accounting of the old state that only this response keeps alive.
+/// The memory that is charged to a client for data that the store has dropped, but that the
+/// client's unsent response may still keep alive.
 struct Kept {
-    /// The reservation with the client; `None` if the member itself made the request.
+    /// The reservation that charges this memory to the client; `None` if the member itself made the
+    /// request.
     reserved: Option<Reservation>,
     bytes: usize,
-    /// The value of `BlockingPool::dropped_bytes` when the response began.
+    /// The total size of the data that the store had dropped when the response began, from
+    /// `BlockingPool::dropped_bytes`.
     dropped_before: u64,
 }
 
@@ -139,8 +143,8 @@ async fn deliver<S: Source>(
     }
 }
 
-/// Waits until the client has taken the previous chunk, and returns the slot for the next chunk.
-/// Returns `None` if the client has dropped the stream.
+/// Waits until the client has taken the previous chunk, and reserves space in the channel for the
+/// next chunk. Returns `None` if the client has dropped the stream.
 ///
 /// Fails if the client stalls, or if the response keeps too much memory alive in the meantime.
 async fn slot<'a, S: Source>(

@@ -10,13 +10,15 @@ use tokio::time::Instant;
 use super::load_shedding::Backlog;
 use super::memory_budget::ClientId;
 
-/// Number of flows (hosts or connections) up to which a virtual clock does not prune idle flows.
+/// Number of hosts or connections that a `VirtualClock` may track before it starts to forget the
+/// idle ones.
 const FEW_FLOWS: usize = 1024;
 
 /// A fair queue of waiting requests, each of which carries a `T`.
 pub(super) struct Scheduler<T> {
-    /// The cost by which a flow may run ahead of other flows without losing priority, so that a
-    /// client with cheap requests is not delayed by its own earlier requests.
+    /// The burst allowance of a host or connection: the total request cost that it may use beyond
+    /// its fair share without losing priority. A client with cheap requests is thus not delayed by
+    /// its own earlier requests.
     credit: u64,
     last_number: u64,
     len: usize,
@@ -26,13 +28,14 @@ pub(super) struct Scheduler<T> {
 
 /// The queue of one host that has waiting requests, or had some recently.
 struct Host<T> {
-    /// The virtual clock whose flows are this host's connections.
+    /// The fair queueing state that orders requests among this host's connections.
     clock: VirtualClock<u64>,
     waiting: BTreeMap<Position, T>,
     backlog: Backlog,
 }
 
-/// The sort key of a request within its host: by virtual start time, then by cost, then by arrival.
+/// The sort key of a waiting request among those of the same host: by its virtual start time in
+/// fair queueing, then by cost, then by arrival.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
     start: u64,
@@ -68,11 +71,11 @@ pub(super) struct Shares {
 }
 
 impl Shares {
-    /// Whether the client may take one more unit without holding more than it leaves free for
-    /// others.
+    /// Whether the client may take one more unit of a resource that has `limit` units. This is
+    /// allowed while its host's usage plus its own usage is less than the number of free units.
     ///
-    /// The connection's own usage counts twice, so that one connection cannot take its host's whole
-    /// share.
+    /// The client's own usage thus counts twice, so that one connection cannot take its host's
+    /// whole share.
     pub(super) fn allow_more(self, limit: usize) -> bool {
         self.of_host + self.own < limit.saturating_sub(self.all)
     }
@@ -94,7 +97,8 @@ impl<T> Scheduler<T> {
     }
 
     /// Counts the waiting requests of all clients, of `client`'s host and of `client` itself. The
-    /// last count assumes that each request costs 1.
+    /// last number is the total cost of the client's requests, which equals their count only if
+    /// each costs 1.
     pub(super) fn shares(&self, client: ClientId) -> Shares {
         let count = |host: &Host<T>| (host.waiting.len(), host.backlog.cost_of(client.connection));
         let (of_host, own) = self.hosts.get(&client.host).map_or((0, 0), count);
@@ -184,8 +188,9 @@ impl<T> Scheduler<T> {
     }
 }
 
-/// The virtual time of start-time fair queueing, with the virtual finish time of each flow. Time is
-/// measured in units of cost.
+/// The state of start-time fair queueing among flows (hosts or connections): the current virtual
+/// time, and the virtual finish time of each flow. Virtual time is measured in units of request
+/// cost.
 struct VirtualClock<K> {
     /// The current virtual time, which is the latest start time of an admitted request.
     now: u64,
@@ -198,7 +203,8 @@ impl<K: Ord> VirtualClock<K> {
         VirtualClock { now: 0, finishes: BTreeMap::new(), max_flows: FEW_FLOWS }
     }
 
-    /// Returns the virtual start time of the flow's next request.
+    /// Returns the virtual start time of the next request of `flow`, a host or connection: its last
+    /// finish time minus `credit`, but no earlier than the current virtual time.
     fn start_of(&self, flow: &K, credit: u64) -> u64 {
         self.finishes
             .get(flow)
@@ -216,8 +222,8 @@ impl<K: Ord> VirtualClock<K> {
         }
     }
 
-    /// Advances the virtual time to `start`, and prunes idle flows if there are many flows. Returns
-    /// whether it has pruned.
+    /// Advances the virtual time to `start`. If more than `max_flows` hosts or connections are
+    /// tracked, also forgets those whose finish time has passed, and returns true.
     fn advance(&mut self, start: u64) -> bool {
         self.now = self.now.max(start);
         let are_many = self.finishes.len() > self.max_flows;

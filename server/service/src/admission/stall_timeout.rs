@@ -7,10 +7,11 @@ use tokio::time::Instant;
 
 /// Maximum time for which a client may send nothing of a request, or read nothing of a response.
 pub const MAX_STALL: Duration = Duration::from_secs(30);
-/// The time that a transfer with a minimum rate may take regardless of its size.
+/// The time that a transfer may take, regardless of its size, before the minimum rate
+/// `MIN_BYTES_PER_S` is enforced.
 const GRACE_PERIOD: Duration = Duration::from_mins(5);
-/// The minimum rate: each further second after the grace period requires this many transferred
-/// bytes.
+/// The minimum rate of a transfer, where one is enforced: the transfer may last `GRACE_PERIOD`,
+/// plus one second for each time that it has moved this many bytes.
 const MIN_BYTES_PER_S: usize = 1 << 20;
 
 /// Tracks the progress of one transfer, and computes the deadline at which it is aborted.
@@ -30,8 +31,8 @@ impl StallTimeout {
         StallTimeout { max_stall, last_progress: now, began: None, bytes: 0 }
     }
 
-    /// Enforces a minimum rate too. Otherwise a client could keep a transfer open forever by moving
-    /// a few bytes from time to time.
+    /// Makes the timeout also abort a transfer that is too slow on average. Otherwise a client
+    /// could keep a transfer open forever by moving a few bytes from time to time.
     #[must_use]
     pub fn with_min_rate(self) -> StallTimeout {
         StallTimeout { began: Some(self.last_progress), ..self }

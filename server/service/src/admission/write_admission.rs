@@ -13,13 +13,15 @@ use super::fair_queue::{FairQueue, Permit, Policy};
 use super::memory_budget::Usage;
 use crate::error::{Error, Limit};
 
-/// Maximum total cost of a member's writes in flight; a single write may be larger. Eight members
-/// together stay below the leader's limit on uncommitted entries.
+/// Limit on the writes that one member has in flight, as the sum of their `cost` in bytes. A single
+/// write may exceed it. Eight members at this limit together stay below the leader's limit on
+/// uncommitted entries.
 pub(super) const MAX_BYTES: usize = 15 << 19;
-/// The fixed cost of a write, in addition to its size.
+/// The fixed number of bytes that admission control charges for each write, in addition to its
+/// size.
 const WRITE_BYTES: usize = 1 << 10;
-/// The cost of each key range that a write compares or deletes. A range may have many keys, and no
-/// other write is applied while it is processed.
+/// The number of bytes that admission control charges for each key range that a write compares or
+/// deletes. A range may have many keys, and no other write is applied while it is processed.
 const RANGE_BYTES: usize = 64 << 10;
 /// Maximum time that a write waits for admission. It is then rejected, and is certainly not
 /// executed.
@@ -38,7 +40,9 @@ pub(super) const POLICY: Policy = Policy {
     is_long_lived: false,
 };
 
-/// Returns the admission cost of a command whose request was `size_bytes` long on the wire.
+/// Returns the number of bytes that admission control charges for a command: its size on the wire
+/// (`size_bytes`), a fixed overhead, and a surcharge for the key ranges that it compares or
+/// deletes.
 pub(crate) fn cost(command: &Command, size_bytes: usize) -> usize {
     let ranges = match command {
         Command::Keys(KeyCommand::Txn(txn)) => ranges(txn),
@@ -69,7 +73,8 @@ impl WriteAdmission {
         WriteAdmission(FairQueue::new(POLICY))
     }
 
-    /// The total cost of the writes in flight, and the limit on it, in bytes.
+    /// The bytes that admission control has charged for the writes in flight, and the limit on
+    /// them.
     pub fn usage(&self) -> Usage {
         self.0.usage()
     }

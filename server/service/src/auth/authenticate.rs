@@ -11,10 +11,12 @@ use tenure_store::{Caller, Proof, Users};
 use super::jwt::Claims;
 use super::tokens::{Timestamp, Token, is_signed, secret_of};
 
-/// A token that a client has presented, with the results of the checks that do not need the users.
+/// A token that a client has presented, with the results of the checks that can be made without
+/// looking at the store's users and roles.
 pub(crate) enum Presented<'a> {
     /// A token in Tenure's own format, signed with the secret in the replicated state. `recalled`
-    /// is its caller if this member has accepted the token before and it has not expired.
+    /// is the caller that the token identifies, if this member has accepted the token before and it
+    /// has not expired.
     Own { text: &'a str, recalled: Option<Caller> },
     /// A JWT, signed with a key that the members are configured with. The claims are `None` unless
     /// the signature is correct and the token is currently valid.

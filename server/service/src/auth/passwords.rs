@@ -78,9 +78,11 @@ impl Passwords {
 /// of its salt, and anything after the digest, such as a newline.
 fn canonical(hash: &[u8]) -> Option<String> {
     const DIGITS: &[u8] = b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
-    /// The index of the salt's last character in the text `cost$salt`, which the digest follows.
+    /// The index of the salt's last character in a bcrypt hash, counted from after the version
+    /// prefix such as `$2b$`.
     const LAST_OF_SALT: usize = 24;
-    /// The length of `cost$salt` together with the digest.
+    /// The length of a bcrypt hash without its version prefix such as `$2b$`: the cost, a `$`, the
+    /// salt and the digest.
     const END: usize = 56;
     let ([b'$', b'2', b'$', rest @ ..] | [b'$', b'2', _, b'$', rest @ ..]) = hash else {
         return None;

@@ -31,7 +31,7 @@ use super::cache::TokenCache;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Token {
     /// The number of changes to users and roles at the time when the token was issued. A member
-    /// that has applied fewer changes is behind.
+    /// that has applied fewer changes can tell that its users are out of date.
     pub(crate) changes: u64,
     /// The user's credential number, which changes whenever the password changes.
     pub(crate) credential: u64,
@@ -45,7 +45,8 @@ pub(crate) struct Token {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Timestamp {
     term: u64,
-    /// The cluster time, in microseconds.
+    /// The time on the cluster's replicated clock, in microseconds. That clock runs only while
+    /// there is a leader.
     cluster_us: u64,
     /// The member's wall-clock time, in microseconds since the Unix epoch.
     unix_us: u64,
@@ -64,11 +65,11 @@ impl Timestamp {
 
     /// Returns the time that has passed between `self` and `now`.
     ///
-    /// Cluster time needs no synchronization between machines, but it stops while there is no
-    /// leader, and a restart of all members sets it back to the last entry. So if the terms differ,
-    /// the larger of the differences in cluster time and wall-clock time counts. A member with a
-    /// wrong wall clock may then reject tokens from earlier terms early, but never a token of the
-    /// current term.
+    /// Within one Raft term, this is measured by the cluster's replicated clock, which needs no
+    /// synchronization between machines. But that clock stops while there is no leader, and a
+    /// restart of all members sets it back to the last entry. So across terms the wall clock is
+    /// consulted too, and the longer time counts. A member with a wrong wall clock may then reject
+    /// tokens from earlier terms early, but never a token of the current term.
     pub(crate) fn age(self, now: Timestamp) -> Duration {
         let by_cluster_us = now.cluster_us.saturating_sub(self.cluster_us);
         let by_wall_us = if now.term == self.term { 0 } else { now.unix_us.abs_diff(self.unix_us) };
@@ -112,8 +113,9 @@ impl Token {
 /// Returns the key that signs the tokens of user `name`: the cluster's secret followed by the
 /// user's password hash. The key is empty if either is missing.
 ///
-/// The credential number alone would not tie a token to its password, because `--force-new-cluster`
-/// may roll back the counter that the number comes from.
+/// The hash ties a token to its password. The password's serial number in the token (`credential`)
+/// would not suffice, because `--force-new-cluster` may roll back the counter that the number comes
+/// from.
 pub(crate) fn secret_of(users: &Users, name: &str) -> Vec<u8> {
     if users.secret().is_empty() {
         return Vec::new();

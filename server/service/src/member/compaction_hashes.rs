@@ -14,11 +14,11 @@ use tokio::sync::watch;
 
 use crate::admission::blocking_pool::BlockingPool;
 
-/// Number of compaction hashes that are kept, as in etcd.
+/// Number of recent compactions for which the `HashKV` result is kept, as in etcd.
 const KEPT: usize = 10;
 
-/// The hashes of the latest compactions by compact revision, including hashes that are still being
-/// computed.
+/// The `HashKV` results for the latest compactions, by compact revision, including results that are
+/// still being computed.
 pub(crate) struct CompactionHashes {
     pool: Arc<BlockingPool>,
     known: Mutex<BTreeMap<i64, watch::Receiver<Option<HashKv>>>>,

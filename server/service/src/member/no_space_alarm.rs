@@ -16,8 +16,8 @@ pub struct NoSpaceAlarm(Mutex<Latch>);
 enum Latch {
     #[default]
     Unset,
-    /// A write was rejected. The number is the count of applied puts at that time; the latch holds
-    /// until that count changes.
+    /// A write was rejected for lack of space. The number is the count of applied puts at that
+    /// time; the alarm stays raised until that count changes.
     Raised(u64),
     Disarmed(u64),
 }
@@ -34,7 +34,8 @@ impl NoSpaceAlarm {
 
     /// Clears a raised alarm, because a write to znodes that needs space has succeeded.
     ///
-    /// Such writes do not count as puts, and ZooKeeper clients have no way to disarm an alarm.
+    /// An applied put also clears the alarm, but znode writes do not count as puts, and ZooKeeper
+    /// clients have no way to disarm an alarm.
     pub fn lower(&self) {
         let mut latch = self.lock();
         if matches!(*latch, Latch::Raised(_)) {

@@ -9,8 +9,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use tenure_store::Snapshot;
 
-/// A slot with the member's current state and term, which is empty unless the event loop has
-/// published them since its last batch began. Clones share the slot.
+/// A cached snapshot of the store, with the Raft term, for serializable reads. The event loop fills
+/// the cache on request, and clears it before it processes more input. Clones share the cache.
 #[derive(Clone, Default)]
 pub(crate) struct PublishedState(Arc<RwLock<Option<(Snapshot, u64)>>>);
 

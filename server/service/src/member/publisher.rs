@@ -22,21 +22,23 @@ pub(crate) struct Publisher {
     changes: ChangesSlot,
     tree: TreeFeed,
     users: watch::Sender<Users>,
-    /// Publishes the number of lost values: damaged values whose repair is overdue.
+    /// Publishes the number of lost values: values that this member cannot read, and that no other
+    /// member has supplied in time.
     lost_values: watch::Sender<usize>,
     compaction_hashes: Arc<CompactionHashes>,
     pool: Arc<BlockingPool>,
     /// The level of quota usage that was last logged.
     last_quota: QuotaUse,
-    /// Whether the index has been logged as over its memory limit, and has not shrunk well below
-    /// the limit since.
+    /// Whether a warning has been logged that the store's index (the data that must stay in memory)
+    /// is over its limit. Cleared when the index shrinks well below the limit.
     is_over_budget: bool,
     /// The status of the value files after the previous batch, for logging changes.
     last_values: ValueStatus,
-    /// The revision, compact revision and value file version that were last published to the watch
-    /// dispatcher.
+    /// The store's revision, its compact revision and `ValueStatus::version` when changes were last
+    /// published to the watch dispatcher.
     last_changes: (i64, i64, u64),
-    /// The size of the index when changes were last published.
+    /// The size of the store's in-memory index, in bytes, when changes were last published to the
+    /// watch dispatcher.
     last_bytes: u64,
 }
 
@@ -83,7 +85,8 @@ impl Observer<Kv> for Publisher {
     }
 }
 
-/// Withdraws the published state, so that a stopped member serves no reads.
+/// Clears the snapshot that was published for serializable reads, so that a stopped member serves
+/// no reads.
 impl Drop for Publisher {
     fn drop(&mut self) {
         self.state.set(None);

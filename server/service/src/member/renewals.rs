@@ -15,8 +15,8 @@ use tokio::time::{Duration, Instant, sleep_until};
 use crate::admission::fair_queue::Permit;
 use crate::predecessor::Predecessor;
 
-/// Maximum number of renewals that wait for the next batch, and the capacity of the channel in
-/// front of them.
+/// Maximum number of lease renewals that wait to be proposed in the next batch. This is also the
+/// capacity of the channel on which renewals arrive.
 const MAX_QUEUED: usize = 1 << 16;
 
 /// Maximum concurrent renewal requests to etcd's leader during a migration. Each request renews one
@@ -27,8 +27,8 @@ const MAX_FORWARDED: usize = 8;
 pub(crate) struct Renewal {
     pub(crate) lease: i64,
     pub(crate) reply: oneshot::Sender<Result<KeptAlive, Failure>>,
-    /// The permit of a pipelined renewal, held until the renewal completes even if its client has
-    /// disconnected. `None` if the renewal is the only one in flight on its stream.
+    /// A permit under the limit on pipelined renewals, held until the renewal completes even if its
+    /// client has disconnected. `None` if the renewal is the only one in flight on its stream.
     pub(crate) _permit: Option<Permit>,
 }
 

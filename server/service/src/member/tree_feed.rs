@@ -7,15 +7,15 @@ use tokio::sync::mpsc;
 
 use crate::metrics::ZooKeeperMetrics;
 
-/// The effect of one batch of the event loop on the znodes.
+/// The changes to the znodes from one batch of log entries that the event loop has applied.
 pub struct TreeUpdate {
     notices: Vec<Notice>,
-    /// The tree after the batch.
+    /// The znode tree with all changes of this update applied.
     pub tree: Tree,
 }
 
 impl TreeUpdate {
-    /// Returns the outcomes of the batch's entries, in log order.
+    /// Returns the effects of each znode command in this update, in log order.
     pub fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
         self.notices.iter().filter_map(Notice::get)
     }
@@ -43,13 +43,14 @@ impl TreeFeed {
         )
     }
 
-    /// Adds a notice that contains an `Outcome` to the current batch.
+    /// Adds the effects of an applied znode command to the next `TreeUpdate`. `notice` must contain
+    /// an `Outcome`.
     pub(crate) fn push(&mut self, notice: Notice) {
         self.notices.push(notice);
     }
 
-    /// Sends the update for the current batch, if it has outcomes or the tree has changed.
-    /// Installing a snapshot changes the tree without any outcome.
+    /// Sends a `TreeUpdate` if znode commands were applied or `tree` has changed since the last
+    /// call. Installing a snapshot changes the tree without any command.
     pub(crate) fn publish(&mut self, tree: &Tree) {
         if std::mem::replace(&mut self.last_zxid, tree.zxid()) != tree.zxid()
             || !self.notices.is_empty()

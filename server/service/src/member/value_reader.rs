@@ -23,7 +23,8 @@ const MAX_BLOCKED: usize = 16;
 /// Maximum time that a request waits for the repair of a value.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The error kind of a read from value files that were released because a watcher was too slow.
+/// The error kind of a read for a watch event whose access to deleted value files was revoked,
+/// because its client was too slow.
 pub(crate) const RELEASED: io::ErrorKind = io::ErrorKind::TimedOut;
 
 /// Reads values from a member's value files, through a cache. Cheap to clone.

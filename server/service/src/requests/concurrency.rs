@@ -24,8 +24,9 @@ const OWN_LEASE_TTL_S: i64 = 60;
 /// Interval at which a lease that was granted for a lock request is renewed while the request
 /// waits.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(OWN_LEASE_TTL_S as u64 / 3);
-/// Estimated memory of a waiting claim apart from its name and value: its task and its watches.
-/// This is reserved separately, because the task may outlive the request.
+/// Estimated memory of a waiting lock request apart from its name and value: its task and its
+/// watches. This is reserved separately from the request's memory, because the task may outlive the
+/// request.
 const CLAIM_BYTES: usize = 8 << 10;
 
 /// One client's attempt to acquire a lock or win an election.
@@ -33,18 +34,18 @@ struct LockWaiter {
     service: Service,
     name: Bytes,
     lease: i64,
-    /// Whether the lease is granted just for this claim, and so is revoked when the claim is
-    /// withdrawn.
+    /// Whether the member grants a lease just for this lock request, because the client gave none.
+    /// That lease is revoked if the request is abandoned.
     has_own_lease: bool,
-    /// The value to store under the claim's key.
+    /// The value to store under the waiter's key in the lock's queue.
     value: Bytes,
 }
 
 /// A lock that a client has acquired.
 pub struct HeldLock {
-    /// The claim that holds the lock, with its key, lease and fencing token.
+    /// The client's entry in the lock's queue: its key, lease and fencing token.
     pub claim: Claim,
-    /// The revision at which the claim became the holder.
+    /// The revision at which the client became the lock's holder.
     pub revision: i64,
 }
 
@@ -59,10 +60,10 @@ impl Service {
         self.execute(request, size_bytes).await
     }
 
-    /// Queues a claim to the lock `name`, and waits until the claim holds the lock. The claim is
-    /// withdrawn if the future is dropped earlier.
+    /// Acquires the lock `name`: adds a key with `value` to the lock's queue, and waits until that
+    /// key is the oldest. The key is withdrawn if the future is dropped earlier.
     ///
-    /// If `lease` is 0, a lease is granted for the claim.
+    /// If `lease` is 0, a new lease is granted for the key.
     ///
     /// # Errors
     ///
@@ -125,8 +126,8 @@ impl LockWaiter {
         }
     }
 
-    /// Writes the claim, and retries if the outcome is unknown, so that the client does not leave
-    /// behind a claim that it does not know about.
+    /// Writes the waiter's key to the lock's queue, and retries if the outcome is unknown, so that
+    /// the client does not leave behind a key that it does not know about.
     async fn claim_surely(&self) -> Result<HeldLock, Error> {
         match self.claim().await {
             Err(error) if is_unknown(&error) => self.with_retries(|| self.claim()).await,
@@ -134,7 +135,8 @@ impl LockWaiter {
         }
     }
 
-    /// Writes the claim once. An existing claim keeps its position in the queue.
+    /// Writes the waiter's key to the lock's queue, without retrying. If the key already exists, it
+    /// keeps its position.
     async fn claim(&self) -> Result<HeldLock, Error> {
         let written = self
             .service
@@ -144,8 +146,8 @@ impl LockWaiter {
         Ok(HeldLock { claim: Claim::from_response(written.response, revision), revision })
     }
 
-    /// Waits until no older claim is left, and ensures that no other call can withdraw this claim.
-    /// Returns false if the claim itself is gone.
+    /// Waits until the waiter's key is the oldest in the lock's queue, and ensures that no other
+    /// call with the same lease can delete it. Returns false if the key itself is gone.
     async fn turn(&self, HeldLock { claim, revision }: &mut HeldLock) -> Result<bool, Error> {
         // A serializable read suffices at first, because this member has applied the claim. If
         // there was no older claim then, this claim has been the holder from the start.
@@ -215,7 +217,7 @@ impl LockWaiter {
     }
 
     /// Retries an idempotent request as long as it times out or fails for lack of a leader. The
-    /// claim keeps its position while there is no leader.
+    /// waiter thus keeps its position in the lock's queue while there is no leader.
     async fn with_retries<T, F>(&self, request: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -233,7 +235,7 @@ impl LockWaiter {
         }
     }
 
-    /// Renews the lease while the claim waits, if the lease was granted for this claim.
+    /// Keeps renewing the lease if the member granted it just for this lock request. Never returns.
     async fn renew(&self) -> Infallible {
         if !self.has_own_lease {
             return pending().await;
@@ -247,9 +249,10 @@ impl LockWaiter {
         }
     }
 
-    /// Withdraws a claim for which no client is waiting any more.
+    /// Removes the waiter's key from the lock's queue, because no client is waiting for the lock
+    /// any more.
     ///
-    /// If the member is stopping, the claim is left in place, so that the client can continue on
+    /// If the member is stopping, the key is left in place, so that the client can continue on
     /// another member and keep its position.
     async fn withdraw(&self, claim: &Claim) {
         if *self.service.shared.stopping.borrow() {
@@ -263,8 +266,8 @@ impl LockWaiter {
         }
     }
 
-    /// Whether a linearizable read finds an older claim, which proves that the lock has not been
-    /// granted for this claim.
+    /// Whether a linearizable read finds an older key than `claim`'s in the lock's queue, which
+    /// proves that the lock has not been granted for `claim`.
     async fn waits(&self, claim: &Claim) -> bool {
         let Ok(state) = self.read().await else { return false };
         matches!(self.predecessor(claim, &state).await, Ok(Some(_)))
@@ -288,8 +291,8 @@ fn is_undone(error: &Error) -> bool {
     matches!(error, Error::Failed(Failure::NoLeader | Failure::LeaderChanged))
 }
 
-/// Converts the `LeaseNotFound` rejection of a rewritten claim to `LockExpired`. Other errors are
-/// returned unchanged.
+/// Converts `LeaseNotFound`, which a waiter gets if it rejoins a lock's queue after its lease has
+/// ended, to `LockExpired`. Other errors are returned unchanged.
 fn as_expired(error: Error) -> Error {
     if error == Error::Rejected(Rejection::LeaseNotFound) { Error::LockExpired } else { error }
 }

@@ -17,9 +17,9 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Publishes the member's [`AuthReadiness`] to `known`, until a linearizable read shows that the
 /// member has caught up.
 ///
-/// `has_all` says whether the state at the start included all changes to users in the member's log.
-/// `alone_after` is the time without a leader after which the member counts as isolated.
-/// `lost_count` is the number of lost values.
+/// `has_all` says whether the member started with all changes to users in its own log already
+/// applied. `alone_after` is the time without a leader after which the member counts as isolated.
+/// `lost_count` is the number of values that the member can neither read nor repair.
 pub(crate) async fn run(
     service: Service,
     known: watch::Sender<AuthReadiness>,

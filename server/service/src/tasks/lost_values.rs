@@ -11,11 +11,12 @@ use tokio::sync::watch;
 use crate::error::Error;
 use crate::service::Service;
 
-/// Maximum number of lost values that are reported with their keys. One missing file may have held
-/// a hundred thousand values.
+/// Maximum number of unreadable, unrepaired values that are reported with their keys. One missing
+/// file may have held a hundred thousand values.
 const MAX_NAMED: usize = 100;
 
-/// Looks up, logs and publishes the keys of the lost values whenever their number changes.
+/// Whenever `count` changes, finds the keys of the values that this member can neither read nor
+/// repair, logs them, and publishes them to `named`.
 pub(crate) async fn run(
     service: Service,
     mut count: watch::Receiver<usize>,
@@ -52,11 +53,11 @@ impl Service {
         self.shared.lost_values.borrow().clone()
     }
 
-    /// Prepares `state` for a backup, by compacting it as far as necessary to leave out lost values
-    /// that are only in the history.
+    /// Prepares `state` for a backup. If old versions of keys have values that can be neither read
+    /// nor repaired, the state is compacted as far as necessary to leave them out.
     ///
-    /// If the current values of some keys are lost, the inner result is an error that lists them,
-    /// because a backup must not omit keys without the operator's knowledge.
+    /// If the current values of some keys are lost in this way, the inner result is an error that
+    /// lists them, because a backup must not omit keys without the operator's knowledge.
     pub async fn without_lost_history(
         &self,
         state: Snapshot,

@@ -12,11 +12,12 @@ use crate::service::Service;
 
 /// Backoff after a failed read or proposal.
 const RETRY: Duration = Duration::from_millis(500);
-/// Interval at which the budgets are checked even if the membership has not changed.
+/// Interval at which this member checks that the replicated state has the right memory budgets,
+/// even if the membership has not changed.
 const INTERVAL: Duration = Duration::from_mins(1);
 
-/// Keeps the memory budgets in the replicated state up to date. `bytes` is this member's budget, or
-/// 0 for no limit.
+/// Records this member's memory budget in the replicated state, and clears the budgets of removed
+/// members. `bytes` is this member's budget, or 0 for no limit.
 pub(crate) async fn run(service: Service, bytes: u64) {
     let mut changes = service.member().changes();
     loop {

@@ -13,8 +13,8 @@ use tokio::time::sleep;
 
 use crate::service::Service;
 
-/// Checks all records every `interval` for as long as the member runs, or never if `interval` is
-/// zero. A corrupt record is reported to `faults`, which stops the member.
+/// Checks all of the store's records for memory corruption every `interval`, or never if `interval`
+/// is zero. A corrupt record is reported to `faults`, which stops the member.
 pub(crate) async fn run(
     service: Service,
     faults: mpsc::UnboundedSender<String>,

@@ -11,7 +11,8 @@ use crate::service::Service;
 /// Backoff after a failed proposal.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Proposes a new secret whenever authentication needs one and this member is the leader.
+/// Proposes a new secret for signing tokens whenever authentication is enabled without one and this
+/// member is the leader.
 pub(crate) async fn run(service: Service) {
     let mut users = service.users().clone();
     let mut leadership = service.leadership().clone();

@@ -25,18 +25,20 @@ use crate::watch::hub::{Hub, Outgoing, StreamStatus, WatchCommand};
 use crate::watch::pins::Pins;
 use crate::watch::slot::{ChangesSlot, PublishedChanges};
 
-/// Backpressure limit: above this number of queued responses without events, the dispatcher holds
-/// the permits of a stream's requests, so that the stream stops reading requests.
+/// Backpressure limit for a watch stream: while more than this many responses without events are
+/// queued for the stream, its requests count as unfinished, so that it soon stops reading new ones.
 const MAX_WAITING_RESPONSES: usize = 256;
 /// Maximum number of commands that the dispatcher handles before it checks for changes again.
 const MAX_COMMANDS: usize = 256;
 /// Maximum number of streams that the dispatcher serves before it checks for changes again. Serving
 /// a stream may take a scan of part of the history.
 const MAX_SERVED: usize = 64;
-/// Maximum memory that is charged to a client for one response, so that a full outbox fits the
-/// client's budget no matter how large the revisions are.
+/// Maximum memory that is charged to a client for one watch response. With this cap, a stream's
+/// full channel of responses fits the client's memory budget, no matter how many changes a revision
+/// has.
 const MAX_CHARGE_BYTES: usize = 8 << 20;
-/// Maximum staleness of the `cursors` gauge, which is expensive to compute.
+/// Maximum staleness of the `cursors` gauge, the number of watches that are catching up from the
+/// history. That number is expensive to compute.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The dispatcher's state for one watch stream.
@@ -45,8 +47,8 @@ struct Subscriber {
     status: Arc<StreamStatus>,
     /// The client's reservation for the memory of the stream's watches.
     reserved: Option<Reservation>,
-    /// The permits of requests whose responses are still queued. Holding them stops the stream from
-    /// reading more requests until enough responses have been delivered.
+    /// The permits, one per request, that limit the stream's unfinished requests. They are kept
+    /// here while too many responses are queued, which stops the stream from reading more requests.
     held: Vec<OwnedSemaphorePermit>,
 }
 
@@ -62,13 +64,14 @@ pub(crate) struct Dispatcher {
     notify_at: Instant,
     /// The gauges that the dispatcher updates.
     counted: WatchGauges,
-    /// The time at which the cursors are counted next; `None` if nothing has happened since the
-    /// last count.
+    /// The time at which the watches that are catching up from the history are next counted for the
+    /// `cursors` gauge; `None` if nothing has happened since the last count.
     count_at: Option<Instant>,
 }
 
 impl Dispatcher {
-    /// Creates a dispatcher, together with the hub for the streams and the slot for the event loop.
+    /// Creates a dispatcher. Also returns the `Hub` through which watch streams are opened, and the
+    /// `ChangesSlot` through which the event loop publishes the store's changes.
     pub(crate) fn new(
         first: Changes,
         notify_interval: Duration,
@@ -162,7 +165,8 @@ impl Dispatcher {
         }
     }
 
-    /// Matches the changes that were published since the last call with the watches.
+    /// Takes the store's changes that were published since the last call, and passes them to the
+    /// watches that they match.
     fn match_changes(&mut self) {
         let mut published = self.changes.take();
         while let Some(changes) = published.pop_front() {
@@ -264,8 +268,8 @@ impl Dispatcher {
         self.close(stream);
     }
 
-    /// Fills the outboxes of up to `MAX_SERVED` streams that have responses ready. Returns whether
-    /// more streams may be ready.
+    /// Moves ready responses into the outgoing channels of up to `MAX_SERVED` watch streams.
+    /// Returns whether more streams may have responses ready.
     fn fill_outboxes(&mut self) -> bool {
         for _ in 0..MAX_SERVED {
             let Some(stream) = self.watches.next_ready() else { return false };
@@ -274,8 +278,8 @@ impl Dispatcher {
         true
     }
 
-    /// Moves a stream's responses to its outbox while there is space. If the outbox is full, the
-    /// stream sends `Writable` when there is space again.
+    /// Moves a stream's queued responses into its outgoing channel while there is space. If the
+    /// channel is full, the stream sends the command `Writable` when there is space again.
     fn fill(&mut self, stream: StreamId) {
         let Some(subscriber) = self.streams.get_mut(&stream) else { return };
         loop {
@@ -308,10 +312,11 @@ impl Dispatcher {
     }
 }
 
-/// Charges a response with events of a large revision to its client's memory budget. Returns `None`
-/// if there is nothing to charge.
+/// Charges a client for its share of a revision with very many changes, if the events in `response`
+/// refer to such a revision. Returns `None` if there is nothing to charge.
 ///
-/// Until the client reads the response, no compaction can free that revision.
+/// All watches share that revision's memory, and no compaction can free it until the client reads
+/// the response.
 fn charge(
     response: &WatchResponse,
     stream: Option<&Reservation>,

@@ -13,17 +13,19 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use crate::admission::memory_budget::{self, Reservation};
 use crate::error::Error;
 
-/// Capacity of a stream's outbox. Further responses stay queued in the dispatcher.
+/// Capacity of the channel that carries responses from the dispatcher to one watch stream. Further
+/// responses stay queued in the dispatcher.
 const OUTBOX_RESPONSES: usize = 16;
 /// Maximum number of a stream's requests that the dispatcher has not finished with.
 const MAX_COMMANDS_IN_FLIGHT: usize = 64;
 
-/// A watch response in a stream's outbox, with the memory that is charged for it.
+/// A watch response on its way from the dispatcher to a stream, with the memory that is charged for
+/// it.
 pub struct Outgoing {
     /// The response to send to the client.
     pub response: WatchResponse,
-    /// The reservation for the client's share of a large revision, if the events belong to one.
-    /// Keep it until the response has been sent.
+    /// The memory that is charged to the client if the events belong to a revision with very many
+    /// changes, which all watches share. Keep the reservation until the response has been sent.
     pub reserved: Option<Reservation>,
 }
 
@@ -62,7 +64,7 @@ pub(super) enum WatchCommand {
         stream: StreamId,
         why: Error,
     },
-    /// Signals that the stream's outbox has space again.
+    /// Signals that the stream's channel of responses, which was full, has space again.
     Writable {
         stream: StreamId,
     },
@@ -116,8 +118,9 @@ impl Hub {
 
     /// Sends a command to the dispatcher.
     ///
-    /// The channel can be unbounded because permits limit the requests of each stream. A failure is
-    /// ignored: if the dispatcher has ended, all streams have ended too.
+    /// The channel can be unbounded because each stream may have only a limited number of
+    /// unfinished requests. A failure is ignored: if the dispatcher has ended, all streams have
+    /// ended too.
     pub(super) fn send(&self, command: WatchCommand) {
         let _ = self.commands.send(command);
     }
@@ -181,10 +184,11 @@ impl Requests {
     }
 }
 
-/// The state that the dispatcher and a stream share, besides the outbox.
+/// The state that the dispatcher and one watch stream share, besides the channel of responses.
 #[derive(Default)]
 pub(super) struct StreamStatus {
-    /// Whether the dispatcher has found the outbox full, and waits for a `Writable` command.
+    /// Whether the dispatcher has found the stream's channel of responses full, and waits for a
+    /// `Writable` command.
     pub(super) is_full: AtomicBool,
     /// The error that ended the stream. It is unset if the stream ends because the member stops.
     why: OnceLock<Error>,

@@ -19,10 +19,12 @@ use tokio::time::Instant;
 use crate::admission::stall_timeout::MAX_STALL;
 use crate::member::value_reader::RELEASED;
 
-/// Limit on the total size of the deleted files that pins keep open. Above this size, a pin is
-/// released after [`CHECK_INTERVAL`] instead of [`MAX_STALL`].
+/// Limit on the total size of the deleted value files that unsent watch events keep open. Above
+/// this size, the events lose access to those files after [`CHECK_INTERVAL`] instead of
+/// [`MAX_STALL`].
 const MAX_BYTES: u64 = 128 << 20;
-/// Interval at which old pins are checked for release.
+/// Interval between checks for deleted value files that unsent watch events have kept open for too
+/// long.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A revocable reference to a set of value files; `None` once it has been released.
@@ -40,8 +42,9 @@ impl Pin {
 }
 
 impl ValueFile for Pin {
-    /// Returns a placeholder id. A failed read is repeated on the member's current files, and that
-    /// read identifies the damaged file.
+    /// Returns 0 as a placeholder, because a `Pin` stands for a whole set of files. The id is not
+    /// needed: a failed read is repeated on the member's current files, and that read identifies
+    /// the damaged file.
     fn id(&self) -> u64 {
         0
     }
@@ -59,7 +62,8 @@ impl ValueFile for Pin {
     }
 }
 
-/// An adapter that routes the read of every value through one pin.
+/// A set of value files that routes every read through one `Pin`, so that access to the files can
+/// be revoked.
 #[derive(Debug)]
 struct Pinned(Arc<Pin>);
 
@@ -73,18 +77,20 @@ impl ValueFiles for Pinned {
     }
 }
 
-/// The pins through which the events of all watches access value files.
+/// The revocable references (pins) through which watch events read value files. Revoking a pin
+/// stops unsent events from keeping deleted files open.
 #[derive(Default)]
 pub(super) struct Pins {
     current: Option<Arc<Pinned>>,
-    /// The pins of earlier sets of files, which events may still refer to. Each has the time at
-    /// which it was first seen to include a deleted file.
+    /// The revocable references to earlier sets of value files, which unsent events may still use.
+    /// Each comes with the time at which its set was first seen to include a deleted file.
     old: Vec<(Weak<Pin>, Option<Instant>)>,
     check_at: Option<Instant>,
 }
 
 impl Pins {
-    /// Returns `changes`, modified so that its events access their values through a pin.
+    /// Returns `changes`, modified so that its events read value files through a reference that
+    /// `release` can later revoke.
     pub(super) fn pin(&mut self, mut changes: Changes, now: Instant) -> Changes {
         let Some(files) = changes.values_mut().files() else { return changes };
         let is_old =
@@ -103,8 +109,9 @@ impl Pins {
         self.check_at
     }
 
-    /// Releases the pins that have expired, if a check is due. Returns the total size of the
-    /// deleted files that remain open, or `None` if no check was due.
+    /// If a check is due, revokes the references through which watch events have kept deleted value
+    /// files open for too long. Returns the total size of the deleted files that remain open, or
+    /// `None` if no check was due.
     pub(super) fn release(&mut self, now: Instant) -> Option<u64> {
         self.check_at.take_if(|at| *at <= now)?;
         let timeout = if self.deleted_bytes(now) > MAX_BYTES { CHECK_INTERVAL } else { MAX_STALL };
@@ -122,8 +129,9 @@ impl Pins {
         Some(self.deleted_bytes(now))
     }
 
-    /// Returns the total size of the deleted files, which are the files that only old pins include.
-    /// Also records `now` for each pin that is first seen to include such a file.
+    /// Returns the total size of the deleted value files that are still open: those in an earlier
+    /// set of files (`old`) but not in the current set. Also records `now` for each earlier set
+    /// that is first seen to include such a file.
     fn deleted_bytes(&mut self, now: Instant) -> u64 {
         let current = self.current.as_ref().map(|pinned| pinned.sizes()).unwrap_or_default();
         let mut deleted = BTreeMap::new();
@@ -156,8 +164,8 @@ mod tests {
         }
     }
 
-    /// Pins changes whose files have these ids and sizes. Returns the changes, and a weak reference
-    /// that shows whether the files are still open.
+    /// Calls `Pins::pin` on changes whose value files have these ids and sizes. Returns the
+    /// changes, and a weak reference that shows whether the files are still open.
     fn pin(pins: &mut Pins, sizes: &[(u64, u64)], now: Instant) -> (Changes, Weak<Files>) {
         let mut changes = Changes::default();
         let files = Arc::new(Files(sizes.to_vec()));

@@ -12,11 +12,13 @@ use std::sync::{Arc, Mutex};
 use tenure_store::watch::Changes;
 use tokio::sync::watch;
 
-/// Maximum number of compactions by which the dispatcher may lag. Beyond this, the oldest retained
-/// history is dropped, and the watches that need it end with a compaction error.
+/// Maximum number of compactions by which the watch dispatcher may lag behind the store. The
+/// history from before each such compaction is retained for the dispatcher. Beyond this number, the
+/// oldest is dropped, and the watches that need it end with a compaction error.
 const MAX_COMPACTIONS: usize = 256;
 
-/// The event loop's side of the slot, which publishes changes.
+/// The sending end of the shared slot in which the event loop leaves the store's latest changes for
+/// the watch dispatcher.
 pub(crate) struct ChangesSlot {
     published: watch::Sender<Mutex<Published>>,
     is_watched: Arc<AtomicBool>,
@@ -30,7 +32,8 @@ struct Published {
 }
 
 impl ChangesSlot {
-    /// Creates both sides of a slot. `first` are the changes that the dispatcher already has.
+    /// Creates the event loop's sending end and the watch dispatcher's receiving end. `first` is
+    /// the initial content, which the dispatcher already has.
     pub(super) fn new(first: Changes) -> (ChangesSlot, PublishedChanges) {
         let published = Published { compacted: VecDeque::new(), latest: first };
         let (sender, receiver) = watch::channel(Mutex::new(published));
@@ -73,7 +76,8 @@ impl ChangesSlot {
     }
 }
 
-/// The dispatcher's side of the slot, which takes changes.
+/// The receiving end of the shared slot in which the event loop leaves the store's latest changes
+/// for the watch dispatcher.
 pub(super) struct PublishedChanges {
     published: watch::Receiver<Mutex<Published>>,
     is_watched: Arc<AtomicBool>,

@@ -30,9 +30,9 @@ pub(crate) struct Auth {
     identities: Arc<[Identity]>,
     /// The nonce of the SASL challenge that awaits the client's response.
     nonce: Option<String>,
-    /// The identity in `identities` that counts only for ACL checks, because the client has not
-    /// authenticated as that user: [`Options::any_sasl_user`], unless that is the client's own
-    /// name.
+    /// The wildcard identity [`Options::any_sasl_user`], if it was added to `identities` because
+    /// the client has authenticated with SASL under another name. The wildcard counts only for ACL
+    /// checks.
     implied: Option<Identity>,
 }
 
@@ -67,14 +67,15 @@ impl Auth {
         self.identities.iter().map(|identity| size_of::<Identity>() + identity.id.len()).sum()
     }
 
-    /// Returns the maximum number of bytes by which the scheme `auth` may expand the ACLs of one
-    /// request. ZooKeeper has a limit too: its servers exchange packets of at most twice
-    /// `jute.maxbuffer`.
+    /// Returns the maximum number of bytes by which the ACLs of one request may grow when entries
+    /// of the scheme `auth` are replaced by the client's identities. ZooKeeper has a limit too: its
+    /// servers exchange packets of at most twice `jute.maxbuffer`.
     pub(crate) fn max_expansion_bytes(&self) -> usize {
         self.options.max_request_bytes + (4 << 20)
     }
 
-    /// Returns the client's identities, except for the implied one.
+    /// Returns the client's own identities, without the wildcard `Options::any_sasl_user` that is
+    /// added for ACL checks.
     fn proved(&self) -> impl Iterator<Item = &Identity> + Clone {
         self.identities.iter().filter(|identity| self.implied.as_ref() != Some(identity))
     }

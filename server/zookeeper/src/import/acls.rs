@@ -7,7 +7,8 @@ use tenure_store::znodes::{AclEntry, Record, Scheme, parse_network, perms};
 
 use crate::digest::{DigestAlgorithm, hash_len};
 
-/// The suffix, in place of a hash, of a digest id that represents an id of an unknown scheme.
+/// The suffix that replaces the password hash when an ACL id of an unknown scheme is imported as a
+/// digest id. No password matches such an id.
 const UNSUPPORTED: &[u8] = b":unsupported";
 
 /// Converts an imported ACL id to a scheme that Tenure knows.
@@ -54,8 +55,9 @@ fn obstacle(entry: &AclEntry<'_>) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// Returns one warning for each kind of unmatchable ACL entry that leaves a permission unavailable
-/// to clients. A warning has the number of affected znodes and the first one's path.
+/// Returns warnings about znodes whose ACLs grant a permission only to ids that no client can match
+/// with the default flags. There is one warning per reason, with the number of affected znodes and
+/// the first one's path.
 pub(super) fn warnings<'a>(records: impl Iterator<Item = &'a Record>) -> Vec<String> {
     let mut found = BTreeMap::<String, (usize, &Bytes)>::new();
     for Record { path, acl, .. } in records {

@@ -12,9 +12,10 @@ use tenure_store::znodes::{
 use super::acls;
 use crate::wire::jute::RawAclEntry;
 
-/// The value of the owner field that marks a container znode.
+/// The value of ZooKeeper's `ephemeralOwner` field that marks a container znode.
 const CONTAINER_OWNER: i64 = i64::MIN;
-/// The top byte of the owner field that marks a TTL znode. The low bits hold the TTL.
+/// The top byte of ZooKeeper's `ephemeralOwner` field that marks a TTL znode. The low bits hold the
+/// TTL.
 const TTL_OWNER: i64 = -1 << 56;
 
 /// The znodes and sessions of a ZooKeeper server, as read from its snapshot and transaction log.

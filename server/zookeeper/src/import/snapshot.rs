@@ -18,7 +18,7 @@ use crate::wire::jute::Reader;
 
 /// The version of ZooKeeper's digest algorithm that this importer can verify.
 pub(super) const DIGEST_VERSION: i32 = 2;
-/// The ACL key that stands for the open ACL, `world:anyone` with all permissions.
+/// The key by which a snapshot's znodes refer to the open ACL, `world:anyone` with all permissions.
 const OPEN_ACL: i64 = -1;
 
 pub(super) const DAMAGED: &str = "the snapshot is truncated or damaged";
@@ -75,8 +75,8 @@ impl Database {
     }
 }
 
-/// Reads the fields of the znode at `path`. Returns the key of its ACL, and its record without the
-/// ACL.
+/// Reads the fields of the znode at `path`. Returns the key of its ACL in the snapshot's ACL table,
+/// and the znode's record without the ACL.
 fn node(path: Bytes, reader: &mut Reader) -> Option<(i64, Record)> {
     let data = reader.nullable()?;
     let key = reader.long()?;
@@ -94,7 +94,8 @@ fn node(path: Bytes, reader: &mut Reader) -> Option<(i64, Record)> {
     Some((key, Record { path, data, acl: Acl::default(), meta }))
 }
 
-/// Reads a seal, and verifies its checksum over all preceding bytes of the file.
+/// Reads the trailer that ends a section of a snapshot file (an Adler-32 checksum and the string
+/// `/`), and verifies the checksum over all preceding bytes of the file.
 fn check_seal(file: &[u8], reader: &mut Reader) -> Result<(), &'static str> {
     let checksum = adler2::adler32_slice(&file[..file.len() - reader.0.len()]);
     if reader.long() == Some(checksum.into()) && reader.bytes().is_some() {

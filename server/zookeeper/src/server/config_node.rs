@@ -21,7 +21,8 @@ use crate::options::Address;
 
 /// The delay before a failed proposal is retried.
 const RETRY: Duration = Duration::from_millis(500);
-/// The interval at which the znode is checked while the membership does not change.
+/// The interval at which `/zookeeper/config` is checked for being up to date while the membership
+/// does not change.
 const INTERVAL: Duration = Duration::from_mins(1);
 
 /// Returns a member's ZooKeeper server id. It has 31 bits, because Solr parses it as a Java `int`.

@@ -34,14 +34,15 @@ const MAX_HANDSHAKE_BYTES: usize = 1 << 10;
 const CHUNK_BYTES: usize = 16 << 10;
 /// The size of a connection's outstanding requests at which it stops reading, for backpressure.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
-/// Maximum cost, in bytes, of a response that the connection's task encodes itself. A longer list
-/// is encoded on the blocking pool.
+/// Maximum `Output::cost_bytes`, the estimated encoding work, of a response that the connection's
+/// task encodes itself. A longer list, such as of children, is encoded on the blocking pool.
 const MAX_INLINE_BYTES: usize = 128 << 10;
-/// The memory that is charged for each output that waits to be encoded.
+/// The memory that is charged to a client for each response or watch event that waits to be
+/// encoded.
 const OUTPUT_BYTES: usize = 256;
-/// The time after which a connection with unsent output is charged for the old znode versions that
-/// the output keeps alive. Several connections may share those versions, so an earlier charge would
-/// close clients that keep up.
+/// The time that a connection's responses may stay unsent before the client is charged for the
+/// memory of the old znode versions that they refer to. Several connections may share those
+/// versions, so an earlier charge would close clients that read promptly.
 const STALL: Duration = Duration::from_secs(1);
 /// The time of uninterrupted work after which a connection yields to other tasks.
 const TIME_SLICE: Duration = Duration::from_millis(1);
@@ -49,8 +50,9 @@ const TIME_SLICE: Duration = Duration::from_millis(1);
 const LINGER: Duration = Duration::from_secs(2);
 /// The delay before a proposal that admission control has rejected is retried.
 const RETRY: Duration = Duration::from_millis(50);
-/// Maximum time that a handshake waits for a leader. Most elections end within it, and a client
-/// that every member has rejected backs off for a second.
+/// Maximum time that a handshake waits for a leader. Most elections end within this time. Waiting
+/// is better than rejecting, because a client that every member has rejected backs off for a
+/// second.
 const ELECTION_WAIT: Duration = Duration::from_millis(200);
 /// Minimum timeout of a handshake. The timeout is otherwise a third of the session timeout, which
 /// leaves the client time to try another member.
@@ -173,7 +175,7 @@ struct Connection {
     outputs: VecDeque<Output<(Tag, Time)>>,
     /// A partly encoded response, which must be finished before any of `outputs`.
     unfinished: Option<Encoder>,
-    /// The time at which `outputs` were taken from the processor.
+    /// The time at which the responses and events in `outputs` were taken from the `Processor`.
     taken_at: Instant,
     /// The encoded frames to send, of which the first `sent_bytes` bytes are already written.
     out: Vec<u8>,
@@ -482,8 +484,9 @@ impl Connection {
         Ok(())
     }
 
-    /// Encodes a response on the blocking pool. For a response with several parts, only the start
-    /// is encoded, and the encoder is stored in `unfinished`.
+    /// Encodes a response on the blocking pool. If the response is too long to encode at once, only
+    /// the frame's length and header are encoded, and the encoder is stored in `unfinished` to
+    /// produce the rest.
     async fn encode_large(&mut self, mut encoder: Encoder) -> Result<(), Error> {
         let pool = self.server.service.pool();
         let mut out = std::mem::take(&mut self.out);

@@ -19,8 +19,8 @@ use tokio::time::Instant;
 use crate::options::Options;
 use crate::wire::request::Tag;
 
-/// The number of effects of one entry above which they are freed on another thread. Freeing this
-/// many takes about a millisecond.
+/// If applying one log entry has more effects than this (znode changes, results and so on), their
+/// records are freed on another thread. Freeing this many takes about a millisecond.
 const MANY_EFFECTS: usize = 4096;
 /// The time that requests in flight are given to finish when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
@@ -141,8 +141,9 @@ impl Server {
         Time(self.started.elapsed().as_micros() as u64)
     }
 
-    /// Periodically renews the sessions whose log entries wait for stalled disks, so that their
-    /// reads can be served. Runs until it is dropped.
+    /// Periodically renews sessions without waiting for a disk, if their normal renewal through the
+    /// log is overdue. Their reads can then be served while the disks stall. Runs until it is
+    /// dropped.
     pub(super) async fn renew_overdue(self: Arc<Self>) {
         loop {
             tokio::time::sleep(STALL_CHECK_INTERVAL).await;

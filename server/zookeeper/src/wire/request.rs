@@ -13,8 +13,8 @@ use crate::auth::Auth;
 
 /// The memory that is charged for each element of a list in a request.
 const ELEMENT_BYTES: usize = 128;
-/// The list length from which memory is reserved before the elements are decoded. A shorter list is
-/// charged afterwards.
+/// For a list in a request with at least this many elements, memory is reserved before the elements
+/// are decoded. A shorter list is charged to the client afterwards.
 const UNRESERVED_ELEMENTS: usize = 1 << 10;
 
 /// The first frame of a connection, which opens or resumes a session.
@@ -114,7 +114,8 @@ struct Decoder<'a> {
     is_refused: bool,
     tag: Tag,
     elements: usize,
-    /// The remaining number of bytes by which the scheme `auth` may expand this request's ACLs.
+    /// The remaining number of bytes by which this request's ACLs may grow when entries of the
+    /// scheme `auth` are replaced by the client's identities.
     room_bytes: usize,
 }
 
@@ -174,8 +175,9 @@ impl Decoder<'_> {
         Some(ops)
     }
 
-    /// Reserves memory for the next list in the input, if that list is long. The count is capped by
-    /// the remaining input, since no element is shorter than four bytes.
+    /// Reserves memory for the next list in the input, if that list is long. The declared element
+    /// count is capped at a quarter of the remaining input bytes, since no element is shorter than
+    /// four bytes.
     fn reserve_list(&mut self) -> Option<()> {
         let count = i32::from_be_bytes(*self.reader.0.first_chunk()?).max(0) as usize;
         let count = count.min(self.reader.0.len() / 4);

@@ -42,12 +42,12 @@ pub(crate) struct Encoder {
     position: Position,
 }
 
-/// The position in a response at which its next part begins.
+/// The point at which encoding resumes in a long response that is encoded piece by piece.
 #[derive(Clone, Default)]
 struct Position {
     /// The index of the next result of a multi.
     result: usize,
-    /// The next name to encode, if the previous part ended inside a list of names.
+    /// The next name to encode, if encoding has paused inside a list of names.
     name: Option<Bytes>,
 }
 
@@ -56,8 +56,8 @@ impl Encoder {
         Encoder { zxid: tag.zxid.unwrap_or(zxid), tag, result, position: Position::default() }
     }
 
-    /// Appends the whole frame and returns `true` if the response fits into one part. Otherwise
-    /// appends nothing and returns `false`.
+    /// Appends the whole frame and returns `true` if the response is no longer than about
+    /// `PART_BYTES`. Otherwise appends nothing and returns `false`.
     pub(crate) fn put_short(&self, out: &mut Vec<u8>) -> bool {
         let start = out.len();
         let mut is_complete = false;
@@ -71,8 +71,8 @@ impl Encoder {
         is_complete
     }
 
-    /// Appends the length and the header of the frame. This is slow, because it encodes all parts
-    /// to compute the length.
+    /// Appends the length and the header of the frame. This is slow, because it encodes and
+    /// discards the whole response to compute the length.
     pub(crate) fn put_start(&mut self, out: &mut Vec<u8>) {
         let mut position = Position::default();
         let mut part = Vec::new();
@@ -93,8 +93,8 @@ impl Encoder {
         put_header(self.tag.xid, self.zxid, error, out);
     }
 
-    /// Appends the next part of the response, and returns whether it was the last. Call this after
-    /// [`Encoder::put_start`].
+    /// Appends roughly the next `PART_BYTES` of the response, and returns whether the response is
+    /// now complete. Call this after [`Encoder::put_start`].
     pub(crate) fn put_next(&mut self, out: &mut Vec<u8>) -> bool {
         let mut position = std::mem::take(&mut self.position);
         let is_complete = self.put_part(&mut position, out);

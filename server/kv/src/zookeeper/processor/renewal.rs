@@ -5,8 +5,8 @@ use tenure_store::znodes::{TreeCommand, grace_us};
 
 use super::{Connection, Processor};
 
-/// Maximum number of sessions that one command renews. The command shares the urgent lane with
-/// heartbeats, so it must stay small.
+/// Maximum number of sessions that one command renews. The command is sent on the same peer
+/// connection as heartbeats, so it must stay small.
 const MAX_SESSIONS: usize = 8 << 10;
 
 /// A session renewal for a set of connections that has been requested, but not confirmed yet.
@@ -17,8 +17,9 @@ pub struct Renewal {
 }
 
 impl<T> Connection<T> {
-    /// Whether the connection is open, and no entry up to `now` can have expired its session. The
-    /// grace period serves as the margin for clock drift.
+    /// Whether the connection is open, and its session was renewed less than one session timeout
+    /// before `now`, so that it cannot have expired. The cluster keeps a session slightly longer
+    /// than its timeout (`grace_us`), which is the margin for clock drift.
     fn is_alive_at(&self, now: Time) -> bool {
         let lasts_us = self.session.map_or(0, |session| u64::from(session.timeout_ms) * 1000);
         !self.is_closed && now.since_us(self.renewed_at) < lasts_us
@@ -26,8 +27,10 @@ impl<T> Connection<T> {
 }
 
 impl<T> Processor<T> {
-    /// Returns a renewal for the connections whose oldest request has waited too long, and needs
-    /// only a session renewal to be served. Returns `None` if there are no such connections.
+    /// Returns a command that renews sessions without waiting for a disk, and a `Renewal` that
+    /// records their connections. It covers each connection whose log entry is overdue, and whose
+    /// oldest request could be served locally once the session is renewed. Returns `None` if there
+    /// are no such connections.
     ///
     /// The caller should call this several times a second, pass the command to
     /// [`extend_timers`](tenure_replica::Replica::extend_timers), and call
@@ -60,9 +63,9 @@ impl<T> Processor<T> {
         }
     }
 
-    /// Handles the failure of the proposal of connection `id` by closing the connection.
+    /// Handles the failure of the log entry that connection `id` has proposed.
     ///
-    /// The connection stays open if the entry had no writes, and a later [`Renewal`] has renewed
+    /// The connection is closed, unless the entry had no writes and a later [`Renewal`] has renewed
     /// the session.
     pub fn on_failure(&mut self, id: u64) {
         let Some(connection) = self.connections.get_mut(&id) else { return };

@@ -36,8 +36,8 @@ fn bytes_before(waiter: &mut Waiter, in_flight: &mut Vec<Permit>, others: &mut [
     }
 }
 
-/// Makes one host fill the capacity with large writes, and then queue `each` more on each of its
-/// `connections`. Returns the permits and the waiting requests.
+/// Takes all permits of `writes` for large writes, and then queues `each` more large writes on each
+/// of `connections` connections of one host. Returns the permits and the waiting requests.
 fn flood(writes: &FairQueue, connections: u64, each: usize) -> (Vec<Permit>, Vec<Waiter>) {
     let in_flight = std::iter::from_fn(|| writes.try_acquire(LARGE)).collect();
     let requests = (0..connections).flat_map(|connection| std::iter::repeat_n(connection, each));
