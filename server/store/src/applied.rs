@@ -8,8 +8,8 @@ use crate::{Rejection, Response};
 pub struct Applied {
     /// The response or the rejection, which is the same on all members.
     pub result: Result<Response, Rejection>,
-    /// The store's revision after the command. For a session's retry, the revision after the first
-    /// execution.
+    /// The store's revision after the command. If the command retries an exactly-once write, the
+    /// revision after the first execution.
     pub revision: i64,
     /// The number of keys that the command changed; [`crate::Snapshot::changes`] returns the
     /// changes. All have the revision `revision`, except that a command that ends several leases

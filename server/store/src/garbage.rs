@@ -21,7 +21,7 @@ impl Garbage {
     }
 }
 
-/// A clone is empty, so that the memory has one owner.
+/// A clone is empty, so that the memory to be freed has only one owner.
 impl Clone for Garbage {
     fn clone(&self) -> Self {
         Self { unused: Vec::new() }

@@ -48,18 +48,20 @@ pub enum Rejection {
     /// A sort order or a sort target is unknown.
     #[error("the sort option is unknown")]
     InvalidSortOption,
-    /// The session does not exist, or has ended. This attempt was not executed; whether an earlier
-    /// attempt was executed is unknown.
+    /// The lease that serves as the session of an exactly-once write does not exist, or has ended.
+    /// This attempt was not executed; whether an earlier attempt was executed is unknown.
     #[error("the session does not exist")]
     SessionNotFound,
-    /// The serial number is 0, or the request is of a kind that sessions do not support.
+    /// An exactly-once write has the serial number 0, or wraps a kind of request that cannot be
+    /// made exactly-once.
     #[error("the serial number is 0, or the request cannot be repeated")]
     InvalidSerial,
-    /// The outcome of the write with this serial number is no longer known: the session has made
-    /// too many later writes, or it predates a restore.
+    /// A retried exactly-once write has an outcome that is no longer known: its session has made
+    /// too many later writes, or the session predates a restore.
     #[error("the serial number is too old")]
     SerialTooOld,
-    /// The write was executed before, and its response was too long to be kept.
+    /// A retried exactly-once write was executed before, but its response was too long to be kept
+    /// for retries.
     #[error("the write was applied at revision {revision}, but its response was not stored")]
     ResponseNotKept {
         /// The store's revision after the write.
@@ -75,7 +77,8 @@ pub enum Rejection {
     /// The write is rejected because a corruption alarm is active.
     #[error("the data is corrupt")]
     Corrupt,
-    /// The quota is exceeded, and the sessions together have reached the limit on kept responses.
+    /// An exactly-once write is rejected because the quota is exceeded, and the number of responses
+    /// kept for retries, over all sessions, has reached its limit.
     #[error("too many stored session responses")]
     TooManyResponses,
     /// This member cannot read a value that the request needs. Unlike the other variants, this is

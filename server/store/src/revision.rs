@@ -9,8 +9,9 @@ pub struct Revision {
     pub sub: u32,
 }
 
-/// A position in the history of the whole state, keys and znodes. An incremental part of a
-/// checkpoint begins after a cursor. The default cursor precedes all changes.
+/// A position in the history of the whole state: a revision for the keys, and a zxid for the
+/// znodes. An incremental part of a checkpoint has the changes after such a position. The default
+/// cursor precedes all changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Cursor {
     /// The revision of the key-value store.

@@ -37,8 +37,8 @@ impl Snapshot {
         Self { state: Arc::new(state), time_us }
     }
 
-    /// The cluster time of the last applied entry, in microseconds; 0 if no entry was applied since
-    /// the state was loaded.
+    /// The cluster time of the last applied entry (the timestamp that the leader gave it), in
+    /// microseconds; 0 if no entry was applied since the state was loaded.
     pub fn time_us(&self) -> u64 {
         self.time_us
     }
@@ -47,8 +47,8 @@ impl Snapshot {
         &self.state
     }
 
-    /// Drops the data that a checkpoint part after the revision `since` does not need. The result
-    /// may be unusable for reads.
+    /// Drops the data that is not needed to write an incremental checkpoint of the changes after
+    /// the revision `since`. The result may be unusable for reads.
     pub(crate) fn for_part(self, since: i64) -> Self {
         let mut state = Arc::unwrap_or_clone(self.state);
         state.tables.keys.keep_for_part(since);
@@ -76,7 +76,8 @@ impl Snapshot {
         Ok(selection.expect("without a limit nothing is given up"))
     }
 
-    /// Like [`Self::select`], but returns `None` if the read would exceed `budget`.
+    /// Like [`Self::select`], but returns `None` if the read might scan more keys or collect more
+    /// bytes than `budget` allows.
     pub fn select_within(
         &self,
         request: &RangeRequest,
@@ -175,7 +176,8 @@ impl Snapshot {
         Snapshot::new(state, self.time_us)
     }
 
-    /// The storage of the values that records hold by reference.
+    /// The storage of the values that are kept apart from their keys: in value files, or in memory
+    /// until a checkpoint writes them to a file.
     pub fn values(&self) -> &Values {
         &self.keys().values
     }
@@ -334,8 +336,8 @@ impl Snapshot {
         self.state.part_bytes(since.into())
     }
 
-    /// The approximate size of a checkpoint of one part, in bytes; an overestimate rather than an
-    /// underestimate.
+    /// The approximate size of a full (not incremental) checkpoint, in bytes; an overestimate
+    /// rather than an underestimate.
     pub fn checkpoint_bytes(&self) -> u64 {
         self.state.checkpoint_bytes()
     }

@@ -68,8 +68,8 @@ impl State {
         self.tables.all().into_iter().map(|(_, table)| table.part_bytes(since)).sum()
     }
 
-    /// The approximate size of a checkpoint of one part, in bytes; an overestimate rather than an
-    /// underestimate.
+    /// The approximate size of a full (not incremental) checkpoint, in bytes; an overestimate
+    /// rather than an underestimate.
     pub(crate) fn checkpoint_bytes(&self) -> u64 {
         self.tables.all().into_iter().map(|(_, table)| table.checkpoint_bytes()).sum()
     }

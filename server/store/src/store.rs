@@ -34,8 +34,8 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Store {
     state: State,
-    /// The cluster time at which the next entry is applied, in microseconds. Each entry carries its
-    /// own time, so this is not part of the state.
+    /// The cluster time at which the next entry is applied, in microseconds: the timestamp that the
+    /// leader gave that entry. Each entry carries its own time, so this is not part of the state.
     time_us: u64,
     /// The memory that the last entry released, until the caller takes it.
     garbage: Option<Garbage>,
@@ -67,7 +67,8 @@ impl Store {
         }
     }
 
-    /// Sets the cluster time of the next entry, in microseconds.
+    /// Sets the cluster time of the next entry, in microseconds: the timestamp that the leader gave
+    /// it.
     pub fn set_time(&mut self, time_us: u64) {
         self.time_us = time_us;
     }
@@ -81,8 +82,8 @@ impl Store {
         self.state.tables.tree.on_term(term, self.time_us);
     }
 
-    /// Begins a new timeline after a restore or a forced new cluster, so that clients notice that
-    /// writes may have been lost.
+    /// Begins a new timeline after a restore or a forced new cluster: makes the revision and the
+    /// zxid jump, so that clients notice that writes may have been lost.
     ///
     /// `term` was taken from the wall clock, and is above every revision that the lost cluster, or
     /// an earlier restore, can have reached. The revision jumps to `term`, and the zxid to a
@@ -90,11 +91,13 @@ impl Store {
     /// leases get their full TTL, since a renewal may be among the lost writes. ZooKeeper sessions
     /// cannot be resumed, and keep their ephemeral znodes for one more timeout.
     pub fn begin_timeline(&mut self, term: u64) {
-        /// The minimum jump of the revision, for a wall clock that has not been set. etcd's
-        /// documentation recommends this bump for a restore.
+        /// The lower bound on the clock value that the revision jumps to, in case the wall clock
+        /// has not been set. etcd's documentation recommends a revision bump of this size for a
+        /// restore.
         const MIN_JUMP: u64 = 1_000_000_000;
-        /// The factor by which the zxid jumps further than the revision. A zxid imported from
-        /// ZooKeeper has its epoch in the upper half, and must stay below the new zxid too.
+        /// The ratio of the new zxid to the new revision when both jump after a restore. The new
+        /// zxid must also exceed any zxid imported from ZooKeeper, which is large because it has
+        /// its epoch in the upper 32 bits.
         const ZXIDS_PER_REVISION: i64 = 1 << 12;
         const MAX_NUMBER: i64 = 1 << 61;
         // A number that is ahead of the clock, after a manual bump, must still jump to a different
@@ -144,8 +147,9 @@ impl Store {
         AppliedSummary { result: result.map(drop), revision, changes }
     }
 
-    /// Applies a command that may have to read values from files, and so may wait for a disk. If
-    /// `is_awaited`, the response is that of [`Self::apply_lazily`]; otherwise it is incomplete.
+    /// Applies a command that may have to read values from files, and so may wait for a disk.
+    /// `is_awaited` says that a client waits for the response, which is then built as by
+    /// [`Self::apply_lazily`]; otherwise the response is incomplete.
     ///
     /// # Errors
     ///
@@ -247,8 +251,8 @@ impl Store {
         std::mem::take(&mut self.operations)
     }
 
-    /// Panics with a message if an invariant is violated; for tests and simulations. Computes every
-    /// sum from scratch, so it takes time in proportion to the state.
+    /// Panics with a message if an invariant is violated; for tests and simulations. Recomputes all
+    /// running totals, such as hashes and sizes, so it takes time in proportion to the state.
     pub fn check_invariants(&self) {
         self.state.check_invariants();
     }
@@ -259,7 +263,8 @@ impl Store {
         Snapshot::new(self.state.clone(), self.time_us)
     }
 
-    /// The cluster time at which the next lease expires unless it is renewed, in microseconds.
+    /// The time at which the next lease expires unless it is renewed, in microseconds of cluster
+    /// time (the clock of the log entries' timestamps).
     pub fn next_lease_end_us(&self) -> Option<u64> {
         self.state.leases().by_end().next().map(|lease| lease.end_us)
     }
@@ -283,14 +288,16 @@ impl Store {
         self.state.keys().changes()
     }
 
-    /// Discards the compacted tombstones up to `revision`, once no future checkpoint part will
-    /// begin before that revision. This does not affect the state hash.
+    /// Discards the compacted deletes up to `revision`, which the store remembers only for
+    /// incremental checkpoints. Call it once no future checkpoint part will begin before that
+    /// revision. This does not affect the state hash.
     pub fn forget_compacted_tombstones(&mut self, revision: i64) {
         self.state.tables.keys.compacted_tombstones_mut().forget_through(revision);
     }
 
-    /// Discards the tombstones of keys and znodes up to `through`, once no future checkpoint part
-    /// will begin before that cursor.
+    /// Discards the deletions of keys and znodes up to `through` that the store remembers only for
+    /// incremental checkpoints. Call it once no future checkpoint part will begin before that
+    /// position.
     pub fn forget_deletions(&mut self, through: Cursor) {
         self.forget_compacted_tombstones(through.revision);
         self.state.tables.tree.forget_deletions(through.zxid);
@@ -358,7 +365,8 @@ impl Store {
         self.state.keys().key_count()
     }
 
-    /// The storage of the values that records hold by reference.
+    /// The storage of the values that are kept apart from their keys: in value files, or in memory
+    /// until a checkpoint writes them to a file.
     pub fn values(&self) -> &Values {
         &self.state.keys().values
     }
@@ -407,8 +415,8 @@ impl Store {
         self.state.size_bytes()
     }
 
-    /// The approximate size of a checkpoint of one part without the values in files, in bytes; an
-    /// overestimate rather than an underestimate.
+    /// The approximate size of a full (not incremental) checkpoint without the values in files, in
+    /// bytes; an overestimate rather than an underestimate.
     pub fn checkpoint_bytes(&self) -> u64 {
         self.state.checkpoint_bytes()
     }

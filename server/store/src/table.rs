@@ -25,8 +25,8 @@ pub(crate) trait Table {
     /// `since`, in bytes.
     fn part_bytes(&self, since: Cursor) -> u64;
 
-    /// The approximate size of the table's items in a checkpoint of one part, in bytes; an
-    /// overestimate rather than an underestimate. Must take constant time if the table can be
+    /// The approximate size of the table's items in a full (not incremental) checkpoint, in bytes;
+    /// an overestimate rather than an underestimate. Must take constant time if the table can be
     /// large.
     fn checkpoint_bytes(&self) -> u64;
 
@@ -38,11 +38,11 @@ pub(crate) trait Table {
     /// them.
     fn item_count(&self) -> Option<u64>;
 
-    /// Prepares the table for restoring a checkpoint part: drops the data that the part does not
-    /// build on.
+    /// Prepares the table for restoring the next part of a checkpoint: drops the data that this
+    /// part replaces or has compacted.
     fn begin_part(&mut self, header: &Header);
 
-    /// Restores one item of a part. An incomplete item is an error
+    /// Restores one of the table's items from a checkpoint. An incomplete item is an error
     /// ([`DecodeError::Truncated`](crate::DecodeError)) that changes nothing; the item is passed
     /// again when more of it has arrived.
     fn restore(
@@ -56,13 +56,13 @@ pub(crate) trait Table {
         Ok(())
     }
 
-    /// Compares one item with the table that it was written from, and makes the checks of
-    /// [`Table::restore`].
+    /// Compares one item of a checkpoint that is being written with this table, from which it was
+    /// encoded. Also makes the checks of [`Table::restore`].
     fn verify(&self, item: &mut Reader<'_>, progress: &mut Progress)
     -> Result<(), CheckpointError>;
 
-    /// Panics with a message if an invariant of the table is violated. Computes every sum from
-    /// scratch.
+    /// Panics with a message if an invariant of the table is violated. Recomputes the running
+    /// totals, such as hashes and sizes, from scratch.
     fn check_invariants(&self);
 }
 
@@ -72,8 +72,8 @@ pub(crate) trait Items: Send + Sync {
     fn put_next(&mut self, out: &mut Vec<u8>) -> bool;
 }
 
-/// The responses to reads that are built while a command is applied. The choice does not affect the
-/// command's changes.
+/// The choice of which read responses are built while a command is applied: all, only small ones,
+/// or none. The choice does not affect the command's changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Responses {
     /// All responses are built immediately.
@@ -88,19 +88,19 @@ pub(crate) enum Responses {
 #[derive(Debug)]
 pub(crate) struct Applying {
     pub(crate) responses: Responses,
-    /// The cluster time of the entry, in microseconds.
+    /// The cluster time of the entry, in microseconds: the timestamp that the leader gave it.
     pub(crate) time_us: u64,
     /// The number of bytes by which the state may grow within the quota and the memory budget;
     /// `None` if it already exceeds either.
     pub(crate) space_bytes: Option<u64>,
     /// The maximum number of keys that the comparisons of a transaction may examine.
     pub(crate) max_compared_keys: usize,
-    /// The number of keys changed, in all revisions of the command: each lease that it ends has a
-    /// revision of its own.
+    /// The number of keys that the command has changed. The changes may span several revisions,
+    /// because each lease that the command ends gets a revision of its own.
     pub(crate) changes: u32,
     pub(crate) operations: crate::OperationCounts,
-    /// For a session's retry, which is not executed again: the store's revision after the first
-    /// execution.
+    /// If the command retries an exactly-once write, and so is not executed again: the store's
+    /// revision after the first execution.
     pub(crate) done_at: Option<i64>,
     /// The memory that the command released, if freeing it takes long.
     pub(crate) garbage: Option<Garbage>,
@@ -123,8 +123,8 @@ impl Applying {
         }
     }
 
-    /// Checks that the quota allows puts that copy `copied_bytes` from the state (with
-    /// `ignore_value`).
+    /// Checks that the quota allows a command's puts. `copied_bytes` is the size of the existing
+    /// values that puts with `ignore_value` copy.
     ///
     /// The last accepted write may exceed the quota by the size of its log entry, but never by
     /// more. So copied bytes must fit within the quota: a copy of any size takes only ten bytes in

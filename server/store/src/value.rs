@@ -16,13 +16,13 @@ use crate::Revision;
 /// The size in bytes from which a value is large. Large values are moved to files, even if the
 /// state is small or their key has a lease.
 pub const LARGE_VALUE_BYTES: usize = 512;
-/// The size in bytes from which a value is moved to a file once the state is large, unless its key
-/// has a lease. Moving a shorter value would hardly free memory.
+/// The size in bytes from which a value is moved out of memory to a file, provided that the state
+/// is large and the value's key has no lease. Moving a shorter value would hardly free memory.
 pub const MOVABLE_VALUE_BYTES: usize = 128;
 
-/// Whether a value of `len` bytes may be moved to a file. Such a value does not count toward the
-/// [index](crate::Store::index_bytes), so that the index has the same size on all members,
-/// whichever values each member keeps in memory.
+/// Whether a value of `len` bytes may be moved from memory to a file. Such a value is never counted
+/// in the [index size](crate::Store::index_bytes), the estimate of the data that must be in memory.
+/// So that estimate is the same on all members, whichever values each member keeps in memory.
 pub fn is_movable(len: usize, has_lease: bool) -> bool {
     len >= if has_lease { LARGE_VALUE_BYTES } else { MOVABLE_VALUE_BYTES }
 }
@@ -208,7 +208,8 @@ impl<T: Into<Bytes>> From<T> for Value {
 pub enum ValueView<'a> {
     /// The bytes of a value that the record holds itself.
     Loaded(&'a [u8]),
-    /// A value that the record holds only by reference.
+    /// A value that is stored apart from its key, usually in a file; the view has only its length
+    /// and checksum.
     Stored {
         /// The value's length in bytes.
         len: u32,
@@ -231,7 +232,7 @@ impl<'a> ValueView<'a> {
         self.len() == 0
     }
 
-    /// The value's bytes; `None` if the value is held by reference.
+    /// The value's bytes; `None` if the value is stored elsewhere, usually in a file.
     pub fn bytes(self) -> Option<&'a [u8]> {
         if let ValueView::Loaded(bytes) = self { Some(bytes) } else { None }
     }
@@ -253,12 +254,12 @@ impl From<ValueRef> for ValueView<'_> {
 
 /// A response that may have values in files.
 pub trait HasValues {
-    /// Calls `visit` for each value that is [stored](Value::Stored), and perhaps for others.
-    /// Deferred reads are left out.
+    /// Calls `visit` for each value that is [in a file](Value::Stored), and perhaps for values in
+    /// memory too. A transaction's deferred reads, which are not executed yet, are left out.
     fn for_each_value(&mut self, visit: &mut dyn FnMut(&mut Value));
 
-    /// Replaces each stored value by the bytes that `read` returns for it. Stops at the first error
-    /// of `read`, and returns that error.
+    /// Replaces each value that is in a file by the bytes that `read` returns for it. Stops at the
+    /// first error of `read`, and returns that error.
     fn load_with<E>(
         &mut self,
         mut read: impl FnMut(&StoredValue) -> Result<Bytes, E>,

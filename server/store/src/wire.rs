@@ -7,7 +7,7 @@ use thiserror::Error;
 /// An error from decoding a command or a checkpoint item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum DecodeError {
-    /// The input ends within the named element.
+    /// The input ends in the middle of an element; the string names that element.
     #[error("unexpected end of input while reading {0}")]
     Truncated(&'static str),
     /// This many bytes are left after the end of the encoded value.
@@ -19,7 +19,7 @@ pub enum DecodeError {
     /// The format has a version that this program cannot read.
     #[error("format version {0} is not known to this version of Tenure")]
     UnknownVersion(u8),
-    /// The named tag or set of flags has an undefined value.
+    /// A tag or a set of flags has an undefined value. The fields are its name and the value.
     #[error("invalid {0}: {1}")]
     UnknownTag(&'static str, u8),
     /// Transactions are nested more deeply than [`MAX_TXN_DEPTH`](crate::MAX_TXN_DEPTH).
@@ -167,8 +167,8 @@ pub(crate) fn put_list<T>(list: &[T], out: &mut Vec<u8>, put: impl Fn(&T, &mut V
     }
 }
 
-/// Reads a count and that many elements. No memory is allocated for the count, which may be wrong;
-/// each element takes at least one byte.
+/// Reads a count and that many elements. The count is untrusted, so no memory is reserved in
+/// advance; each element takes at least one byte of input.
 pub(crate) fn take_list<T>(
     reader: &mut Reader<'_>,
     mut take: impl FnMut(&mut Reader<'_>) -> Result<T, DecodeError>,

@@ -10,7 +10,8 @@ pub const MAX_PAYLOAD_BYTES: usize = 64 * 1024 - HEAD_BYTES;
 /// The size of a block's header: its kind, the payload's length and the checksum.
 pub(super) const HEAD_BYTES: usize = 1 + 4 + 4;
 
-/// The kind of a block. A part is one header, any number of body blocks, one footer.
+/// The kind of a checkpoint block. Each part of a checkpoint (the full state, or a later increment)
+/// is one header block, any number of body blocks, and one footer block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Header,
@@ -58,7 +59,8 @@ impl Head {
         Ok(Self { kind, length, crc: u32::from_le_bytes([c0, c1, c2, c3]) })
     }
 
-    /// Checks the checksum, which proves that `payload` was written as block `number` of its part.
+    /// Checks the block's checksum, which also proves that `payload` was written at the block index
+    /// `number` within a part of the checkpoint.
     pub(super) fn check(&self, number: u64, payload: &[u8]) -> Result<(), CheckpointError> {
         if self.crc == checksum(self.kind, number, payload) {
             Ok(())
@@ -68,7 +70,8 @@ impl Head {
     }
 }
 
-/// Encodes block `number` of a part: its header, then `payload`.
+/// Encodes a block: its header, then `payload`. `number` is the block's index within the current
+/// part of the checkpoint, and goes into the checksum.
 pub(super) fn encode(kind: Kind, number: u64, payload: &[u8]) -> Vec<u8> {
     assert!(payload.len() <= MAX_PAYLOAD_BYTES, "a block's payload is bounded");
     let mut bytes = Vec::with_capacity(HEAD_BYTES + payload.len());

@@ -10,7 +10,8 @@ pub enum CheckpointError {
     /// A block is corrupt: its kind, length or checksum is wrong.
     #[error("checkpoint block {block} is damaged: {why}")]
     Damaged {
-        /// The block's number in its part, from 0.
+        /// The index of the corrupt block within the current part of the checkpoint; 0 is the
+        /// header.
         block: u64,
         /// A description of the corruption.
         why: &'static str,
@@ -27,7 +28,7 @@ pub enum CheckpointError {
     /// The format has a version that this program cannot read.
     #[error("checkpoint format version {0} is not known to this version of Tenure")]
     UnknownVersion(u8),
-    /// The bytes end in the middle of a part.
+    /// The checkpoint is incomplete: the bytes end before the footer of the part being read.
     #[error("the checkpoint is truncated")]
     Truncated,
 }

@@ -35,8 +35,9 @@ pub struct Imported {
     pub tree: Tree,
     /// The index of the last log entry that the state includes; 0 is treated as 1.
     pub applied_index: u64,
-    /// Whether the store [begins a timeline](Store::begin_timeline) at the next entry, which is the
-    /// first entry of the new cluster's first leader.
+    /// Whether the store [begins a timeline](Store::begin_timeline): makes its revision and zxid
+    /// jump, so that clients notice that writes may have been lost. This happens at the next entry,
+    /// which is the first entry of the new cluster's first leader.
     pub begin_timeline: bool,
 }
 

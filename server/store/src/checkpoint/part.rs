@@ -8,7 +8,7 @@ use crate::tables::keys::record::Record;
 use crate::wire::{Reader, put_varint};
 use crate::{Revision, StateHash};
 
-/// The magic number at the start of a part's header.
+/// The magic number at the start of the header of each checkpoint part.
 pub(super) const MAGIC: &[u8; 8] = b"TENURECP";
 
 /// The version of the checkpoint format that this program writes.
@@ -18,10 +18,12 @@ pub(super) const FORMAT_VERSION: u8 = 8;
 /// incrementing such a number cannot overflow.
 pub(crate) const MAX_COUNT: i64 = i64::MAX >> 1;
 
-/// The content of a part's header block.
+/// The content of the header block that begins each part of a checkpoint (the full state, or a
+/// later increment).
 #[derive(Clone, Copy)]
 pub(crate) struct Header {
-    /// The revision at the end of the previous part; 0 in the first part.
+    /// The revision after which this checkpoint part's changes begin: the revision at the end of
+    /// the previous part. It is 0 in the first part, which has the full state.
     pub(crate) since: i64,
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
@@ -52,12 +54,13 @@ impl Header {
     }
 }
 
-/// The content of a part's footer block.
+/// The content of the footer block that ends each part of a checkpoint (the full state, or a later
+/// increment).
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Footer {
     pub(super) counts: ItemCounts,
     pub(super) state_hash: StateHash,
-    /// The checksum of all blocks of the part before the footer.
+    /// The checksum of all earlier blocks of the checkpoint part that this footer ends.
     pub(super) part_crc: u32,
 }
 
@@ -90,7 +93,8 @@ impl Footer {
     }
 }
 
-/// The number of items of each table in a part, by table number. Tables without items are omitted.
+/// The number of items that each table has in one checkpoint part, by table number. Tables without
+/// items are omitted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ItemCounts(BTreeMap<u8, u64>);
 
@@ -108,32 +112,38 @@ impl ItemCounts {
     }
 }
 
-/// The progress of reading a part.
+/// The progress of reading one part of a checkpoint (the full state, or a later increment).
 ///
-/// Parts are delimited by revisions and zxids, so several fields serve only the table of keys, and
-/// one serves the tree of znodes. The other tables are small, and each part contains them
+/// Only keys and znodes are written incrementally, so several fields serve only the table of keys,
+/// and one serves the tree of znodes. The other tables are small, and each part contains them
 /// completely.
 pub(crate) struct Progress {
-    /// The revision up to which the state already has all records, which are therefore skipped. A
-    /// part that another member wrote may begin before this revision.
+    /// The revision up to which the state being restored already has all changes of keys; the
+    /// reader skips these. A checkpoint part that another member wrote may begin before this
+    /// revision.
     pub(crate) since: i64,
-    /// Whether the state already includes the whole part, whose items are then only parsed.
+    /// Whether the state being restored already includes the whole checkpoint part, whose items are
+    /// then parsed but not applied.
     pub(crate) is_known: bool,
-    /// The revision of the previous record.
+    /// The revision of the last change of a key that was read, for checking that the revisions
+    /// ascend.
     pub(crate) last_revision: Revision,
-    /// The records that are bulk-loaded into the table of keys at the end of the part.
+    /// The changes of keys that were read so far, and are bulk-loaded into the table of keys when
+    /// the checkpoint part ends.
     pub(crate) gathered: Vec<Record>,
-    /// The next records of the table's history, with which a verifier compares the part's records.
+    /// The next changes in the history of keys, which a verifier expects to find next in the
+    /// checkpoint part. Unused when restoring.
     pub(crate) expected: Option<Run>,
-    /// The zxid of the tree of znodes before this part.
+    /// The zxid that the tree of znodes had before the current checkpoint part was applied.
     pub(crate) known_zxid: i64,
     pub(super) counts: ItemCounts,
     position: u64,
 }
 
 impl Progress {
-    /// Returns the progress at the start of a part that begins after the revision `header_since`,
-    /// for a state that already has the records up to `since`.
+    /// Returns the progress at the start of a checkpoint part that has the changes after the
+    /// revision `header_since`, for a state that already has the changes up to the revision
+    /// `since`.
     pub(super) fn new(header_since: i64, since: i64) -> Self {
         // The first revision that is ever written is 2: 1 is the empty store.
         let last_revision = Revision { main: header_since.max(1), sub: u32::MAX };
@@ -150,7 +160,8 @@ impl Progress {
         }
     }
 
-    /// Whether this is the first part, which is applied to an empty state.
+    /// Whether the checkpoint's first part is being read, which has the full state and is applied
+    /// to an empty state.
     pub(crate) fn is_first(&self) -> bool {
         self.since == 0
     }

@@ -12,20 +12,22 @@ use crate::wire::{DecodeError, Reader as WireReader};
 
 /// A streaming reader that restores a store from the bytes of a checkpoint.
 ///
-/// It accepts the parts one after another, in chunks of any size, and allocates memory only for
-/// bytes that it has received. Each part is applied to the state of the parts before it, and the
-/// resulting state hash must match the hash in the part's footer. Superseded records are dropped as
-/// in a compaction. A part that another member wrote may begin with records that earlier parts
-/// already contain; these records are skipped.
+/// A checkpoint is a sequence of parts: the full state, then increments. The reader accepts them in
+/// chunks of any size, and allocates memory only for bytes that it has received. Each part is
+/// applied to the state of the parts before it, and the resulting state hash must match the hash in
+/// the part's footer. Superseded versions of keys are dropped as in a compaction. A part that
+/// another member wrote may begin with changes that earlier parts already contain; these changes
+/// are skipped.
 #[derive(Default)]
 pub struct Reader {
     /// The received bytes of a block that is still incomplete.
     incoming: BytesMut,
     /// The received bytes of an item that continues in the next block.
     items: BytesMut,
-    /// The number of the next block in its part.
+    /// The index of the next block within the current part of the checkpoint; 0 is the header.
     next_block: u64,
-    /// The checksum of the part's blocks so far.
+    /// The checksum of the blocks read so far in the current part of the checkpoint, to be compared
+    /// with that part's footer.
     part_crc: u32,
     /// The state being restored; `None` until the first header has been read.
     restoring: Option<Restoring>,
@@ -41,14 +43,15 @@ impl Reader {
         Self::default()
     }
 
-    /// Creates a reader that applies incremental parts to `store`. The parts may repeat changes
-    /// that `store` already has. If the first part has a complete state, `store` is not used.
+    /// Creates a reader that applies the incremental parts of a checkpoint to `store`. The parts
+    /// may repeat changes that `store` already has. If the first part has a complete state, `store`
+    /// is not used.
     pub fn onto(store: Store) -> Self {
         Self { base: Some(store.into_state()), ..Self::default() }
     }
 
-    /// Whether the first part had a complete state, so that the result does not depend on a store
-    /// given to [`Reader::onto`].
+    /// Whether the checkpoint began with a complete state rather than an increment, so that the
+    /// result does not depend on a store given to [`Reader::onto`].
     pub fn is_whole(&self) -> bool {
         self.restoring.as_ref().is_some_and(|restoring| restoring.is_whole)
     }
@@ -68,8 +71,8 @@ impl Reader {
         outcome
     }
 
-    /// Returns the restored store. The caller must check its applied index to detect that whole
-    /// parts are missing at the end.
+    /// Returns the restored store. A checkpoint that lacks whole increments (parts) at its end is
+    /// still valid, so the caller must check the store's applied index.
     ///
     /// # Errors
     ///

@@ -8,29 +8,32 @@ use super::part::{Header, Progress};
 use crate::state::State;
 use crate::wire::{DecodeError, Reader};
 
-/// The state being restored, and the data to check the current part against.
+/// A state that is being restored from a checkpoint, with the progress of reading the checkpoint's
+/// current part.
 pub(super) struct Restoring {
     pub(super) state: State,
-    /// Whether the first part had a complete state, rather than changes to an existing state.
+    /// Whether the checkpoint began with a complete state, rather than with changes to an existing
+    /// state.
     pub(super) is_whole: bool,
     pub(super) progress: Progress,
 }
 
 impl Restoring {
-    /// Starts to restore from a part that has a complete state.
+    /// Starts to restore from the first part of a checkpoint, which has a complete state.
     pub(super) fn first_part(header: Header) -> Self {
         let mut restoring = Self { is_whole: true, ..Self::onto(State::default()) };
         restoring.begin_part(&header);
         restoring
     }
 
-    /// Starts to restore incremental parts onto an existing state.
+    /// Starts to restore by applying a checkpoint's incremental parts to the existing `state`.
     pub(super) fn onto(state: State) -> Self {
         Self { state, is_whole: false, progress: Progress::new(0, 0) }
     }
 
-    /// Begins another part, which must start at or before the state's revision. A part that the
-    /// state already includes is marked as known, and changes nothing.
+    /// Begins the next incremental part of the checkpoint, which must start at or before the
+    /// revision restored so far. A part that the state already includes is only parsed, and changes
+    /// nothing.
     pub(super) fn next_part(&mut self, header: Header) -> Result<(), CheckpointError> {
         let Header { since, revision, compact_revision, applied_index } = header;
         let state = &self.state;
@@ -69,13 +72,14 @@ impl Restoring {
         Ok(())
     }
 
-    /// Ends the current part, after its last item.
+    /// Finishes restoring the current part of the checkpoint in every table, after the part's last
+    /// item.
     pub(super) fn end_part(&mut self) -> Result<(), CheckpointError> {
         let mut tables = self.state.tables.all_mut().into_iter();
         tables.try_for_each(|(_, table)| table.end_part(&mut self.progress))
     }
 
-    /// Returns the restored state. The last part must have ended.
+    /// Returns the restored state. `end_part` must have been called for the checkpoint's last part.
     pub(super) fn into_state(self) -> State {
         assert!(self.progress.gathered.is_empty(), "every part has an end");
         self.state

@@ -28,8 +28,8 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// Creates a verifier for the part that turns the state at the revision `since` into the state
-    /// of `snapshot`. For a part with the complete state, `since` is 0.
+    /// Creates a verifier for the checkpoint part that turns the state at the revision `since` into
+    /// the state of `snapshot`. For a part with the complete state, `since` is 0.
     pub fn new(snapshot: Snapshot, since: i64) -> Self {
         Self {
             snapshot: snapshot.for_part(since),
@@ -70,7 +70,7 @@ impl Verifier {
         Ok(())
     }
 
-    /// Checks that the part is complete.
+    /// Checks that the checkpoint part has been pushed completely, up to its footer.
     ///
     /// # Errors
     ///

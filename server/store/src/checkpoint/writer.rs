@@ -14,7 +14,8 @@ use crate::{Cursor, Snapshot};
 /// one item.
 pub struct Writer {
     snapshot: Snapshot,
-    /// The cursor after which the part's changes begin.
+    /// The revision and the zxid after which changes are written; both are 0 when the complete
+    /// state is written.
     since: Cursor,
     stage: Stage,
     /// Encoded items, some of which were already returned in blocks.
@@ -26,7 +27,7 @@ pub struct Writer {
     stream_crc: u32,
 }
 
-/// The section of the part that the writer produces next.
+/// The section of the checkpoint part that the writer produces next.
 enum Stage {
     Header,
     /// The remaining items of one table; `place` is the table's index in the list of tables.
@@ -45,8 +46,9 @@ impl Writer {
         Self::from_cursor(snapshot, Cursor::default())
     }
 
-    /// Creates a writer for the incremental part that turns the state at `since` into the state of
-    /// `snapshot`. The part must follow parts that end at `since`, with an earlier applied index.
+    /// Creates a writer for an increment of a checkpoint: the part that turns the state at `since`
+    /// into the state of `snapshot`. The checkpoint's earlier parts must end at `since`, and at a
+    /// lower applied index than `snapshot` has.
     ///
     /// # Panics
     ///

@@ -115,7 +115,8 @@ impl Tables {
         Ok(())
     }
 
-    /// Checks that `caller` may read the keys in a response that a session has kept.
+    /// Checks that `caller` may read the keys in a response that was kept for retries of an
+    /// exactly-once write.
     ///
     /// Authorizing the retry is not enough: the retry may be a different request with the same
     /// serial number, and the user may have lost a role since, or be a new user of the same name.
@@ -132,8 +133,9 @@ impl Tables {
         })
     }
 
-    /// Whether the command comes from etcd's log, and is of a kind that etcd applies without a
-    /// permission check. etcd authorizes such a request before proposing it, if at all.
+    /// Whether the command comes from etcd's log, during a migration, and is of a kind that etcd
+    /// applies without a permission check. etcd authorizes such a request before proposing it, if
+    /// at all.
     fn is_unchecked_in_etcd(&self, caller: Option<&Caller>, command: &Command) -> bool {
         matches!(caller, Some(Caller::Etcd { .. }))
             && match command {
@@ -145,9 +147,9 @@ impl Tables {
             }
     }
 
-    /// Whether a request on a lease is authorized like a request on keys. As in etcd, the lease's
-    /// keys are not checked for `root`, whose token may therefore predate the last change of users
-    /// or roles.
+    /// Whether a request on `lease` counts as a request on keys, for which a JWT must have the
+    /// current auth revision. This is so if the lease has keys and the caller lacks the role
+    /// `root`. As in etcd, the token of a root user may predate the last change of users or roles.
     fn is_on_leased_keys(&self, caller: Option<&Caller>, lease: i64) -> bool {
         self.has_keys(lease) && !self.is_root(caller)
     }

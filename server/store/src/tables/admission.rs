@@ -27,10 +27,11 @@ impl Alarms {
 
 impl Command {
     /// Returns the command to propose instead of this one when there is no space for it; `None`
-    /// unless the command is a session's write or a batch on znodes.
+    /// unless the command is an exactly-once write or a batch of ZooKeeper requests.
     ///
-    /// If a session's write was executed before, its substitute gets the kept response; otherwise
-    /// it is rejected for lack of space. In a batch on znodes, the operations that need space fail.
+    /// If the exactly-once write was executed before, its substitute gets the response of that
+    /// execution; otherwise it is rejected for lack of space. In a ZooKeeper batch, the operations
+    /// that need space fail.
     #[must_use]
     pub fn without_space(&self) -> Option<Command> {
         match self {

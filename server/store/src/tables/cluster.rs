@@ -38,14 +38,15 @@ pub enum ClusterCommand {
     Raise(Alarm),
     /// Disarms an alarm. Nothing changes if the alarm is not active.
     Disarm(Alarm),
-    /// A substitute for a write for which there was no space; it is rejected with `NoSpace`. Within
-    /// a session, a kept response to the same serial number takes precedence.
+    /// A command that is proposed in place of a write for which there was no space, and is rejected
+    /// with `NoSpace`. If it replaces the retry of an exactly-once write, it gets the response of
+    /// the first execution instead.
     NoSpace,
     /// Sets the quota in bytes, which must not be 0; `None` removes it. Puts are rejected while the
     /// state is larger than the quota.
     SetQuota(Option<u64>),
-    /// Sets a member's memory budget. Puts and lease grants are rejected while the
-    /// [index](crate::Store::index_bytes) takes more than two thirds of the smallest budget.
+    /// Sets a member's memory budget. Puts and lease grants are rejected while the [data that must
+    /// be in memory](crate::Store::index_bytes) takes more than two thirds of the smallest budget.
     SetMemoryBudget {
         /// The id of the member.
         member: u64,
@@ -72,8 +73,8 @@ pub(crate) struct Cluster {
     /// The memory budgets in bytes, by member id.
     budgets: Arc<BTreeMap<u64, u64>>,
     alarms: Alarms,
-    /// Whether the next term begins a timeline: see
-    /// [`Imported::begin_timeline`](crate::checkpoint::Imported::begin_timeline).
+    /// Whether the revision and the zxid jump when the next term begins, as they must after a
+    /// restore: see [`Imported::begin_timeline`](crate::checkpoint::Imported::begin_timeline).
     pub(crate) awaits_timeline: bool,
 }
 
@@ -97,8 +98,9 @@ impl Cluster {
         &self.budgets
     }
 
-    /// The size of the index beyond which puts are rejected: two thirds of the smallest memory
-    /// budget. The last third is left for buffers and caches.
+    /// The limit on the data that must be in memory, in bytes, beyond which puts are rejected: two
+    /// thirds of the smallest memory budget of any member. The last third is left for buffers and
+    /// caches.
     pub(crate) fn index_limit_bytes(&self) -> Option<u64> {
         self.budgets.values().min().map(|bytes| bytes / 3 * 2)
     }
@@ -291,12 +293,14 @@ impl Table for Cluster {
         alarms.chain(quota).chain(budgets).chain(timeline).fold(hasher, Hasher::word).finish()
     }
 
-    /// Returns zero: this table is tiny, and clients expect the size of the keys, as in etcd.
+    /// Returns zero: this table is tiny, and clients expect the reported database size to be that
+    /// of the keys, as in etcd.
     fn size_bytes(&self) -> u64 {
         0
     }
 
-    /// Returns the size of the whole table, which each part contains.
+    /// Returns the size of the whole table, since even an incremental checkpoint contains all of
+    /// it.
     fn part_bytes(&self, _since: Cursor) -> u64 {
         self.checkpoint_bytes()
     }

@@ -27,7 +27,7 @@ use crate::{Caller, Rejection};
 
 /// The maximum TTL of a lease, in seconds, as in etcd.
 pub const MAX_TTL_S: i64 = 9_000_000_000;
-/// The maximum number of leases that one entry renews or ends.
+/// The maximum number of leases that one log entry renews or ends.
 pub const MAX_LEASES_IN_ENTRY: usize = 4096;
 
 const MICROS: u64 = 1_000_000;
@@ -39,10 +39,12 @@ pub struct Lease {
     pub id: i64,
     /// The lease's TTL, in seconds: the time from a renewal to the expiry.
     pub ttl_s: i64,
-    /// The cluster time at which the lease expires unless it is renewed, in microseconds.
+    /// The time at which the lease expires unless it is renewed, in microseconds of cluster time
+    /// (the clock of the log entries' timestamps).
     pub end_us: u64,
     /// A hash of the name of the user who granted the lease; 0 if it was granted while
-    /// authentication was disabled. Two reserved values mark a lease that
+    /// authentication was disabled. Two values are reserved, for leases that come from a backup or
+    /// from etcd and for leases that can no longer be renewed: see
     /// [`is_restored`](Self::is_restored).
     pub owner: u64,
 }
@@ -72,8 +74,9 @@ impl Lease {
         self.owner == FENCED
     }
 
-    /// Whether the lease comes from a backup or from etcd's log, or is fenced. The writes that it
-    /// has made as a session are then unknown, so further session writes are rejected.
+    /// Whether the lease comes from a backup or from etcd's log, or is fenced (barred from renewal
+    /// after writes were lost). The exactly-once writes that used it as their session are then
+    /// unknown, so further such writes are rejected.
     pub fn is_restored(&self) -> bool {
         self.owner == RESTORED || self.owner == FENCED
     }
@@ -105,7 +108,8 @@ pub enum LeaseCommand {
         /// The id of the lease.
         id: i64,
     },
-    /// Renews leases for their full TTL. Missing and fenced leases are ignored.
+    /// Renews leases for their full TTL. Leases that are missing or fenced (barred from renewal)
+    /// are ignored.
     Renew {
         /// The ids of the leases to renew.
         ids: Vec<i64>,
@@ -131,7 +135,7 @@ pub enum LeaseResponse {
     /// The response to a revocation or an expiry, which carries no data.
     Done,
     /// The response to a renewal: the TTL of each lease, in seconds; 0 for a lease that does not
-    /// exist or is fenced.
+    /// exist or is fenced (barred from renewal).
     Renewed(Vec<i64>),
 }
 
@@ -195,7 +199,8 @@ impl Leases {
         ids.iter().map(renew).collect()
     }
 
-    /// Gives all leases their full TTL from `now_us` on, including fenced leases.
+    /// Gives all leases their full TTL from `now_us` on, even the fenced leases, which clients
+    /// cannot renew.
     pub(crate) fn restart(&mut self, now_us: u64) {
         for &lease in self.by_id.clone().values() {
             self.set(Lease { end_us: end_of(lease.ttl_s, now_us), ..lease });
@@ -353,7 +358,8 @@ impl Table for Leases {
         self.len() as u64 * LEASE_BYTES
     }
 
-    /// Returns the size of the whole table, which each part contains.
+    /// Returns the size of the whole table, since even an incremental checkpoint contains all of
+    /// it.
     fn part_bytes(&self, _since: Cursor) -> u64 {
         self.checkpoint_bytes()
     }
@@ -370,7 +376,8 @@ impl Table for Leases {
         Some(self.len() as u64)
     }
 
-    /// Clears the table, since every part contains all leases.
+    /// Clears the table, since every part of a checkpoint, even an incremental one, contains all
+    /// leases.
     fn begin_part(&mut self, _header: &Header) {
         *self = Self::default();
     }

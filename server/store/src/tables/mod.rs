@@ -50,7 +50,8 @@ pub(crate) const KEYS: u8 = 2;
 const LEASES: u8 = 3;
 const SESSIONS: u8 = 4;
 const USERS: u8 = 5;
-/// The prefix of a command that names its caller. There is no table of this number.
+/// The byte that takes the place of the table number in an encoded command that names its caller.
+/// No table has this number.
 const CALLER: u8 = 6;
 const ZNODES: u8 = 7;
 
@@ -116,7 +117,8 @@ impl Tables {
         self.size_bytes() - self.keys.movable_value_bytes() + self.keys.future_tombstone_bytes()
     }
 
-    /// Whether the index exceeds the limit that the smallest memory budget sets.
+    /// Whether the data that must be in memory (`index_bytes`) exceeds the limit that the members'
+    /// smallest memory budget sets.
     pub(crate) fn is_over_budget(&self) -> bool {
         self.cluster.index_limit_bytes().is_some_and(|limit_bytes| self.index_bytes() > limit_bytes)
     }
@@ -132,7 +134,8 @@ impl Tables {
     }
 
     /// Authorizes and applies a command that has passed [`check`]. A rejected command changes
-    /// nothing, except that a session is renewed and keeps the rejection.
+    /// nothing, with one exception: an exactly-once write may renew its session, and have its
+    /// rejection kept for retries.
     pub(crate) fn execute(
         &mut self,
         command: &Command,
@@ -197,8 +200,8 @@ impl Tables {
         }
     }
 
-    /// Executes a session's write exactly once. A retry gets the kept response of the first
-    /// execution.
+    /// Executes a write exactly once for its session and serial number. A retry gets the response
+    /// that was kept from the first execution.
     fn apply_once(
         &mut self,
         caller: Option<&Caller>,
@@ -238,8 +241,8 @@ impl Tables {
         if wanted == Responses::All { Ok(result?.settled()?) } else { result }
     }
 
-    /// Applies a lease command. Ending a lease also deletes its keys and its session's responses,
-    /// so this involves three tables.
+    /// Applies a lease command. Ending a lease also deletes its keys, and the responses kept for
+    /// the exactly-once writes that used it as their session, so this involves three tables.
     fn apply_to_leases(
         &mut self,
         caller: Option<&Caller>,
@@ -301,7 +304,8 @@ impl Tables {
     }
 
     /// Whether applying the command may read from a disk, or take more work than changing `keys`
-    /// small keys. `keeps_response` says that a session keeps the response.
+    /// small keys. `keeps_response` says that the response is kept for retries, so that its values
+    /// must be read too.
     pub(crate) fn is_heavy(&self, command: &Command, keys: usize, keeps_response: bool) -> bool {
         match command {
             Command::Keys(command) => command.is_heavy(&self.keys, keys, keeps_response),
@@ -359,7 +363,8 @@ pub enum Response {
 }
 
 impl Response {
-    /// Executes all deferred reads, and returns the complete response.
+    /// Executes the reads that a transaction deferred when it was applied, and returns the complete
+    /// response.
     ///
     /// # Errors
     ///
@@ -494,7 +499,8 @@ impl Command {
         Ok(command)
     }
 
-    /// Decodes a command that may be wrapped in a session. A session within a session is an error.
+    /// Decodes a command that may be wrapped in a `SessionCommand`, for exactly-once execution.
+    /// Nested wrappers are an error.
     fn decode_of_session(table: u8, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         if table != SESSIONS {
             return Self::decode_of(table, reader);
@@ -550,8 +556,9 @@ impl Command {
         operands
     }
 
-    /// Calls `visit` for each use of values that applying the command involves. Values in the
-    /// response count only if a session keeps the response.
+    /// Calls `visit` for each way in which applying the command uses existing values: comparing,
+    /// copying or returning them. Returned values count only for an exactly-once write, whose
+    /// response is kept for retries.
     fn for_each_use<'a>(&'a self, visit: &mut dyn FnMut(Use<'a>)) {
         let (command, keeps_response) = match self.without_caller() {
             Command::Sessions(once) => (&*once.command, true),

@@ -3,11 +3,11 @@
 /// The limits on the queues and the work of watches.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WatchBounds {
-    /// The limit on one stream's queue, in bytes. Beyond it, the stream's watches become cursors,
-    /// which read the history later.
+    /// The limit on one stream's queue of responses, in bytes. Beyond it, the stream's watches stop
+    /// queuing events, and catch up from the history later.
     pub queue_bytes: usize,
-    /// The limit on the queues of all streams together, in bytes. Beyond it, watches become
-    /// cursors.
+    /// The limit on the response queues of all streams together, in bytes. Beyond it, watches stop
+    /// queuing events, and catch up from the history later.
     pub all_queues_bytes: usize,
     /// The queue size, in bytes, below which a stream is exempt from `all_queues_bytes`, so that
     /// stalled clients do not hold up clients that read.
@@ -15,23 +15,23 @@ pub struct WatchBounds {
     /// The limit on one stream's queue, in responses. A stream with more watches than this may
     /// queue one response per watch.
     pub queue_responses: usize,
-    /// The target size of a response, in bytes. A larger response is extended only to complete a
-    /// revision.
+    /// The target size of a response, in bytes. A response that has reached it takes further events
+    /// only to complete its last revision.
     pub response_bytes: usize,
     /// The maximum size of a fragment, in bytes, for watches that allow fragments. A fragment has
     /// at least one event.
     pub fragment_bytes: usize,
-    /// The number of changes after which a cursor's pass over the history ends, at the end of a
-    /// revision.
+    /// The number of changes that one pass over the history reads for watches that are behind. The
+    /// pass then stops at the end of the current revision.
     pub pass_records: usize,
-    /// The number of responses that a stream sends before its cursors get their next pass, even if
-    /// its queue is not empty.
+    /// The number of responses that a stream with a non-empty queue sends before it reads the
+    /// history again for its watches that are behind.
     pub pass_interval: usize,
-    /// The number of changes above which a revision is large. Watches share a large revision
-    /// instead of each having a list of its events.
+    /// The number of changes above which a revision counts as large. All watches share one copy of
+    /// a large revision's changes, instead of each getting its own list of events.
     pub revision_changes: usize,
-    /// The number of matches between a watch and a change after which a revision with further
-    /// changes is large too.
+    /// The number of matching (watch, change) pairs at which matching a revision change by change
+    /// is abandoned. The revision then counts as large: all watches share one copy of its changes.
     pub revision_pairs: usize,
 }
 

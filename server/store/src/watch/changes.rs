@@ -32,7 +32,8 @@ impl Changes {
         Changes { history, bases, values, revision, compact_revision }
     }
 
-    /// Discards the view. The caller can drop the garbage in the background.
+    /// Converts the view to `Garbage`, which the caller can drop in the background to free the
+    /// memory.
     pub fn into_garbage(self) -> Garbage {
         Garbage::new(vec![Box::new(self)])
     }

@@ -71,8 +71,8 @@ impl<'a> From<&'a WatchEvent> for EventRef<'a> {
     }
 }
 
-/// A change that matches some watch, as events without and with the previous pair. The responses of
-/// all watches share these events.
+/// A change that matches some watch, prepared as an event in two forms: without and with the
+/// previous key-value pair. The responses of all watches share these events.
 #[derive(Clone, Debug)]
 pub(super) struct SharedEvent {
     pub(super) record: Record,

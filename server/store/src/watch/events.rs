@@ -75,8 +75,9 @@ impl Events {
         }
     }
 
-    /// If the events are a view of a large revision, returns that revision's memory in bytes,
-    /// divided by the number of responses that now share it.
+    /// This response's share of the memory of a revision with many changes, which watches share:
+    /// the revision's bytes divided by the number of responses that now refer to it. `None` if the
+    /// response has its own list of events.
     pub fn share_of_large_revision(&self) -> Option<usize> {
         self.parts().1.map(|view| view.kept_bytes() / view.holders())
     }

@@ -69,7 +69,7 @@ impl KeyRange {
     }
 }
 
-/// A set of pairs of an interval and a `T`.
+/// A set of (key range, `T`) pairs that can be searched for the ranges that contain a key.
 #[derive(Clone, Debug)]
 pub(crate) struct Intervals<T> {
     points: BTreeMap<Bytes, BTreeSet<T>>,
@@ -86,7 +86,7 @@ struct Node<T> {
     values: BTreeSet<T>,
     /// The height of this node's subtree; 1 for a leaf.
     height: u8,
-    /// The largest end in this node and below it.
+    /// The largest interval end in this node's subtree.
     max_end: End,
     left: Tree<T>,
     right: Tree<T>,
@@ -98,12 +98,12 @@ impl<T: Ord + Copy> Intervals<T> {
         Intervals { points: BTreeMap::new(), root: None, len: 0 }
     }
 
-    /// The number of pairs in the set.
+    /// The number of (key range, `T`) pairs in the set.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// Adds a pair, which must not be in the set.
+    /// Adds the pair of `range` and `who`, which must not be in the set.
     pub(crate) fn insert(&mut self, range: &KeyRange, who: T) {
         let is_new = match range {
             KeyRange::Point(key) => self.points.entry(key.clone()).or_default().insert(who),
@@ -113,7 +113,7 @@ impl<T: Ord + Copy> Intervals<T> {
         self.len += 1;
     }
 
-    /// Removes a pair, which must be in the set.
+    /// Removes the pair of `range` and `who`, which must be in the set.
     pub(crate) fn remove(&mut self, range: &KeyRange, who: T) {
         let was_there = match range {
             KeyRange::Point(key) => {
@@ -130,7 +130,7 @@ impl<T: Ord + Copy> Intervals<T> {
         self.len -= 1;
     }
 
-    /// Calls `found` for each pair whose interval contains the key, in no particular order.
+    /// Calls `found` with the `T` of each key range that contains `key`, in no particular order.
     pub(crate) fn for_each_at(&self, key: &[u8], found: &mut impl FnMut(T)) {
         for &who in self.points.get(key).into_iter().flatten() {
             found(who);
@@ -290,7 +290,7 @@ mod tests {
             .prop_filter_map("empty", |(key, end)| KeyRange::parse(key.into(), end.into()))
     }
 
-    /// Checks the balance and each largest end, and returns the height.
+    /// Checks the balance and the `max_end` of every node, and returns the tree's height.
     fn check<T>(tree: Option<&Node<T>>) -> u8 {
         let Some(node) = tree else { return 0 };
         let left = check(node.left.as_deref());

@@ -22,8 +22,9 @@ pub(super) struct LargeRevision {
     by_key: [Vec<u32>; 2],
     /// Whether `records` itself is sorted by key, as after a range delete.
     is_sorted: bool,
-    /// The storage of the values that records hold by reference. Empty unless a record needs it,
-    /// because it keeps memory and files alive.
+    /// The storage of the values that are kept apart from their records, such as in files. Empty
+    /// unless one of the records has such a value, because the storage keeps memory and files
+    /// alive.
     values: Values,
     bytes: usize,
 }
@@ -90,11 +91,13 @@ impl LargeRevision {
     }
 }
 
-/// The changes of a large revision that one watch reports.
+/// One watch's view of a revision with many changes, which all watches share: the changes that
+/// match the watch's range and filter.
 #[derive(Clone, Debug)]
 pub(super) struct View {
     revision: Arc<LargeRevision>,
-    /// The range of indexes that contains the watch's changes, perhaps among other changes.
+    /// The range of indexes into the revision's changes that contains all changes for this watch,
+    /// and perhaps others.
     span: Range<usize>,
     range: KeyRange,
     filter: WatchFilter,

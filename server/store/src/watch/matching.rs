@@ -12,8 +12,7 @@ use crate::tables::keys::record::Record;
 /// The changes of one revision that concern any watch.
 pub(super) struct Matches<'a, T> {
     pub(super) records: Vec<&'a Record>,
-    /// The matches, each a watch with the index of a change in `records`, in the order of the
-    /// changes.
+    /// The matches as (watch, index of the change in `records`), in the order of the changes.
     pub(super) pairs: Vec<(T, usize)>,
 }
 
@@ -51,8 +50,8 @@ impl<'a, T: Copy + Ord> Matches<'a, T> {
     }
 }
 
-/// A cache of the large revisions that responses still refer to, so that a watch that reaches one
-/// later shares it too.
+/// A cache of the revisions with many changes that responses still refer to. A watch that reaches
+/// such a revision later then shares the same copy of its changes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LargeRevisions(BTreeMap<i64, Weak<LargeRevision>>);
 

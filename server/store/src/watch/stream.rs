@@ -21,8 +21,8 @@ pub(super) enum Position {
     Cursor { next: i64 },
 }
 
-/// The memory of a watch besides its keys, in the stream and in the index of all watches: a
-/// measured average.
+/// The memory of a watch besides its keys, in bytes: a measured average that covers its entries in
+/// the stream and in the index of all watches.
 const WATCH_BYTES: usize = 512;
 
 /// The state and the options of one watch.
@@ -52,7 +52,8 @@ impl Watch {
         self.form.prev_kv
     }
 
-    /// Returns the watch's events in a large revision; `None` if no change matches.
+    /// Returns the watch's events in `large`, a revision with many changes that all watches share;
+    /// `None` if no change matches.
     fn view(&self, large: &Arc<LargeRevision>) -> Option<Events> {
         let view = large.view(&self.range, self.filter, self.form.prev_kv)?;
         Some(Events(Source::Large(Box::new(view))))
@@ -107,7 +108,8 @@ pub(super) struct Stream {
     watch_bytes: usize,
     next_id: i64,
     queue: VecDeque<Queued>,
-    /// Whether changes of later revisions may still be added to the last batch in the queue.
+    /// Whether changes of later revisions may still be added to the last batch of responses in the
+    /// queue. False once sending that batch has begun.
     is_open: bool,
     /// The number of queued responses.
     queued_responses: usize,
@@ -117,7 +119,8 @@ pub(super) struct Stream {
     queued_control_responses: usize,
     pub(super) cursors: usize,
     pub(super) wants_progress: bool,
-    /// The number of responses sent since the last pass over the history.
+    /// The number of responses sent since the stream last read the history for its watches that are
+    /// behind.
     sent_since_pass: usize,
     pub(super) turn: Turn,
 }
@@ -168,7 +171,8 @@ impl Stream {
         self.queued_control_responses
     }
 
-    /// Whether there is anything to send: a queued response, or a cursor that can continue.
+    /// Whether there may be anything to send: a queued response, or a watch that is behind and has
+    /// history to read.
     pub(super) fn has_something(&self) -> bool {
         !self.queue.is_empty() || self.cursors > 0
     }
@@ -177,9 +181,9 @@ impl Stream {
         self.queue.is_empty()
     }
 
-    /// Returns the watch's response in the last batch, if changes up to the revision `until` can be
-    /// added to it. Changes of the response's own revision always can, so that a revision is never
-    /// split.
+    /// Returns the watch's response in the last element of the queue, if changes up to the revision
+    /// `until` can be added to that response. Changes of the response's own revision can always be
+    /// added, so that a revision is never split.
     fn extendable(
         &mut self,
         watch_id: i64,
@@ -195,9 +199,9 @@ impl Stream {
         batch.get_mut(&watch_id).filter(|last| fits(last))
     }
 
-    /// Queues a change for a live watch. If this stream's queue or the total budget (`has_space`)
-    /// is exhausted, the watch becomes a cursor instead; but a revision is never reported
-    /// partially.
+    /// Queues a change for a watch that is up to date. If this stream's queue is full, or all
+    /// queues together are (`has_space` is false), the watch falls behind instead, and reads the
+    /// history later. A revision is never reported partially.
     pub(super) fn push_live(
         &mut self,
         watch_id: i64,
@@ -233,8 +237,9 @@ impl Stream {
         self.watches.values().any(Watch::wants_previous)
     }
 
-    /// Queues a large revision for the live watches that it concerns. If there is no space, those
-    /// watches become cursors instead.
+    /// Queues the events of `large`, a revision with many changes, for the up-to-date watches that
+    /// it matches. If the queues are full, those watches fall behind instead, and read the history
+    /// later.
     pub(super) fn push_large(
         &mut self,
         revision: i64,
@@ -296,8 +301,8 @@ impl Stream {
         }
     }
 
-    /// Whether the cursors should get a pass over the history now: when the queue is empty, or else
-    /// at intervals, so that busy live watches cannot starve them.
+    /// Whether to read the history now for the watches that are behind. This is done when the queue
+    /// is empty, and otherwise at intervals, so that busy up-to-date watches cannot starve them.
     pub(super) fn is_pass_due(&self, bounds: &WatchBounds) -> bool {
         self.cursors > 0 && (self.queue.is_empty() || self.sent_since_pass >= bounds.pass_interval)
     }
@@ -337,8 +342,8 @@ impl Stream {
         }
     }
 
-    /// Removes a watch. Its queued responses are still sent, because later progress responses claim
-    /// that they were.
+    /// Removes a watch. Its queued responses are still sent, because a later progress response
+    /// promises that all earlier events were delivered.
     pub(super) fn remove(&mut self, watch_id: i64) -> Option<Watch> {
         let watch = self.watches.remove(&watch_id)?;
         self.watch_bytes -= watch.bytes();
@@ -348,8 +353,8 @@ impl Stream {
         Some(watch)
     }
 
-    /// Whether the stream has at least one watch, and all its watches are live and start no later
-    /// than just after `revision`.
+    /// Whether the stream has at least one watch, and none of its watches is behind or has a start
+    /// revision above `revision + 1`.
     pub(super) fn is_caught_up(&self, revision: i64) -> bool {
         let is_there = |watch: &Watch| match watch.position {
             Position::Live { from } => from <= revision + 1,
@@ -366,7 +371,7 @@ impl Stream {
         }
     }
 
-    /// Advances the cursors, all in one pass over the history, and queues the changes that were
+    /// Reads the history once for all watches that are behind, and queues the changes that were
     /// found. Removes and returns the watches whose next revision was compacted.
     pub(super) fn catch_up(
         &mut self,
@@ -405,9 +410,9 @@ impl Stream {
         over
     }
 
-    /// Turns the live watches that start at or before `revision` into cursors at `next`, or at
-    /// their start if that is later. Used when the changes from `next` on were compacted before
-    /// they could be matched.
+    /// Marks the up-to-date watches that start at or before `revision` as being behind: they will
+    /// read the history from `next`, or from their start if that is later. Used when the changes
+    /// from `next` on were compacted before they could be delivered.
     pub(super) fn make_cursors(&mut self, next: i64, revision: i64) {
         for watch in self.watches.values_mut() {
             if let Position::Live { from } = watch.position
@@ -426,9 +431,9 @@ impl Stream {
         })
     }
 
-    /// Searches the history from the revision `from` on. Returns the events for each cursor, by
-    /// watch id, and the last revision that was searched completely. A large revision has a pass of
-    /// its own.
+    /// Searches a limited stretch of the history, from the revision `from` on, for the watches that
+    /// are behind. Returns their events by watch id, and the last revision that was searched
+    /// completely. A revision with many changes is handled alone, in a call of its own.
     fn search(
         &self,
         from: i64,

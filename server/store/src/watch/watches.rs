@@ -53,7 +53,8 @@ impl Watches {
         self.len() == 0
     }
 
-    /// The number of watches that are behind, and read the history as cursors.
+    /// The number of watches that are behind, and so read their events from the history instead of
+    /// receiving them as they are applied.
     pub fn cursors(&self) -> usize {
         self.streams.values().map(|stream| stream.cursors).sum()
     }
@@ -74,7 +75,7 @@ impl Watches {
     }
 
     /// The latest revision that the watches have received. All changes up to it are queued, sent,
-    /// or left for a cursor to read.
+    /// or left in the history for the watches that are behind.
     pub fn revision(&self) -> i64 {
         self.changes.revision()
     }
@@ -229,8 +230,9 @@ impl Watches {
         }
     }
 
-    /// Reports the changes from the revision `from` on to the live watches, revision by revision.
-    /// Within a revision, the watches of a stream are served in the order of their ids.
+    /// Reports the changes from the revision `from` on to the watches that are up to date, revision
+    /// by revision. Within a revision, the watches of a stream are served in the order of their
+    /// ids.
     fn match_from(&mut self, from: i64) {
         if self.is_empty() {
             return;
@@ -281,8 +283,8 @@ impl Watches {
         of_revision.clear();
     }
 
-    /// Reports a large revision to all streams. They share its memory, so the total budget is
-    /// checked once for all of them.
+    /// Reports a revision with many changes to all streams. They share one copy of it, so the limit
+    /// on all queues together is checked only once.
     fn deliver_large(&mut self, revision: i64) {
         let with_previous = self.streams.values().any(Stream::wants_previous);
         let large = self.large.get(&self.changes, revision, with_previous);
@@ -319,7 +321,7 @@ impl Watches {
         Some(stream)
     }
 
-    /// Whether the stream has a queued response, or a cursor with history to read.
+    /// Whether the stream has a queued response, or a watch that is behind and has history to read.
     pub fn has_more(&self, stream: StreamId) -> bool {
         self.streams.get(&stream).is_some_and(Stream::has_something)
     }
@@ -327,9 +329,9 @@ impl Watches {
     /// Returns the next response of a stream; call it when the stream can send. Returns `None` if
     /// there is nothing to send now.
     ///
-    /// If a pass over the history has found no events and another pass is needed, the result is
-    /// `None` too, and [`Watches::next_ready`] returns the stream again after the other ready
-    /// streams.
+    /// For watches that are behind, each call reads only a limited stretch of the history. If that
+    /// stretch has no events and more is left, the result is `None` too, and
+    /// [`Watches::next_ready`] returns the stream again after the other ready streams.
     pub fn next_response(&mut self, stream: StreamId) -> Option<WatchResponse> {
         let it = self.streams.get_mut(&stream)?;
         self.queued_bytes -= it.queued_bytes();

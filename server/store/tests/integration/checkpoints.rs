@@ -130,7 +130,9 @@ fn a_block_of_another_checkpoint_is_noticed() {
     }
 }
 
-/// Only the part's checksum can detect a swapped header: the state is the same, and so is its hash.
+/// Checks that the reader detects a header taken from a checkpoint of the same state at another
+/// applied index. The state hash is the same, so only the footer's checksum over all blocks reveals
+/// it.
 #[test]
 fn a_header_with_another_applied_index_is_noticed() {
     let mut store = small_store();
@@ -213,8 +215,9 @@ fn counters_that_would_overflow_are_rejected() {
     reader.push(&block(2, 1, &[b"\x02\x01", &sound[..]].concat())).expect("a put as it should be");
 }
 
-/// Checks that a first part may contain neither superseded records nor deletes below the compact
-/// revision. A later part may supersede records of an earlier part, and must contain deletes.
+/// Checks that the first part of a checkpoint, which has the full state, may contain neither
+/// superseded records nor deletes below the compact revision. A later, incremental part may
+/// supersede records of an earlier part, and must contain deletes.
 #[test]
 fn what_a_compaction_drops_is_not_in_the_first_part() {
     // Index 9, revision 5, compacted there; as a signed, revision 2 is 4. A put: table, kind, main,

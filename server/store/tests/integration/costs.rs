@@ -59,8 +59,8 @@ fn in_session(command: Command) -> Command {
     Command::Sessions(SessionCommand { session: LEASE, serial: 1, command: Box::new(command) })
 }
 
-/// Generates small entries with large effects: runs of copies, of reads between writes, and of
-/// deletes, on different keys.
+/// Generates small transactions with large effects. Each has runs of operations on different keys:
+/// puts that copy a value (`ignore_value`), reads, reads between such puts, and range deletes.
 fn amplifying() -> impl Strategy<Value = Command> {
     let run = (0..4_u8, prop_oneof![0..4_usize, 0..KEYS / 4]);
     (vec(run, 1..4), any::<bool>()).prop_map(|(runs, has_session)| {

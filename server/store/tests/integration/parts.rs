@@ -52,8 +52,8 @@ impl Machine {
         self.commands.push(command);
     }
 
-    /// Writes a part with the changes since the first `kept` parts, which replaces all later parts.
-    /// Returns `None` if such a part cannot be written.
+    /// Writes a checkpoint part with the changes since the first `kept` parts, and replaces all
+    /// later parts by it. Returns `None` if such a part cannot be written.
     fn write_part(&mut self, kept: usize) -> Option<()> {
         let snapshot = self.store.snapshot();
         let since = kept.checked_sub(1).map_or(0, |last| self.parts[last].revision);
@@ -117,8 +117,8 @@ impl Machine {
         assert_eq!(self.store.state_hash(), other.read().state_hash());
     }
 
-    /// Asserts that the state restored from the parts equals the store in everything that is
-    /// visible.
+    /// Asserts that the state restored from the checkpoint's parts equals the store in everything
+    /// that is visible.
     fn compare(&self) {
         let read = self.read();
         read.check_invariants();
@@ -150,13 +150,13 @@ enum Step {
     Command(Command),
     /// A compaction this many revisions before the latest.
     Compact(i64),
-    /// A part that replaces a random number of the latest parts.
+    /// Writing a checkpoint part that replaces a random number of the latest parts.
     Part(Index),
-    /// A part that is appended without replacing any.
+    /// Writing a checkpoint part that is appended without replacing any earlier part.
     ShortPart,
     Restart,
-    /// Discarding the compacted tombstones up to the end of the first part, as when that part is
-    /// durable.
+    /// Discarding the compacted tombstones up to the end of the checkpoint's first part, as a
+    /// member does when that part is durable.
     Forget,
 }
 
@@ -252,7 +252,8 @@ proptest! {
         Machine::new().receive_from(&leader);
     }
 
-    /// Corrupts a byte of a part, and recomputes the checksums so that the reader parses it.
+    /// Corrupts a byte of a checkpoint part, and recomputes the checksums so that the reader parses
+    /// it.
     #[test]
     fn no_part_makes_the_reader_panic(
         part in any::<Index>(), block in any::<Index>(), at in any::<Index>(), flip in 1..=u8::MAX,
@@ -270,8 +271,8 @@ proptest! {
     }
 }
 
-/// Covers the difficult case: a key is in an older part, is deleted after that, and the delete is
-/// compacted before the next part.
+/// Checks that a key stays deleted after a restore if it is in an older checkpoint part, and is
+/// then deleted and compacted before the next part is written.
 #[test]
 fn p3_a_delete_that_was_compacted_away_stays_deleted() {
     let mut machine = Machine::new();
@@ -380,8 +381,8 @@ fn every_flipped_bit_of_any_part_is_noticed() {
     assert_notices_every_flipped_bit(three_parts().concat());
 }
 
-/// Checks that a truncation is detected, unless it is at the end of a part. There the result is a
-/// valid state, whose applied index shows that it is older.
+/// Checks that a truncated checkpoint is detected, unless it is cut exactly between two of its
+/// parts. The result is then a valid state, whose applied index shows that it is older.
 #[test]
 fn truncation_is_detected_or_yields_an_older_state() {
     let parts = three_parts();
@@ -413,8 +414,8 @@ fn parts_that_do_not_follow_each_other_are_refused() {
     }
 }
 
-/// Checks that repeated parts are skipped: another member's parts may begin with changes that this
-/// member already has.
+/// Checks that repeated checkpoint parts are skipped: another member's parts may begin with changes
+/// that this member already has.
 #[test]
 fn already_applied_parts_are_skipped() {
     let [first, second, third] = &three_parts();
@@ -430,7 +431,7 @@ fn already_applied_parts_are_skipped() {
     }
 }
 
-/// Covers two parts with the same revision, which differ only in the applied index.
+/// Covers two checkpoint parts with the same revision, which differ only in the applied index.
 #[test]
 fn a_duplicate_part_without_records_is_skipped() {
     let mut machine = Machine::new();
@@ -476,7 +477,7 @@ fn writing_a_part_based_on_a_future_revision_panics() {
     let _ = Writer::part(Store::new().snapshot(), 2);
 }
 
-/// Splits a part into the kinds and payloads of its blocks.
+/// Splits a checkpoint part into the kinds and payloads of its blocks.
 fn blocks_of(mut bytes: &[u8]) -> Vec<(u8, Vec<u8>)> {
     let mut blocks = Vec::new();
     while let [kind, a, b, c, d, rest @ ..] = bytes {
@@ -487,7 +488,7 @@ fn blocks_of(mut bytes: &[u8]) -> Vec<(u8, Vec<u8>)> {
     blocks
 }
 
-/// Encodes these blocks as a part, with all checksums recomputed.
+/// Encodes these blocks as a checkpoint part, with all checksums recomputed.
 fn sealed(blocks: Vec<(u8, Vec<u8>)>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (number, (kind, mut payload)) in blocks.into_iter().enumerate() {

@@ -96,7 +96,8 @@ proptest! {
         }
     }
 
-    /// Checks behaviour M1, and P2 for the store that is restored from a checkpoint.
+    /// Checks that a store restored from a checkpoint taken at any point stays equal to the
+    /// original as both apply the same commands (behaviours M1 and P2).
     #[test]
     fn a_replica_restored_from_any_checkpoint_stays_equal(
         commands in vec(command(), 1..60),

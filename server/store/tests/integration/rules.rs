@@ -154,8 +154,8 @@ fn the_state_hash_does_not_depend_on_the_salt_of_a_password() {
     assert_ne!(hash(Some("$2a$04$one")), hash(None));
 }
 
-/// Reads the history of a key with enough changes to skip from milestone to milestone, with deletes
-/// in between, and across a compaction.
+/// Reads the history of a key with so many changes that reads at old revisions use the skip links
+/// (milestones), with deletes in between, and across a compaction.
 #[test]
 fn every_value_of_a_key_that_changed_a_thousand_times_is_found() {
     let mut store = Store::new();

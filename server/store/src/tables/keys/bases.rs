@@ -12,10 +12,13 @@ use imbl::OrdMap;
 use super::record::Record;
 use crate::Revision;
 
-/// A record, with its revision beside it so that a search does not have to follow pointers.
+/// A superseded put from before the compact revision that reads still need. Its revision is stored
+/// beside it, so that a search does not have to follow pointers.
 pub(super) type Base = (Revision, Record);
 
-/// The set of bases, ordered by revision. A clone only increments a few reference counts.
+/// The bases: the puts from before the compact revision whose keys have changed since, which reads
+/// at the compact revision still need. They are ordered by revision. A clone only increments a few
+/// reference counts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bases {
     sorted: Arc<Vec<Base>>,
@@ -35,7 +38,7 @@ impl Bases {
         }
     }
 
-    /// Returns all bases, ascending by revision.
+    /// Returns all records of the set, ascending by revision.
     pub(super) fn values(&self) -> impl Iterator<Item = &Record> {
         let mut sorted = self.sorted.iter().peekable();
         let mut single = self.single.iter().peekable();
@@ -51,8 +54,9 @@ impl Bases {
         self.single.insert(revision, record);
     }
 
-    /// Adds bases given in any order. The array is rebuilt only if they are at least a quarter of
-    /// its length, so that the cost of copying it is amortized.
+    /// Adds records given in any order. The `sorted` array is rebuilt only if their number is at
+    /// least a quarter of its length, so that the cost of copying it is amortized; fewer records go
+    /// into the map `single`.
     pub(super) fn insert_all(&mut self, mut bases: Vec<Base>) {
         let is_merged = bases.len() >= self.sorted.len() / 4;
         if is_merged {

@@ -61,8 +61,8 @@ impl KeyCommand {
     }
 
     /// Whether applying the command may read from a disk, or take more work than changing `count`
-    /// small keys. `keeps_response` says that a session keeps the response, whose values must then
-    /// be read.
+    /// small keys. `keeps_response` says that the response is kept for retries, so that its values
+    /// must be read too.
     ///
     /// The check takes time in proportion to `count` at most. It ignores the effect of a
     /// transaction's writes on its later operations.
@@ -79,7 +79,8 @@ impl KeyCommand {
 }
 
 impl KeyResponse {
-    /// Executes all deferred reads, and returns the complete response.
+    /// Executes the reads that a transaction deferred when it was applied, and returns the complete
+    /// response.
     ///
     /// # Errors
     ///
@@ -175,28 +176,33 @@ impl Keys {
     }
 }
 
-/// The number of bytes of the state whose copying or comparison counts as much work as one key.
+/// The number of bytes that take as much work to copy or compare as one operation on a small key,
+/// for estimates of a command's work.
 pub(crate) const BYTES_PER_KEY: usize = 4096;
 
-/// A work budget, in keys, for deciding whether a command is heavy. Each `takes` method charges the
-/// cost of an operation, and returns false if the budget is exceeded or a disk is needed.
+/// A work budget, counted in keys, for deciding whether a command may be slow to apply. Each
+/// `takes` method subtracts the cost of an operation, and returns false if the budget is exceeded
+/// or the operation may read from a disk.
 struct Allowance<'a> {
     keys: &'a Keys,
     left: usize,
-    /// Whether a session keeps the response, so that apply must load the response's values.
+    /// Whether the response is kept for retries (of an exactly-once write), so that applying the
+    /// command must load the response's values.
     keeps_response: bool,
 }
 
 impl Allowance<'_> {
-    /// Charges `count` keys. Returns false if that exceeds the budget.
+    /// Subtracts the work for `count` keys from `self.left`. Returns false if less than that was
+    /// left.
     fn takes(&mut self, count: usize) -> bool {
         let is_enough = count <= self.left;
         self.left = self.left.saturating_sub(count);
         is_enough
     }
 
-    /// Charges the keys of a range, and the `bytes` of each record that are copied or compared. A
-    /// single key is free. Returns false if the budget is exceeded.
+    /// Subtracts the work for a range from `self.left`: its keys, and the bytes that are copied or
+    /// compared, which `bytes` gives for each record. A request for a single key is free. Returns
+    /// false if too little was left.
     fn takes_range(
         &mut self,
         key: &[u8],
@@ -210,8 +216,9 @@ impl Allowance<'_> {
         self.takes(records.len()) && self.takes(records.map(bytes).sum::<usize>() / BYTES_PER_KEY)
     }
 
-    /// Whether an operation on a range needs no disk: its values are not read (`are_read`), or are
-    /// all in memory. Scans the range, so the caller must have charged it.
+    /// Whether an operation on a range needs no disk: `are_read` is false, so that it reads no
+    /// values, or all values of the range are in memory. Scans the range, so the caller must first
+    /// have limited its size with `takes_range`.
     fn is_in_memory(&self, are_read: bool, key: &[u8], range_end: &[u8]) -> bool {
         !are_read
             || !self
@@ -238,7 +245,9 @@ impl Allowance<'_> {
             && !(are_read && request.revision > 0)
     }
 
-    /// Charges a delete, including the bytes of its keys, which the tombstones copy.
+    /// Subtracts the work for a delete from `self.left`, including the bytes of its keys, which the
+    /// tombstones copy. Returns false if too little was left, or if the delete may read from a
+    /// disk.
     fn takes_delete(&mut self, request: &DeleteRangeRequest) -> bool {
         self.takes_range(&request.key, &request.range_end, |record| record.key().len())
             && self.is_in_memory(
@@ -258,7 +267,8 @@ impl Allowance<'_> {
             )
     }
 
-    /// Charges a transaction with both its branches. Each comparison or operation after the first
+    /// Subtracts the work for both branches of a transaction from `self.left`. Returns false if too
+    /// little was left, or if a disk may be needed. Each comparison or operation after the first
     /// also counts as a key, because nested transactions may have a hundred thousand operations.
     fn takes_txn(&mut self, request: &TxnRequest) -> bool {
         let TxnRequest { compare, success, failure } = request;

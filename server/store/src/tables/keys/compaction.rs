@@ -66,9 +66,9 @@ impl Keys {
         needed
     }
 
-    /// Subtracts the history below `revision` from the totals, and removes its tombstones from
-    /// `dead`. Returns the puts that are still `needed`, which are added to the totals again as
-    /// bases.
+    /// Subtracts the history below `revision` from the size and hash totals, and removes its
+    /// tombstones from `dead`. Returns the superseded puts whose revisions are in `needed`: reads
+    /// at `revision` still see them, so the caller adds them to the totals again.
     fn forget_below(&mut self, revision: i64, needed: Vec<Revision>) -> Bases {
         let mut needed = needed.into_iter().peekable();
         let mut bases = Vec::new();
@@ -102,8 +102,8 @@ impl Keys {
         Bases::from_sorted(bases)
     }
 
-    /// Drops the current put of a key that changed again at or before the compact revision, without
-    /// keeping it as a base. Used when a checkpoint part is restored.
+    /// Drops the current put of a key that changed again at or before the compact revision, so that
+    /// no read can see the put any more. Used when an incremental checkpoint is restored.
     pub(crate) fn drop_compacted(&mut self, key: &[u8]) {
         let Some(old) = self.live.remove(key) else { return };
         self.detach(&old);

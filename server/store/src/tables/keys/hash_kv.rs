@@ -108,16 +108,18 @@ fn superseded_at(keys: &Keys, revision: i64, finds_one: bool) -> BTreeSet<Revisi
         .collect()
 }
 
-/// Whether etcd's hash computation finds any pair that a compaction at `revision` would keep.
+/// Whether etcd, when it computes HashKV at `revision`, finds any key-value pair that a compaction
+/// at that revision would keep. If it finds none, it hashes the history as if it had never been
+/// compacted.
 fn finds_a_pair(keys: &Keys, revision: i64) -> bool {
     // A negative revision is hashed as a time before all revisions.
     revision >= keys.compact_revision()
         && keys.iter_at(&Interval::From(b""), revision).any(|record| is_found(record, revision))
 }
 
-/// Whether etcd's search for pairs to keep finds `record`, the newest record of its key at
-/// `revision`. The search misses a key that was deleted and put again in that same revision,
-/// because it stops at the delete.
+/// Whether etcd's HashKV finds `record` when it searches for the pairs that a compaction at
+/// `revision` would keep. `record` is the newest record of its key at `revision`. The search misses
+/// a key that was deleted and put again in that same revision, because it stops at the delete.
 fn is_found(record: &Record, revision: i64) -> bool {
     let follows_a_delete_in =
         |main| record.previous().is_some_and(|previous| previous.revision.main == main);

@@ -22,7 +22,7 @@ type Block = Arc<Vec<Record>>;
 pub(crate) struct History {
     /// Full blocks, by the revision of their first record.
     sealed: OrdMap<Revision, Block>,
-    /// The block being filled; never full.
+    /// The newest block of records, to which records are appended; never full.
     tail: Block,
 }
 
@@ -104,7 +104,7 @@ impl History {
 /// block.
 #[derive(Debug)]
 pub(crate) struct Run {
-    /// The block, which is never empty.
+    /// The block of the history whose records are iterated over; never empty.
     block: Block,
     next: usize,
 }

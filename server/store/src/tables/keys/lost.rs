@@ -11,7 +11,7 @@ use super::write::Writer;
 use crate::table::{Applying, Responses};
 use crate::{DeleteRangeRequest, Revision};
 
-/// A put whose value is lost.
+/// A put whose value is lost: no member can read it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LostValue {
     /// The key of the put.

@@ -35,7 +35,8 @@ pub(crate) enum Use<'a> {
 }
 
 impl Use<'_> {
-    /// Whether the values are needed only for the response, which apply loads only for a session.
+    /// Whether the values are needed only for the command's response. Applying a command loads such
+    /// values only for an exactly-once write, whose response is kept for retries.
     pub(crate) fn is_of_response(self) -> bool {
         matches!(self, Use::Previous(..) | Use::Range(_))
     }
@@ -97,10 +98,11 @@ fn uses_of_txn<'a>(request: &'a TxnRequest, visit: &mut dyn FnMut(Use<'a>)) {
 /// A collector of the values in files that one command may need.
 pub(crate) struct Needs<'a> {
     keys: &'a Keys,
-    /// The maximum total size of the values that apply loads for a response, in bytes.
+    /// The maximum total size of the values that applying a command loads for its response, in
+    /// bytes.
     response_bytes: usize,
-    /// The number of keys that may still be examined. It starts at the limit beyond which apply
-    /// rejects a transaction.
+    /// The number of keys that may still be examined. It starts at `MAX_COMPARED_KEYS`, beyond
+    /// which a transaction is rejected anyway.
     left: usize,
     values: BTreeMap<ValueRef, StoredValue>,
 }

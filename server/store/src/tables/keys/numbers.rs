@@ -22,7 +22,8 @@ pub(super) enum Number {
     SincePrevious,
     PreviousBytes,
     ChangesBefore,
-    /// The distance in revisions from the previous change back to its milestone.
+    /// The distance in revisions from the key's previous change back to the latest milestone. Every
+    /// 128th change of a key is a milestone, to which reads at old revisions can skip.
     SinceMilestone,
     PreviousSub,
     MilestoneSub,
@@ -41,8 +42,8 @@ impl Numbers {
         Numbers(std::array::from_fn(|_| take(&mut bytes)))
     }
 
-    /// Appends the fields to `out`, without trailing zeros. The result may be padded with zero
-    /// bytes.
+    /// Appends the fields to `out` as varints, and omits trailing fields that are 0. The caller may
+    /// pad the result with zero bytes, which decode as such fields.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let count = self.0.iter().rposition(|&number| number != 0).map_or(0, |last| last + 1);
         self.0[..count].iter().for_each(|&number| put_varint(number, out));

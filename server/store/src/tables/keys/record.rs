@@ -30,11 +30,13 @@ struct Head {
     hash: u64,
 }
 
-/// The bit of a record's first byte that says that the record holds its value by reference.
+/// The bit of a record's first byte that says that the value is stored elsewhere, so that the
+/// record has only its length and checksum.
 const IS_STORED: u8 = 0x80;
 const _: () = assert!(Numbers::MAX_BYTES + PREVIOUS_BYTES < IS_STORED as usize);
 
-/// The space that is reserved for the encoded fields of a [`Previous`], which seldom need more.
+/// The number of bytes that a record reserves for adding its link to the key's previous change (a
+/// [`Previous`]) later. The encoded link seldom needs more.
 const PREVIOUS_BYTES: usize = 11;
 
 /// A record's link to the previous change of its key, whose record a compaction may have dropped.
@@ -45,20 +47,20 @@ pub(crate) struct Previous {
     /// The length of the previous record's key and value; 0 for a tombstone. Stored here so that a
     /// compaction can subtract that record's size without a lookup.
     data_bytes: u32,
-    /// Whether the previous record holds its value by reference.
+    /// Whether the previous record has only a reference to its value, which is stored elsewhere.
     is_stored: bool,
     has_lease: bool,
     /// The number of changes of the key before the previous record.
     changes_before: u32,
-    /// The revision of the key's newest change, up to and including the previous record, whose
-    /// `changes_before` is a multiple of [`MILESTONE_CHANGES`]. A lookup follows it to skip many
-    /// changes at once.
+    /// The revision of the key's latest milestone, up to and including the previous record. One in
+    /// every [`MILESTONE_CHANGES`] changes of a key is a milestone; a read at an old revision jumps
+    /// to it to skip many changes at once.
     pub(crate) milestone: Revision,
 }
 
-/// The number of changes of a key between two milestones. A read at an old revision goes back from
-/// milestone to milestone and then change by change, so that it stays fast for keys that change all
-/// the time.
+/// The number of changes of a key between two milestones, the changes that later records link back
+/// to. A read at an old revision goes back from milestone to milestone and then change by change,
+/// so that it stays fast for keys that change all the time.
 const MILESTONE_CHANGES: u32 = 128;
 
 /// The content of a record besides its key and revision: the fields of a put, or a delete.
@@ -91,8 +93,8 @@ impl Change<'_> {
 }
 
 impl Previous {
-    /// The size that the previous record added to the superseded total when it was superseded; 0
-    /// for a tombstone, which counts toward that total from its creation.
+    /// The number of bytes that the previous record added to `Totals::superseded_bytes` when it was
+    /// superseded; 0 for a tombstone, which is counted there from its creation.
     pub(crate) fn superseded_bytes(&self) -> u64 {
         if self.data_bytes == 0 { 0 } else { u64::from(self.data_bytes) + RECORD_OVERHEAD_BYTES }
     }
@@ -193,7 +195,8 @@ impl Record {
         &self.0.header.header
     }
 
-    /// Splits the record's bytes into the encoded numbers, and the key with the value.
+    /// Splits the record's bytes in two: the encoded integer fields, and the key followed by the
+    /// value.
     fn parts(&self) -> (&[u8], &[u8]) {
         let bytes = &self.0.slice;
         bytes[1..].split_at(usize::from(bytes[0] & !IS_STORED))
@@ -262,7 +265,8 @@ impl Record {
         self.reference().is_some_and(|reference| !values.is_unsaved(reference))
     }
 
-    /// The combined length of the key and the value, even if the value is held by reference.
+    /// The combined length of the key and the value, even if the value is stored outside the
+    /// record.
     fn data_bytes(&self) -> usize {
         if self.is_stored() { self.key().len() + self.value().len() } else { self.data().len() }
     }
@@ -373,7 +377,8 @@ impl Record {
         self.data_bytes() as u64 + RECORD_OVERHEAD_BYTES
     }
 
-    /// The approximate size of the record in memory, without a value that it holds by reference.
+    /// The approximate size of the record in memory, not counting a value that is stored outside
+    /// the record.
     pub(crate) fn resident_bytes(&self) -> u64 {
         self.data().len() as u64 + RECORD_OVERHEAD_BYTES
     }
@@ -389,7 +394,7 @@ impl Record {
         self.key_value_with(|reference| values.get(reference))
     }
 
-    /// Like [`Self::key_value`]; `find` provides a value that the record has by reference.
+    /// Like [`Self::key_value`], but calls `find` to get a value that is stored outside the record.
     pub(crate) fn key_value_with(&self, find: impl FnOnce(ValueRef) -> Value) -> Option<KeyValue> {
         let Change::Put { create_revision, version, lease, .. } = self.change() else {
             return None;
@@ -418,13 +423,15 @@ pub(super) fn read_ahead<'a>(records: impl IntoIterator<Item = &'a Record>) {
     std::hint::black_box(records.into_iter().fold(0, |sum, record| sum ^ ends(record)));
 }
 
-/// The total size of a set of values, in bytes, in two overlapping categories.
+/// Two totals over a set of values, in bytes: the values that are eligible to be in files, and the
+/// values that this member does store outside their records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct ValueBytes {
-    /// The size of the values that may be in files, and so do not count toward the index; the same
-    /// on all members.
+    /// The size of the values that are long enough to be moved to files, whether they were moved or
+    /// not; the same on all members.
     pub(super) movable: u64,
-    /// The size of the values that this member holds by reference.
+    /// The size of the values that this member stores outside their records: in files, or waiting
+    /// to be written to one.
     pub(super) stored: u64,
 }
 

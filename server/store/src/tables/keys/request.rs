@@ -50,8 +50,9 @@ pub struct RangeRequest {
     pub sort_order: SortOrder,
     /// The field to sort by.
     pub sort_target: SortTarget,
-    /// Whether the member's local, possibly stale state is sufficient. The store's caller evaluates
-    /// this flag; it is kept here because a transaction with only such reads needs no read index.
+    /// Whether the member's local, possibly stale state is sufficient. The server acts on this
+    /// flag, not the store; it is part of the request because a transaction with only such reads
+    /// needs no read index.
     pub serializable: bool,
     /// Whether to leave the values empty.
     pub keys_only: bool,
@@ -104,7 +105,8 @@ pub enum SortTarget {
 /// changes share one revision.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TxnRequest {
-    /// The comparisons, all of which must hold. An empty list holds.
+    /// The comparisons that choose between `success` and `failure`: `success` is executed if all of
+    /// them hold, or if there are none.
     pub compare: Vec<Compare>,
     /// The operations to execute if all comparisons hold.
     pub success: Vec<RequestOp>,

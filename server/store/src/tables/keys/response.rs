@@ -81,8 +81,8 @@ impl HasValues for RangeResponse {
     }
 }
 
-/// The nominal size of a pair besides its key and value, in bytes. It affects which responses
-/// sessions keep, so it must not depend on the build.
+/// The nominal size of a key-value pair besides its key and value, in bytes. It affects which
+/// responses the replicated state keeps for retries, so it must not depend on the build.
 const PAIR_BYTES: usize = 96;
 
 fn pairs_bytes(pairs: &[KeyValue]) -> usize {

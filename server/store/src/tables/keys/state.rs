@@ -46,8 +46,8 @@ const NEVER_COMPACTED: i64 = -1;
 
 const KEYS_DOMAIN: u64 = 6;
 
-/// The minimum number of keys for which a delete may rebuild the trees instead of updating them key
-/// by key.
+/// The minimum number of keys for which a delete may rebuild the B+ trees of present and of deleted
+/// keys, instead of updating them key by key.
 const MIN_BULK_DELETE_KEYS: usize = 1024;
 
 /// All keys and their history.
@@ -57,13 +57,14 @@ pub(crate) struct Keys {
     pub(super) live: Tree,
     /// The newest record of each deleted key, a tombstone; none below the compact revision.
     pub(super) dead: Tree,
-    /// The newest put before the compact revision of each key that has changed after it.
+    /// For each key that has changed after the compact revision, its newest put before that
+    /// revision. Reads at the compact revision still need these puts.
     pub(super) bases: Bases,
     /// All records from the compact revision on, and up to one block of older ones that are no
     /// longer part of the state.
     pub(super) history: History,
-    /// The deletes that compactions have dropped, for the next checkpoint part. Not part of the
-    /// state that members compare.
+    /// The deletes that compactions have dropped, remembered because the next incremental
+    /// checkpoint must contain them. Not part of the state that members compare.
     pub(super) compacted_tombstones: CompactedTombstones,
     /// The present keys that are attached to a lease, by lease. Derived from `live`.
     pub(super) leased: OrdSet<(i64, Bytes)>,
@@ -139,12 +140,14 @@ impl Keys {
         self.totals.live_bytes + self.totals.superseded_bytes
     }
 
-    /// The size of the values that may be in files, and so do not count toward the index, in bytes.
+    /// The size of the values that are long enough to be moved to files, and so do not count as
+    /// data that must be in memory, in bytes.
     pub(crate) fn movable_value_bytes(&self) -> u64 {
         self.totals.values.movable
     }
 
-    /// The size of the values that this member holds by reference, in bytes.
+    /// The size of the values that this member stores outside their records, in files or waiting to
+    /// be written to one, in bytes.
     pub(crate) fn stored_value_bytes(&self) -> u64 {
         self.totals.values.stored
     }
@@ -165,8 +168,9 @@ impl Keys {
     }
 }
 
-/// The batch of one large delete: its tombstones and the bases that it creates, which are added to
-/// the table all at once. `None` for a small delete, which updates the table key by key.
+/// The pending changes of one large delete, which are added to the table all at once: its
+/// tombstones, and the deleted puts from before the compact revision, which old reads still need.
+/// `None` for a small delete, which updates the table key by key.
 pub(super) struct Tombstones(Option<(Vec<Record>, Vec<Base>)>);
 
 /// The newest record of each key, present or deleted.
@@ -176,7 +180,7 @@ pub(super) struct NewestRecords {
 }
 
 impl NewestRecords {
-    /// Returns the records of both trees, in key order.
+    /// Returns the newest records of the present and the deleted keys together, in key order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Record> {
         MergeByKey { left: self.live.iter().peekable(), right: self.dead.iter().peekable() }
     }
@@ -217,7 +221,7 @@ impl Keys {
         self.live.range(interval)
     }
 
-    /// Like [`Self::iter_latest`], but returns a walk that does not borrow the table.
+    /// Like [`Self::iter_latest`], but returns a cursor that does not borrow the table.
     pub(crate) fn walk_latest(&self, interval: &Interval<'_>) -> tree::Walk {
         self.live.walk(interval)
     }
@@ -269,8 +273,9 @@ impl Keys {
         Some(record)
     }
 
-    /// Returns the record at `revision` from the history or the bases; `None` if it is in neither,
-    /// for example after a compaction.
+    /// Returns the record at `revision`, from the history or from the superseded puts that
+    /// compaction has retained (`bases`). Returns `None` if it is in neither, for example after a
+    /// compaction.
     pub(crate) fn find(&self, revision: Revision) -> Option<&Record> {
         if revision.main >= self.compact_revision {
             self.history.get(revision)
@@ -313,9 +318,9 @@ impl Keys {
         both.into_iter().flatten().filter(move |record| between.contains(&record.revision().main))
     }
 
-    /// Drops the trees from this copy of the table if the history has all records after `since`,
-    /// which is all that a checkpoint part needs. While a copy shares the trees, each write copies
-    /// nodes, so a long checkpoint would double their memory.
+    /// Drops the trees `live` and `dead` from this copy of the table, if the history alone suffices
+    /// for an incremental checkpoint of the changes after `since`. While a copy shares the trees,
+    /// each write copies nodes, so a long checkpoint would double their memory.
     pub(crate) fn keep_for_part(&mut self, since: i64) {
         if since >= self.compact_revision {
             self.take_newest();
@@ -357,8 +362,8 @@ impl Keys {
         }
     }
 
-    /// Updates the totals, bases and leased keys for `record`, which supersedes `before`. It does
-    /// not touch the trees, which are empty during a bulk load.
+    /// Updates the fields `totals`, `bases` and `leased` for `record`, which supersedes `before`.
+    /// Used during a bulk load, which builds the trees `live` and `dead` separately.
     pub(super) fn account_for(&mut self, record: &Record, before: Option<&Record>) {
         if let Some(before) = before.filter(|before| !before.is_tombstone()) {
             self.supersede(before);
@@ -371,7 +376,8 @@ impl Keys {
         }
     }
 
-    /// Takes both trees out of the table, and leaves them empty until [`Self::set_newest`].
+    /// Takes the trees of present and of deleted keys out of the table, and leaves them empty until
+    /// [`Self::set_newest`].
     pub(super) fn take_newest(&mut self) -> NewestRecords {
         NewestRecords { live: mem::take(&mut self.live), dead: mem::take(&mut self.dead) }
     }
@@ -507,7 +513,9 @@ impl Keys {
         }
     }
 
-    /// Counts a put as superseded. Returns its entry for `bases`, if it belongs there.
+    /// Updates `totals` and `leased` for the put `old`, which has been superseded. If the put is
+    /// from before the compact revision, returns it with its revision, for the caller to keep in
+    /// `bases`.
     fn retire(&mut self, old: &Record) -> Option<Base> {
         self.detach(old);
         self.totals.remove_live(old);

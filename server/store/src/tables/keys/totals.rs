@@ -13,9 +13,9 @@ pub(crate) struct Totals {
     pub(super) history_hash: u64,
     pub(super) live_bytes: u64,
     pub(super) live_key_bytes: u64,
-    /// The size of the records that are not, or no longer, the newest put of their key.
+    /// The total size of the tombstones and the superseded puts, in bytes.
     pub(super) superseded_bytes: u64,
-    /// The number of records that `superseded_bytes` covers.
+    /// The number of tombstones and superseded puts.
     pub(super) superseded_records: u64,
     /// The size of the values of all records.
     pub(super) values: ValueBytes,
@@ -29,8 +29,8 @@ impl Totals {
         self.live_hash = self.live_hash.wrapping_add(record.hash());
     }
 
-    /// Subtracts a put that is no longer current from the live totals. Its value stays in `values`
-    /// until it is compacted.
+    /// Subtracts a put that is no longer current from the totals of the present keys. Its value is
+    /// still counted in `values` until it is compacted.
     pub(super) fn remove_live(&mut self, record: &Record) {
         self.live_bytes -= record.size_bytes();
         self.live_key_bytes -= record.key().len() as u64;

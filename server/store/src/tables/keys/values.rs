@@ -13,13 +13,16 @@ use crate::{
     LARGE_VALUE_BYTES, Revision, StoredValue, Value, ValueError, ValueFiles, ValueRef, ValueView,
 };
 
-/// The storage for values that records hold by reference: unsaved values in memory, and value
-/// files. A clone only increments a few reference counts, and keeps all the values readable.
+/// The storage for values that are kept apart from their keys' records: value files, and the
+/// "unsaved" values that wait in memory until a checkpoint writes them to a file. A clone only
+/// increments a few reference counts, and keeps all the values readable.
 #[derive(Clone, Debug)]
 pub struct Values {
-    /// The size from which new values are held by reference, in bytes.
+    /// The size in bytes from which a new value is kept in this storage, to be written to a file,
+    /// instead of in its key's record.
     threshold_bytes: usize,
-    /// The memory of the keys below which only large values are held by reference, in bytes.
+    /// The memory use of the keys and their history, in bytes, below which new values shorter than
+    /// `LARGE_VALUE_BYTES` stay in their records instead of going to files.
     small_state_bytes: u64,
     unsaved: OrdMap<ValueRef, Bytes>,
     unsaved_bytes: u64,
@@ -29,7 +32,7 @@ pub struct Values {
     pub(crate) forbid_reads: bool,
 }
 
-/// By default, no value is held by reference.
+/// By default, all values stay in their keys' records, and none goes to a file.
 impl Default for Values {
     fn default() -> Values {
         Values {
@@ -44,14 +47,15 @@ impl Default for Values {
 }
 
 impl Values {
-    /// Sets the size from which new values are held by reference, in bytes. The value of a key with
-    /// a lease must also be at least [`LARGE_VALUE_BYTES`] long.
+    /// Sets the size in bytes from which a new value is kept in this storage, to be written to a
+    /// file, instead of in its key's record. The value of a key with a lease must also be at least
+    /// [`LARGE_VALUE_BYTES`] long.
     pub fn set_threshold(&mut self, bytes: usize) {
         self.threshold_bytes = bytes;
     }
 
     /// Sets the size of a small state: while the keys and their history take less memory than
-    /// `bytes`, only new values of at least [`LARGE_VALUE_BYTES`] are held by reference.
+    /// `bytes`, only new values of at least [`LARGE_VALUE_BYTES`] go to files.
     pub fn set_small_state(&mut self, bytes: u64) {
         self.small_state_bytes = bytes;
     }
@@ -76,19 +80,22 @@ impl Values {
         self.unsaved.iter()
     }
 
-    /// The total size of the unsaved values, in bytes.
+    /// The total size of the values that wait in memory until a checkpoint writes them to a file,
+    /// in bytes.
     pub fn unsaved_bytes(&self) -> u64 {
         self.unsaved_bytes
     }
 
-    /// Adds an unsaved value. It takes precedence over a copy in a file.
+    /// Adds a value that stays in memory until a checkpoint writes it to a file. It takes
+    /// precedence over a copy in a file.
     pub fn add_unsaved(&mut self, reference: ValueRef, value: Bytes) {
         if self.unsaved.insert(reference, value).is_none() {
             self.unsaved_bytes += u64::from(reference.len);
         }
     }
 
-    /// Drops the unsaved values for which `is_needed` is false.
+    /// Of the values that wait in memory to be written to a file, drops those for which `is_needed`
+    /// is false.
     pub fn retain_unsaved(&mut self, mut is_needed: impl FnMut(&ValueRef) -> bool) {
         let before = std::mem::take(&mut self.unsaved);
         self.unsaved_bytes = 0;
@@ -97,8 +104,8 @@ impl Values {
         }
     }
 
-    /// Replaces this storage by that of a `fork` at `revision`, but keeps the unsaved values of
-    /// later revisions.
+    /// Replaces this storage by `fork`, the storage of a copy of the store at `revision`. The
+    /// values of later revisions that are still unsaved (not yet in a file) are kept.
     ///
     /// Takes time in proportion to the values that stay unsaved. To free the other values on
     /// another thread, keep a clone and drop it there.
@@ -110,7 +117,8 @@ impl Values {
         }
     }
 
-    /// Resolves a reference to an unsaved value, or to a handle for the value's file. Does no I/O.
+    /// Looks up a reference. Returns the value's bytes if it is not yet saved to a file, or else a
+    /// handle for reading it from its file. Does no I/O.
     pub fn get(&self, reference: ValueRef) -> Value {
         self.unsaved.get(&reference).cloned().map_or_else(
             || {
@@ -123,9 +131,9 @@ impl Values {
         )
     }
 
-    /// Returns the form in which a record holds a new value: the bytes, or a reference, in which
-    /// case the value is added to the unsaved values. `resident_bytes` is the memory that the keys
-    /// take.
+    /// Decides where a new value is kept. Returns the bytes if the value stays in its record.
+    /// Otherwise keeps the value here until it is written to a file, and returns a reference.
+    /// `resident_bytes` is the memory that the keys and their history take.
     pub(super) fn put<'a>(
         &mut self,
         revision: Revision,
@@ -143,7 +151,8 @@ impl Values {
         reference.into()
     }
 
-    /// Whether the referenced value is unsaved, and so is in memory.
+    /// Whether the referenced value is still in memory, waiting for a checkpoint to write it to a
+    /// file.
     pub fn is_unsaved(&self, reference: ValueRef) -> bool {
         self.unsaved.contains_key(&reference)
     }

@@ -18,7 +18,8 @@ use crate::{
     PutResponse, RangeRequest, RangeResponse, Rejection, ResponseOp, Revision, ValueError,
 };
 
-/// The budget for all immediate reads of a transaction whose large reads are deferred.
+/// The total number of keys and bytes that a transaction may read while it is applied, if large
+/// reads are deferred. Reads beyond this are executed only when their response is needed.
 pub(super) const IMMEDIATE_READ_BUDGET: Budget = Budget { keys: 1024, bytes: 256 << 10 };
 
 /// The number of records that a delete prefetches at a time. The records are scattered in memory,
@@ -35,10 +36,11 @@ pub(crate) struct Writer<'a> {
     changes: u32,
     operations: OperationCounts,
     responses: Responses,
-    /// The remaining budget for immediate reads, initially [`IMMEDIATE_READ_BUDGET`].
+    /// The number of keys and bytes that the transaction may still read before its reads are
+    /// deferred; initially [`IMMEDIATE_READ_BUDGET`].
     small: Budget,
-    /// The cell that gives deferred reads the state at the end of the transaction; `None` if no
-    /// read is deferred.
+    /// The shared cell that receives the state at the end of the transaction, from which reads that
+    /// were deferred are executed later; `None` if no read is deferred.
     end: Option<End>,
     garbage: Vec<Box<dyn Any + Send>>,
 }
@@ -186,8 +188,8 @@ impl<'a> Writer<'a> {
         self.discard(doomed);
     }
 
-    /// Adds a long list of deleted records to the garbage. A short list, the usual case, is dropped
-    /// at once.
+    /// Adds a long list of deleted records to `self.garbage`, so that it can be freed on another
+    /// thread. A short list, the usual case, is dropped at once.
     fn discard(&mut self, doomed: Vec<Record>) {
         if doomed.len() > IMMEDIATE_READ_BUDGET.keys {
             self.garbage.push(Box::new(doomed));

@@ -29,15 +29,18 @@ use crate::{ClusterCommand, Command, KeyCommand, LeaseCommand, Rejection, Respon
 
 /// The number of most recent writes that a session can retry. Older serial numbers are rejected.
 pub const SESSION_WINDOW: u64 = 32;
-/// The maximum number of kept responses while the state exceeds its quota.
+/// The maximum number of responses that are kept for retries, over all sessions. It applies only
+/// while the state exceeds its quota.
 ///
 /// Responses count toward the quota, but deletes are executed beyond it, and add responses. (A
 /// limit that always held would let one client with many sessions lock out all other clients.)
 const MAX_RESPONSES: usize = 1 << 20;
-/// The total size of the kept responses from which only short responses are kept, in bytes. All
-/// rejections are short, which matters because a rejected write must not appear to have succeeded.
+/// The limit on the total size of the responses kept for retries, in bytes. Once it is reached,
+/// only short responses are kept. All rejections are short, which matters because a rejected write
+/// must not appear to have succeeded.
 const MAX_RESPONSES_BYTES: u64 = 64 << 20;
-/// The maximum size of a response that is kept even beyond [`MAX_RESPONSES_BYTES`].
+/// The maximum size of a response that is still kept for retries once all kept responses together
+/// have reached [`MAX_RESPONSES_BYTES`].
 const SHORT_RESPONSE_BYTES: usize = 64;
 
 /// A write that is executed once, however often it is retried.
@@ -70,7 +73,7 @@ impl SessionCommand {
     }
 }
 
-/// The kept result of a session's write.
+/// The result of an exactly-once write, which is kept so that a retry gets the same result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Kept {
     /// The store's revision after the write.
@@ -79,10 +82,11 @@ struct Kept {
     response: Bytes,
 }
 
-/// The table with the results of the latest writes of all sessions.
+/// The table with the results of each session's latest writes, which are kept so that a retried
+/// write is not executed twice.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sessions {
-    /// The kept results, by session and serial number.
+    /// The results that are kept for retries, by session and serial number.
     kept: OrdMap<(i64, u64), Kept>,
     /// The total size of the encoded responses, in bytes.
     response_bytes: u64,
@@ -94,9 +98,10 @@ pub(crate) struct Sessions {
 type Outcome = Result<Response, Rejection>;
 
 impl Sessions {
-    /// Returns the revision after this write and its kept response; or `None` if the write is new
-    /// and may be executed. Fails if the response was too long to keep, if the serial number is too
-    /// old, or if no more responses can be kept.
+    /// Looks up the write with this session and serial number. For a retry, returns the revision
+    /// and the result of the first execution; for a new write that may be executed, returns `None`.
+    /// Fails if the response was too long to keep, if the serial number is too old, or if no more
+    /// responses can be kept.
     pub(crate) fn response_to(
         &self,
         session: i64,
@@ -122,7 +127,8 @@ impl Sessions {
         Ok(None)
     }
 
-    /// Keeps the result of a write, and evicts the responses that fall out of the session's window.
+    /// Keeps the result of a write for retries, and evicts the session's results whose serial
+    /// numbers are lower by `SESSION_WINDOW` or more.
     pub(crate) fn keep(&mut self, session: i64, serial: u64, revision: i64, result: &Outcome) {
         let old = self.kept.range((session, 0)..(session, serial)).map(|(key, _)| *key);
         let old: Vec<_> = old.take_while(|&(_, old)| is_behind(old, serial)).collect();
@@ -160,8 +166,8 @@ impl Sessions {
     }
 }
 
-/// Whether `serial` has fallen out of the window of a session whose latest serial number is
-/// `latest`.
+/// Whether `serial` is too old to be retried: it is `SESSION_WINDOW` or more below `latest`, the
+/// session's latest serial number.
 fn is_behind(serial: u64, latest: u64) -> bool {
     latest.saturating_sub(serial) >= SESSION_WINDOW
 }
@@ -187,7 +193,8 @@ fn take_item(reader: &mut Reader<'_>) -> Result<((i64, u64), Kept), DecodeError>
     Ok((key, Kept { revision: reader.signed()?, response: reader.bytes()? }))
 }
 
-/// An encoder of the kept responses for a checkpoint, by session and serial number.
+/// An encoder that writes the responses kept for retries to a checkpoint, in the order of session
+/// and serial number.
 struct SessionItems {
     kept: OrdMap<(i64, u64), Kept>,
     last: Option<(i64, u64)>,
@@ -204,7 +211,7 @@ impl Items for SessionItems {
     }
 }
 
-/// The approximate memory of a kept response besides its encoded bytes.
+/// The approximate memory of a response that is kept for retries, besides its encoded bytes.
 const KEPT_BYTES: u64 = 128;
 /// The maximum size of a response's checkpoint item besides the encoded response.
 const ITEM_BYTES: u64 = 40;
@@ -220,7 +227,8 @@ impl Table for Sessions {
         self.kept.len() as u64 * KEPT_BYTES + self.response_bytes
     }
 
-    /// Estimates the size of the whole table, which each part contains.
+    /// Estimates the size of the whole table, since even an incremental checkpoint contains all of
+    /// it.
     fn part_bytes(&self, _since: Cursor) -> u64 {
         self.kept.len() as u64 * SHORT_ITEM_BYTES + self.response_bytes
     }

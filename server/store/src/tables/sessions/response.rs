@@ -20,12 +20,12 @@ use crate::{
     RangeResponse, Rejection, Response, ResponseOp, TxnResponse, ValueError, Values,
 };
 
-/// The maximum size of a kept response, in bytes. If the response was longer, a retry learns only
-/// that the write was applied, and at which revision.
+/// The maximum size of a response that is kept for retries, in bytes. If the response was longer, a
+/// retry learns only that the write was applied, and at which revision.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 4096;
 
-/// The rejections that a session can keep. The index is the encoding, so new rejections must be
-/// appended.
+/// The rejections that can be kept as the result of an exactly-once write. Each is encoded as its
+/// index here, so new rejections must be appended.
 const REASONS: [Rejection; 12] = [
     Rejection::EmptyKey,
     Rejection::KeyNotFound,
@@ -49,7 +49,8 @@ const GRANTED: u8 = 4;
 const DONE: u8 = 5;
 const RANGE: u8 = 6;
 
-/// Loads the values of a response from their files, until their total size is too large to be kept.
+/// Loads the values of a response from their files, so that it can be kept for retries. Stops once
+/// the values exceed `MAX_RESPONSE_BYTES` in total, since such a response is not kept.
 pub(crate) fn load(response: &mut Response, values: &Values) -> Result<(), ValueError> {
     let mut bytes = 0;
     let mut result = Ok(());
@@ -62,8 +63,8 @@ pub(crate) fn load(response: &mut Response, values: &Values) -> Result<(), Value
     result
 }
 
-/// Encodes a result whose response has passed [`load`]. Returns no bytes if it is too long to be
-/// kept.
+/// Encodes a write's result, to be kept for retries; [`load`] must have loaded its values. Returns
+/// no bytes if the encoding exceeds `MAX_RESPONSE_BYTES`.
 pub(super) fn encode(result: &Result<Response, Rejection>) -> Vec<u8> {
     let mut out = Vec::new();
     match result {
@@ -90,12 +91,14 @@ pub(super) fn encode(result: &Result<Response, Rejection>) -> Vec<u8> {
     out
 }
 
-/// Whether the encoded response is already too long to be kept, so that encoding can stop.
+/// Whether the encoded response already exceeds the size that is kept for retries, so that encoding
+/// can stop.
 fn is_full(out: &[u8]) -> bool {
     out.len() > MAX_RESPONSE_BYTES
 }
 
-/// Pads the encoded response beyond the limit, so that it is not kept.
+/// Pads the encoded response beyond `MAX_RESPONSE_BYTES`, so that it counts as too long to be kept
+/// for retries.
 fn fill(out: &mut Vec<u8>) {
     out.resize(MAX_RESPONSE_BYTES + 1, 0);
 }

@@ -25,8 +25,8 @@ pub enum UserCommand {
         /// The random secret with which tokens are signed.
         secret: Bytes,
     },
-    /// Sets the secret if authentication is enabled without one, as after a restore. Otherwise the
-    /// command does nothing.
+    /// Sets the secret with which auth tokens are signed, if authentication is enabled without one,
+    /// as after a restore. Otherwise the command does nothing.
     SetSecret {
         /// The random secret with which tokens are signed.
         secret: Bytes,

@@ -195,12 +195,13 @@ impl Table for Users {
         hasher.word(self.changes).bytes(&self.secret).word(self.total.hash).finish()
     }
 
-    /// Returns zero, as the cluster table does: clients expect the size of the keys.
+    /// Returns zero: clients expect the reported database size to be that of the keys.
     fn size_bytes(&self) -> u64 {
         0
     }
 
-    /// Returns the size of the whole table, which each part contains.
+    /// Returns the size of the whole table, since even an incremental checkpoint contains all of
+    /// it.
     fn part_bytes(&self, _since: Cursor) -> u64 {
         self.checkpoint_bytes()
     }

@@ -88,8 +88,8 @@ impl Default for Users {
 }
 
 impl Users {
-    /// Creates the table from a backup. It has no secret: the leader generates one, so that the
-    /// owner of the backup file cannot sign tokens.
+    /// Creates the table from a backup. The secret for signing auth tokens is left empty: the
+    /// leader generates one, so that the owner of the backup file cannot sign tokens.
     pub(crate) fn imported(
         roles: BTreeMap<String, Vec<Permission>>,
         users: BTreeMap<String, (Option<Bytes>, Vec<String>)>,
@@ -114,15 +114,16 @@ impl Users {
         table
     }
 
-    /// Derives a value for `changes`, which increases with every change, from data that etcd's
-    /// database has too.
+    /// Computes the `changes` counter for a table that is imported from etcd, which has no such
+    /// counter. The result is derived from the auth revision and `is_enabled`, and increases with
+    /// every change.
     fn imported_changes(&self) -> u64 {
         (self.revision - 1).saturating_mul(2).min(u64::MAX >> 2) + u64::from(self.is_enabled)
     }
 
-    /// After a command from etcd's log, sets the counters that etcd lacks to the values that an
-    /// import would give them. Members import at different indexes, and their states must still be
-    /// equal.
+    /// Sets `changes`, and the credential of a user whose password was set, to the values that an
+    /// import of etcd's database would give them. Called after a command from etcd's log, during a
+    /// migration: members import at different indexes, and their states must still be equal.
     pub(crate) fn count_as_imported(&mut self, command: &UserCommand) {
         self.changes = self.imported_changes();
         if let UserCommand::AddUser { name, .. } | UserCommand::ChangePassword { name, .. } =

@@ -128,7 +128,8 @@ mod tests {
         assert!(covers(&open, "a", "\0") && covers(&open, "z", ""));
     }
 
-    /// Checks the behaviour of etcd 3.7.3, which differs from that of 3.7.0 (GHSA-xg4h-6gfc-h4m8).
+    /// Checks that a permission on a single key does not allow the range from that key to the end.
+    /// This is the behaviour of etcd 3.7.3, which differs from that of 3.7.0 (GHSA-xg4h-6gfc-h4m8).
     #[test]
     fn a_single_key_allows_no_range_to_the_end() {
         let single = spans(&[("a", "")]);

@@ -395,7 +395,8 @@ fn a_kept_response_needs_the_right_to_read_its_keys() {
     assert_eq!(repeat(&mut cluster), [ALLOWED, DENIED, DENIED]);
 }
 
-/// etcd 3.7.3 rejects these requests too, with "revision of auth store is old".
+/// Checks that a token with an old auth revision cannot list, renew or revoke a lease that has
+/// keys. etcd 3.7.3 rejects these requests too, with "revision of auth store is old".
 #[test]
 fn an_outdated_token_is_rejected_for_a_lease_with_keys() {
     let mut cluster = Cluster::with_ann(&[("rw", "b", "d")]);

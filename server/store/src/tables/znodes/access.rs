@@ -11,8 +11,9 @@ use super::node::Node;
 /// looking up a cached result.
 const MIN_REMEMBERED_BYTES: usize = 256;
 
-/// An ACL checker for the operations of one client. An ACL can be as long as a request, and so can
-/// a multi, so the checker caches its result for each long ACL.
+/// An ACL checker for the operations of one client. Both an ACL and a multi can be nearly as large
+/// as a request, so the checker caches its result for each long ACL instead of scanning it for each
+/// operation.
 #[derive(Debug, Default)]
 pub struct Access<'a> {
     /// The client's identities, sorted.
@@ -58,7 +59,8 @@ impl<'a> Access<'a> {
 #[derive(Debug)]
 pub struct Readers<'a> {
     node: &'a Node,
-    /// The index of the ACL; `None` for a short ACL.
+    /// The identities that the znode's ACL allows to read, indexed for lookups; `None` if the ACL
+    /// is short enough to be scanned.
     index: Option<ReaderIndex<'a>>,
 }
 

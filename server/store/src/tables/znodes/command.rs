@@ -16,13 +16,14 @@ pub enum TreeCommand {
     /// Executes a batch of requests of one session.
     Batch(Batch),
     /// Renews the listed sessions, and ignores those that do not exist. A member sends this command
-    /// while its batches wait for a stalled disk.
+    /// to keep sessions alive while their requests wait for a stalled disk.
     Renew(Vec<i64>),
     /// Ends the sessions, containers and TTL nodes that have expired by the entry's time.
     Expire,
-    /// Sets the data of `/zookeeper/config`, unless it has changed since it was read.
+    /// Sets the data of `/zookeeper/config`, unless the znode has changed since the proposing
+    /// member read it.
     Configure {
-        /// The `mzxid` that the znode had when it was read.
+        /// The `mzxid` that `/zookeeper/config` had when the proposing member read it.
         mzxid: i64,
         /// The new data: the list of servers.
         data: Bytes,
@@ -65,7 +66,8 @@ pub struct Batch {
     pub writes: Vec<Write>,
 }
 
-/// A request in a batch. Every request except a barrier consumes a zxid.
+/// A request in a batch of one ZooKeeper connection. Every request consumes a zxid, except a
+/// `Barrier`, which only marks the place of reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Write {
     /// A single operation.
@@ -165,8 +167,8 @@ impl TreeCommand {
         matches!(self, TreeCommand::Batch(batch) if batch.writes.iter().any(Write::needs_space))
     }
 
-    /// Returns a copy of the batch in which the operations that need space fail; `None` for other
-    /// commands.
+    /// If the command is a batch of requests, returns a copy in which the operations that need
+    /// space fail with `QuotaExceeded`; `None` for other commands.
     pub(crate) fn without_space(&self) -> Option<TreeCommand> {
         let TreeCommand::Batch(batch) = self else { return None };
         let writes = batch.writes.iter().map(Write::without_space).collect();

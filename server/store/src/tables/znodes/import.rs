@@ -67,8 +67,8 @@ impl Tree {
         self.zxid = zxid;
     }
 
-    /// Prevents all existing sessions from being resumed, since their ephemeral znodes may be among
-    /// lost writes.
+    /// Prevents all existing sessions from being resumed, by removing their passwords. Used after a
+    /// restore or a forced new cluster, which may have lost the sessions' ephemeral znodes.
     pub(crate) fn fence_sessions(&mut self) {
         for &session in self.sessions.clone().values() {
             self.put_session(Session { password: None, ..session });
@@ -156,8 +156,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Adds the missing owners of ephemeral znodes with `timeout_ms`, and starts the timeouts of
-    /// all imported sessions.
+    /// Starts the timeouts of all imported sessions. First adds a session with `timeout_ms` for
+    /// each owner of an ephemeral znode that has no session yet.
     fn start_sessions(&mut self, timeout_ms: u32, now_us: u64) -> Result<(), Code> {
         self.ephemerals.clone().iter().try_for_each(|&(id, _)| self.add_session(id, timeout_ms))?;
         for session in self.sessions.clone().values().filter(|session| session.password.is_none()) {

@@ -28,8 +28,8 @@ pub(super) struct Index {
     /// The znodes by the hash of their path, each with the zxid of its last change, so that a scan
     /// dereferences only the changed znodes.
     by_hash: OrdMap<u32, (i64, Node)>,
-    /// The znodes whose hash was already taken by another path. Even with deliberate collisions, a
-    /// lookup is no slower than in an ordered map.
+    /// The znodes that are not in `by_hash`, because another path with the same hash is there. Even
+    /// with deliberate collisions, a lookup is no slower than in an ordered map.
     collided: OrdMap<Key, Node>,
     keys: OrdSet<Key>,
 }

@@ -174,7 +174,8 @@ impl Table for Tree {
         (!self.is_used()).then_some(0)
     }
 
-    /// Does nothing: the tree's own header item says which state the part builds on.
+    /// Does nothing: the tree's first item in the checkpoint says whether the following items
+    /// replace the tree or update it.
     fn begin_part(&mut self, _header: &Header) {}
 
     fn restore(

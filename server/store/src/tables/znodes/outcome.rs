@@ -83,8 +83,8 @@ pub struct Change {
     pub node: Node,
 }
 
-/// The result of a write. An operation that creates or changes a znode returns the znode's new
-/// version.
+/// The result of a write to the tree of znodes. An operation that creates or changes a znode
+/// returns the znode as it is after the change.
 #[derive(Debug, Clone)]
 pub enum WriteResult {
     /// The result of any request other than a multi.
@@ -126,8 +126,9 @@ pub enum Effect {
         /// The result of the write.
         result: WriteResult,
     },
-    /// The batch has reached its next barrier, with the tree in this state. Only the member that
-    /// proposed the batch gets this effect.
+    /// The batch of requests has reached a barrier, which marks the place of reads between writes.
+    /// The reads are served from this copy of the tree. Only the member that proposed the batch
+    /// gets this effect.
     Barrier(Arc<Tree>),
 }
 

@@ -22,7 +22,8 @@ pub const MAX_SESSIONS: usize = 1 << 18;
 const MAX_EXPIRED: usize = 1024;
 /// The number of deleted znodes that are prefetched together; they fit into the L1 cache.
 const PREFETCH_NODES: usize = 128;
-/// The top byte of a session id, where ZooKeeper has the id of the server.
+/// The fixed top byte of the id of every new session. (ZooKeeper puts the server's id in this
+/// byte.)
 const SESSION_ID_PREFIX: i64 = 0x7e << 56;
 /// The number of znode operations that take as long as one operation on a key, for estimates of
 /// work.

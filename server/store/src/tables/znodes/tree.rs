@@ -19,10 +19,11 @@ pub(super) const MAX_ZXID: i64 = 1 << 62;
 
 /// The approximate memory of a session, in bytes.
 pub(super) const SESSION_BYTES: u64 = 160;
-/// The approximate memory of a remembered deletion besides its path, in bytes.
+/// The approximate memory, besides the path, of a znode's deletion that is remembered for the next
+/// incremental checkpoint, in bytes.
 const DELETION_BYTES: u64 = 64;
-/// The minimum budget for remembered deletions, in bytes. The budget is a quarter of the znodes'
-/// size if that is more.
+/// The memory that the deletions remembered for the next incremental checkpoint may always take, in
+/// bytes. They may take up to a quarter of the znodes' size if that is more.
 const MIN_DELETIONS_BYTES: u64 = 4 << 10;
 
 /// The minimum number of ephemeral znodes for which the end of a session may rebuild the indexes
@@ -55,8 +56,9 @@ pub struct Session {
     pub password: Option<Password>,
     /// The zxid at which the session was attached to its current connection.
     pub generation: i64,
-    /// The cluster time at which the session expires unless it is renewed, in microseconds. It
-    /// expires later if a term has begun since its last renewal.
+    /// The time at which the session expires unless it is renewed, in microseconds of cluster time
+    /// (the clock of the log entries' timestamps). The session lasts longer if a Raft term has
+    /// begun since its last renewal, since each term restarts the timeouts.
     pub end_us: u64,
 }
 
@@ -99,10 +101,11 @@ pub struct Tree {
     pub(super) zxid: i64,
     /// The Raft term in which the sessions' timeouts were last restarted.
     pub(super) term: u64,
-    /// The cluster time of that restart, in microseconds. No session expires earlier than its
-    /// timeout after this time.
+    /// The cluster time at which a new Raft term last restarted the timeouts of all sessions, in
+    /// microseconds. No session expires earlier than its timeout after this time.
     pub(super) restarted_us: u64,
-    /// The id of the session that runs an import, or 0 if no import is in progress.
+    /// The id of the session that is importing data from ZooKeeper, or 0 if no import is in
+    /// progress.
     pub(super) importer: i64,
     pub(super) nodes: Index,
     pub(super) sessions: OrdMap<i64, Session>,
@@ -371,8 +374,8 @@ impl Tree {
         }
     }
 
-    /// Discards the deletions up to the zxid `through`, before which no future checkpoint part will
-    /// begin.
+    /// Discards the deletions up to the zxid `through`, which were remembered for incremental
+    /// checkpoints. Call it once no future checkpoint part will begin before that zxid.
     pub(crate) fn forget_deletions(&mut self, through: i64) {
         let Deletions { complete_above, list, bytes } = &mut self.deletions;
         *complete_above = through.max(*complete_above);

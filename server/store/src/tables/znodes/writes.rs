@@ -21,7 +21,7 @@ const UNUSED_CONTAINER_US: u64 = 300_000_000;
 /// The context of applying one command to the tree.
 pub(super) struct Execution<'a> {
     pub(super) tree: &'a mut Tree,
-    /// The cluster time of the entry, in microseconds.
+    /// The cluster time of the entry, in microseconds: the timestamp that the leader gave it.
     pub(super) now_us: u64,
     /// The wall-clock time at the proposing member, in milliseconds since 1970.
     pub(super) time_ms: i64,

@@ -13,7 +13,7 @@ use tenure_store::{
     check_txn,
 };
 
-/// The operation on one line of a vector or a transcript.
+/// The operation on one line of a test script: a vector recorded from etcd, or a transcript.
 #[derive(Debug, Clone)]
 pub(crate) enum Operation {
     Command(Command),

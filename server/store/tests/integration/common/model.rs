@@ -20,10 +20,11 @@ pub(crate) struct Model {
     pub(crate) compact_revision: i64,
     /// The id, TTL and expiry time of each lease; times are in seconds.
     pub(crate) leases: Vec<(i64, i64, i64)>,
-    /// The kept results of the sessions' writes: session, serial number, revision and response.
+    /// The results of exactly-once writes, kept for retries: session, serial number, revision and
+    /// response.
     pub(crate) responses: Vec<(i64, u64, i64, Result<Response, Rejection>)>,
-    /// The revision that the last command reports: for a session's retry, that of the first
-    /// execution.
+    /// The revision that the last command reports. If it retried an exactly-once write, this is the
+    /// revision of the first execution.
     pub(crate) answered_revision: i64,
     /// The time at which the next command is applied, in seconds.
     pub(crate) now_s: i64,

@@ -13,7 +13,8 @@ use crate::tables::keys::read::sorting::by_key;
 use crate::tables::keys::record::{Change, Record, read_ahead};
 use crate::tables::keys::state::Keys;
 
-/// Threshold for rebuilding the tree: fewer than `key_count / FEW` records are inserted one by one.
+/// The divisor that decides how records are loaded: fewer than `key_count / REBUILD_DIVISOR`
+/// records are inserted one by one; otherwise the trees of keys are rebuilt.
 const REBUILD_DIVISOR: usize = 8;
 /// The number of records that are prefetched together; they fit into the L1 cache.
 const PREFETCH_RECORDS: usize = 64;
@@ -45,8 +46,8 @@ pub(crate) fn add(keys: &mut Keys, mut records: Vec<Record>) -> Result<(), Check
     Ok(())
 }
 
-/// Inserts a few records into the trees one by one, in key order, so that consecutive searches
-/// touch nearby nodes.
+/// Inserts a few records into the table of keys one by one, in key order, so that consecutive
+/// searches touch nearby tree nodes.
 fn insert(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError> {
     for place in by_key(records) {
         let record = &mut records[place];
@@ -59,7 +60,8 @@ fn insert(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError
     Ok(())
 }
 
-/// Rebuilds the trees by merging their records with `records`, in key order.
+/// Rebuilds the trees of present and of deleted keys by merging their records with `records`, in
+/// key order.
 fn merge(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError> {
     let old = keys.take_newest();
     let old: Vec<&Record> = old.iter().collect();

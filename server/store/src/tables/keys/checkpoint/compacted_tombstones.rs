@@ -24,11 +24,12 @@ use imbl::OrdMap;
 
 use crate::Revision;
 
-/// The number of tombstones that may always be kept, however few keys there are.
+/// The number of compacted tombstones that may always be remembered. With many keys the limit is
+/// higher: half the number of present keys.
 const MIN_LIMIT: usize = 16;
 
-/// The tombstones above some revision that compactions have dropped. A clone only increments a
-/// reference count.
+/// The deletes that compactions have dropped, remembered so that the next incremental checkpoint
+/// can contain them. A clone only increments a reference count.
 #[derive(Debug, Clone)]
 pub(crate) struct CompactedTombstones {
     complete_above: i64,
@@ -41,16 +42,17 @@ impl CompactedTombstones {
         Self { complete_above: revision, deletes: OrdMap::new() }
     }
 
-    /// Remembers a delete that a compaction drops, unless it is too old for any future part.
+    /// Remembers a delete that a compaction drops, unless it is so old that no future incremental
+    /// checkpoint needs it.
     pub(crate) fn insert(&mut self, revision: Revision, key: &[u8]) {
         if revision.main > self.complete_above {
             self.deletes.insert(revision, Bytes::copy_from_slice(key));
         }
     }
 
-    /// Discards all tombstones if there are more than half as many as present keys: writing the
-    /// whole state then costs little more than writing the deletes. `compact_revision` is the
-    /// state's current compact revision.
+    /// Discards all remembered tombstones if their number exceeds both `MIN_LIMIT` and half of
+    /// `present_keys`: a full checkpoint then costs little more than writing the deletes.
+    /// `compact_revision` is the state's current compact revision.
     pub(crate) fn limit(&mut self, present_keys: usize, compact_revision: i64) {
         if self.deletes.len() > MIN_LIMIT.max(present_keys / 2) {
             // The state itself still has the deletes from the compact revision on.
@@ -58,7 +60,8 @@ impl CompactedTombstones {
         }
     }
 
-    /// Discards the tombstones up to `revision`, before which no future part will begin.
+    /// Discards the tombstones up to `revision`. No future incremental checkpoint may then begin
+    /// before that revision.
     pub(crate) fn forget_through(&mut self, revision: i64) {
         if revision > self.complete_above {
             self.complete_above = revision;
@@ -67,7 +70,8 @@ impl CompactedTombstones {
         }
     }
 
-    /// Whether all deletes above `since` and below the compact revision are known.
+    /// Whether this set has all compacted deletes above the revision `since`, so that an
+    /// incremental checkpoint can begin there.
     pub(crate) fn reaches_back_to(&self, since: i64, compact_revision: i64) -> bool {
         since >= self.complete_above.min(compact_revision - 1)
     }

@@ -16,13 +16,14 @@ use crate::tables::keys::state::Keys;
 use crate::wire::{DecodeError, Reader, put_bytes, put_signed, put_varint};
 use crate::{Event, EventKind, KeyValue, Revision, ValueView};
 
-/// The approximate size of a record in a part besides its key and value.
+/// The approximate size of a record in a checkpoint besides its key and value, in bytes.
 const RECORD_BYTES: u64 = 17;
 /// The size of a reference to a value in a file: its length and checksum.
 const REFERENCE_BYTES: u64 = 8;
 
-/// Returns the records of a part after `since` that are below the compact revision, in order: the
-/// puts that are still visible, and the compacted deletes of keys that an earlier part may contain.
+/// Returns the records below the compact revision that a checkpoint of the changes after `since`
+/// must contain, in revision order. These are the puts that are still visible, and the compacted
+/// deletes of keys that an earlier part of the checkpoint may contain.
 fn below_compaction(keys: &Keys, since: i64) -> Vec<Record> {
     let deletes = deletes_below_compaction(keys, since)
         .map(|(&place, key)| Record::new(place, key, Change::Delete, None));
@@ -32,18 +33,20 @@ fn below_compaction(keys: &Keys, since: i64) -> Vec<Record> {
     records
 }
 
-/// Returns the compacted deletes that a part after `since` must contain. A first part (`since`
-/// is 0) needs none, because there are no earlier parts.
+/// Returns the compacted deletes that an incremental checkpoint of the changes after `since` must
+/// contain. A full checkpoint (`since` is 0) needs none.
 fn deletes_below_compaction(keys: &Keys, since: i64) -> impl Iterator<Item = (&Revision, &Bytes)> {
     (since > 0).then(|| keys.compacted_tombstones().after(since)).into_iter().flatten()
 }
 
-/// Returns the first revision of the history that a part after `since` contains.
+/// Returns the revision from which a checkpoint of the changes after `since` contains the history:
+/// the one after `since`, or the compact revision if that is later.
 fn history_start(keys: &Keys, since: i64) -> Revision {
     Revision { main: keys.compact_revision().max(since + 1), sub: 0 }
 }
 
-/// The approximate size of the records of a part after `since`, in bytes.
+/// The approximate size of the records in a checkpoint of the changes after the revision `since`,
+/// in bytes.
 pub(crate) fn part_bytes(keys: &Keys, since: i64) -> u64 {
     let history = keys.changes_from(history_start(keys, since).main);
     let records = keys.records_below_compaction(since).chain(history);
@@ -54,8 +57,8 @@ pub(crate) fn part_bytes(keys: &Keys, since: i64) -> u64 {
     records.chain(deletes).sum()
 }
 
-/// The approximate size of a checkpoint of one part, in bytes; an overestimate rather than an
-/// underestimate.
+/// The approximate size of the keys in a full (not incremental) checkpoint, in bytes; an
+/// overestimate rather than an underestimate.
 pub(crate) fn checkpoint_bytes(keys: &Keys) -> u64 {
     let reference_bytes = if keys.stored_value_bytes() > 0 { REFERENCE_BYTES } else { 0 };
     let needless_bytes = RECORD_OVERHEAD_BYTES - RECORD_BYTES - reference_bytes;

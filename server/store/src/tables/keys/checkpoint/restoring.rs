@@ -18,9 +18,9 @@ use crate::tables::keys::record::{Change, Record};
 use crate::tables::keys::state::Keys;
 use crate::wire::Reader;
 
-/// Advances the table's revision and compact revision to those in the header of the next part, and
-/// drops the records that compactions between the parts have dropped. A first part resets the
-/// table.
+/// Prepares the table for the next part of a checkpoint. A part with the full state resets the
+/// table. For an incremental part, advances the revision to that in `header`, and compacts up to
+/// the header's compact revision.
 pub(crate) fn begin_part(keys: &mut Keys, header: &Header) {
     if header.since == 0 {
         *keys = Keys::restoring(header.revision, header.compact_revision);
@@ -34,8 +34,8 @@ pub(crate) fn begin_part(keys: &mut Keys, header: &Header) {
     }
 }
 
-/// Validates the next record of a part, and adds it to the table or gathers it for bulk loading. A
-/// record that the table already has is skipped.
+/// Validates the next record of a checkpoint, and adds it to the table or gathers it for bulk
+/// loading. A record that the table already has is skipped.
 pub(crate) fn restore(
     keys: &mut Keys,
     item: &mut Reader<'_>,
@@ -57,7 +57,8 @@ pub(crate) fn restore(
     Ok(())
 }
 
-/// Ends a part: bulk-loads the gathered records.
+/// Finishes restoring a part of a checkpoint: bulk-loads the records gathered in `progress` into
+/// the table.
 pub(crate) fn end_part(keys: &mut Keys, progress: &mut Progress) -> Result<(), CheckpointError> {
     bulk_load::add(keys, std::mem::take(&mut progress.gathered))?;
     keys.hash_oldest_tombstones();
@@ -78,8 +79,9 @@ fn put_in_place(keys: &mut Keys, revision: Revision, key: &[u8], change: Change<
     }
 }
 
-/// Compares the next record of a part with the table that it was written from. Also makes the
-/// checks of [`restore`], except the checks that the table made when it added the record.
+/// Compares the next record of a checkpoint that is being written with `keys`, the table that it
+/// was written from. Also makes the checks of [`restore`], except the checks that the table made
+/// when it added the record.
 pub(crate) fn verify(
     keys: &Keys,
     item: &mut Reader<'_>,

@@ -14,8 +14,9 @@ use crate::tables::keys::read::range;
 use crate::tables::keys::state::Keys;
 use crate::{Budget, RangeRequest, Revision, Selection, ValueError};
 
-/// A cell that is filled when a transaction ends, with the table of keys and the revision that the
-/// transaction's next change would have had.
+/// The state at the end of a transaction, from which its deferred reads are executed later: the
+/// table of keys, and the revision that the transaction's next change would have had. The cell is
+/// empty until the transaction ends.
 pub(crate) type End = Arc<OnceLock<(Keys, Revision)>>;
 
 /// A read within a transaction that is executed only when its response is needed.
@@ -33,7 +34,7 @@ impl DeferredRange {
         Self { end, position, request }
     }
 
-    /// The latest revision as seen by the transaction.
+    /// The latest revision as seen by this read, at its position in the transaction.
     fn revision(&self) -> i64 {
         self.position.main - i64::from(self.position.sub == 0)
     }

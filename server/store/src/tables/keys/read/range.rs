@@ -21,8 +21,8 @@ pub(crate) enum Extent {
     Limit,
 }
 
-/// The number of keys above which a selection walks the tree in place, if it can, instead of
-/// listing its records.
+/// The number of keys above which a read without filters or sorting streams its pairs directly from
+/// the tree, instead of first collecting them in a list.
 const MAX_LISTED_KEYS: usize = 1024;
 
 /// Executes `request` on the table. `revision` is the latest revision: the table's own or, within a
@@ -37,8 +37,8 @@ pub(crate) fn range(
     Ok(selection.expect("without a limit nothing is given up").into_response())
 }
 
-/// Like [`range`], but without creating the pairs. Returns `None` if the read would exceed
-/// `budget`.
+/// Like [`range`], but only selects the records, without creating key-value pairs from them.
+/// Returns `None` if the read might scan more keys or collect more bytes than `budget` allows.
 pub(crate) fn select(
     keys: &Keys,
     revision: i64,
@@ -151,7 +151,7 @@ pub(crate) fn check_revision(keys: &Keys, request: &RangeRequest) -> Result<(), 
 struct Reading<'a> {
     values: &'a Values,
     request: &'a RangeRequest,
-    /// The latest revision.
+    /// The store's latest revision, for the response header.
     revision: i64,
     budget: Budget,
     /// The maximum number of records to collect.
@@ -177,8 +177,8 @@ impl Reading<'_> {
         )
     }
 
-    /// Filters, sorts and limits the `present` records. Returns `None` if that would exceed the
-    /// budget.
+    /// Filters, sorts and limits `present`, the records of the requested range. Returns `None` if
+    /// it would scan more keys or collect more bytes than `self.budget` allows.
     fn select<'a>(
         &self,
         present: impl Iterator<Item = &'a Record>,
@@ -227,12 +227,12 @@ fn limit(request: &RangeRequest) -> usize {
     usize::try_from(request.limit).unwrap_or(usize::MAX)
 }
 
-/// Returns the number of pairs that are needed to fill the response and to know whether there are
-/// more.
+/// Returns the number of pairs to collect: the request's limit plus one, to know whether there are
+/// more, or `usize::MAX` if the whole range is needed.
 ///
-/// Without a sort order, etcd stops here even if there is a sort target, and then sorts only the
-/// first pairs by key (unless a filter makes it look at all of them). To get the first pairs by
-/// target, a client must also give a sort order; otherwise the result is the same as etcd's.
+/// If a request has a sort target but no sort order, etcd collects only the first pairs in key
+/// order, and sorts just those (unless a filter makes it look at all of them). This function does
+/// the same. To get the first pairs by target, a client must also give a sort order.
 fn fetch_cap(request: &RangeRequest) -> usize {
     let stops_early = match (request.sort_order, request.sort_target) {
         (SortOrder::None | SortOrder::Ascend, SortTarget::Key) => true,
@@ -255,7 +255,7 @@ fn has_filters(request: &RangeRequest) -> bool {
         .any(|&&filter| filter != 0)
 }
 
-/// The sort and filter fields of a record that is a put.
+/// The fields of a put's record that range requests sort and filter by.
 struct Put {
     create_revision: i64,
     version: i64,

@@ -25,7 +25,8 @@ impl Budget {
     pub const UNLIMITED: Budget = Budget { keys: usize::MAX, bytes: usize::MAX };
 }
 
-/// The response to a read, whose pairs are not created yet.
+/// The result of a range read, in which the keys are selected but the key-value pairs are created
+/// only on demand.
 #[derive(Debug, Clone)]
 pub struct Selection {
     /// The store's latest revision, even if an older one was read.
@@ -55,7 +56,8 @@ impl Selection {
 pub struct Pairs {
     source: Source,
     keys_only: bool,
-    /// The storage of the values that records hold by reference; `None` if no record needs it.
+    /// The storage of the values that are kept apart from their records, such as in files; `None`
+    /// if no selected record has such a value.
     values: Option<Values>,
 }
 

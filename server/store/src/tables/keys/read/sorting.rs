@@ -7,9 +7,11 @@
 use crate::tables::keys::record::Record;
 use crate::tables::keys::tree::{common_bytes, head};
 
-/// The number of keys up to which a group is sorted by comparing whole keys.
+/// The number of keys up to which a sort compares whole keys, instead of sorting by eight bytes at
+/// a time.
 const MAX_DIRECT_SORT_KEYS: usize = 16;
-/// The maximum number of passes. Keys that are still tied are then compared whole.
+/// The maximum number of sorting passes, each of which sorts by eight more bytes of the keys. Keys
+/// that are still tied are then compared whole.
 const MAX_PASSES: u32 = 16;
 
 /// A sort entry: eight bytes of a key, and the index of its record. The index breaks ties, which

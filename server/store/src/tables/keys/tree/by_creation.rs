@@ -19,8 +19,9 @@ pub(crate) enum Order {
 /// search, which expands only the nodes that may contain the next record.
 #[derive(Debug)]
 pub(crate) struct ByCreation<'a> {
-    /// The priority queue of unexpanded nodes and records, ordered by their best create revision
-    /// (negated for descending order), then by the rank of their first record.
+    /// The priority queue of the records and unexpanded nodes that may come next. They are ordered
+    /// by the first create revision that they can yield (negated for descending order), then by the
+    /// position of their first record in key order.
     candidates: BTreeMap<(i64, usize), Candidate<'a>>,
     /// The ranks of the interval's records: their positions among all records, in key order.
     ranks: Range<usize>,
@@ -46,8 +47,9 @@ impl<'a> ByCreation<'a> {
         found
     }
 
-    /// Queues a candidate whose first record has this rank, unless it lies outside the interval or
-    /// the range of create revisions.
+    /// Queues a node or a record for the search, unless it lies outside the requested keys or
+    /// create revisions. `rank` is the position of its first record in key order, and `sum`
+    /// summarizes its records.
     fn add(&mut self, rank: usize, sum: Sum, candidate: Candidate<'a>) {
         let is_inside = rank < self.ranks.end && rank + sum.records > self.ranks.start;
         let first = sum.first_created.max(*self.created.start());

@@ -30,7 +30,7 @@ pub(super) trait Keyed {
 pub(super) struct Sorted<T> {
     /// The length of a prefix that all keys share; not necessarily the longest such prefix.
     shared_bytes: usize,
-    /// The shared prefix, if it fits.
+    /// A copy of the prefix that all keys of the node share, if it is at most `PREFIX_BYTES` long.
     prefix: [u8; PREFIX_BYTES],
     /// For each key, the four bytes after the shared prefix, as a big-endian number.
     heads: [u32; MAX_WIDTH + 1],
@@ -116,7 +116,7 @@ impl<T: Keyed> Sorted<T> {
         (self.len() > MAX_WIDTH).then(|| self.split_off(half))
     }
 
-    /// Replaces the first entry by one whose key is not above it.
+    /// Replaces the first entry by `entry`, whose key must not be greater than the replaced key.
     pub(super) fn replace_first(&mut self, entry: T) {
         self.entries[0] = entry;
         self.read_keys();

@@ -73,7 +73,8 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// Returns the sum of [`copied_bytes`] over the plan's puts; `None` if it has no puts.
+    /// Returns the number of bytes that the plan's puts with `ignore_value` copy from the state
+    /// (see [`copied_bytes`]); `None` if the plan has no puts at all.
     pub(crate) fn copied_bytes(&self, keys: &Keys) -> Option<u64> {
         let of_step = |step: &Step<'_>| match step {
             Step::Put(request) => Some(copied_bytes(keys, request)),
@@ -83,7 +84,7 @@ impl<'a> Plan<'a> {
         self.steps.iter().filter_map(of_step).reduce(u64::saturating_add)
     }
 
-    /// Executes the steps; the response has the writer's revision.
+    /// Executes the planned operations through `writer`, and returns the transaction's response.
     pub(crate) fn execute(&self, writer: &mut Writer<'_>) -> Result<TxnResponse, ValueError> {
         let responses = self.run_steps(writer)?;
         writer.release_reads();

@@ -31,7 +31,8 @@ struct Footprint<'a> {
 }
 
 impl<'a> Footprint<'a> {
-    /// Computes the footprint of a branch, and fails if the branch changes a key twice.
+    /// Collects the keys that a transaction's branch may put or delete, and fails if the branch
+    /// changes a key twice.
     ///
     /// The operations are added in etcd's order: deletes, nested transactions, puts. A put must not
     /// overlap anything that was added before it, while a delete may overlap any put; so the order
@@ -59,8 +60,8 @@ impl<'a> Footprint<'a> {
         Ok(all)
     }
 
-    /// Combines the footprints of two operations that are both executed. Fails if `later` puts a
-    /// key that `self` changes.
+    /// Combines the keys that two operations may put or delete, where both operations are executed.
+    /// Fails if `later` puts a key that `self` changes.
     fn then(self, later: Self) -> Result<Self, Rejection> {
         let (many, few) = larger_first(&self.puts, &later.puts, |puts| puts.len());
         if few.iter().any(|key| many.contains(key)) || self.deletes.meets(&later.puts) {
@@ -69,9 +70,9 @@ impl<'a> Footprint<'a> {
         Ok(self.or(later))
     }
 
-    /// Combines the footprints of two branches, of which only one is executed. The smaller set is
-    /// moved into the larger one, so that each key is moved only a logarithmic number of times,
-    /// however transactions are nested.
+    /// Combines the keys that two branches may put or delete, where only one branch is executed.
+    /// The smaller set is moved into the larger one, so that each key is moved only a logarithmic
+    /// number of times, however transactions are nested.
     fn or(self, other: Self) -> Self {
         let (mut puts, fewer_puts) = larger_first(self.puts, other.puts, BTreeSet::len);
         puts.extend(fewer_puts);

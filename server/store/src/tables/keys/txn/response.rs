@@ -32,7 +32,8 @@ pub enum ResponseOp {
 }
 
 impl TxnResponse {
-    /// Executes all deferred reads, and returns the complete response.
+    /// Executes the reads that were deferred when the transaction was applied, and returns the
+    /// complete response.
     ///
     /// # Errors
     ///
