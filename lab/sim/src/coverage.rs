@@ -36,7 +36,7 @@ pub enum Mark {
     SnapshotDamaged,
     /// A member began to take a checkpoint.
     CheckpointTaken,
-    /// A checkpoint was taken that contains only the changes since an earlier one.
+    /// An incremental checkpoint was taken, which writes only the changes since an earlier one.
     CheckpointExtended,
     /// A member read entries from its log for a slow follower.
     EntriesLoaded,
@@ -88,9 +88,9 @@ pub enum Mark {
     ReadCompleted,
     /// A leader received a ReadIndex request during a transfer of leadership.
     ReadDuringTransfer,
-    /// An unknown peer's message was ignored.
+    /// A member ignored a forged message from a non-member.
     UnknownPeerIgnored,
-    /// A member that had been without a leader for a long time accepted an unknown peer's message.
+    /// A member that had been without a leader for a long time accepted a non-member's message.
     UnknownPeerHeard,
     /// The network was cut and healed many times in a row.
     Flapped,
@@ -104,9 +104,9 @@ pub enum Mark {
     Unknown,
     /// A send queue (lane) was full, and returned a message to its sender.
     LaneFull,
-    /// A leader reported that it does not have a forwarded write.
+    /// A leader told a follower that a write which the follower had forwarded never arrived.
     ForwardMissing,
-    /// A worker executed long-running entries outside the event loop.
+    /// Entries that touch many keys were applied by a worker, outside the event loop.
     AppliedBeside,
     /// A watcher received events.
     WatchTold,
@@ -123,7 +123,7 @@ pub enum Mark {
     LeaseRenewed,
     /// A client found that its lease had ended.
     LeaseEnded,
-    /// A client that had acquired the lock sent a write of the protected key.
+    /// A client that had acquired the lock sent a write of the key that the lock protects.
     LockUsed,
     /// A client's request was refused by authentication or authorization.
     PermissionDenied,
@@ -131,9 +131,9 @@ pub enum Mark {
     PermissionUsed,
     /// A put was refused because disks were full or the quota was exceeded.
     PutRefused,
-    /// A checkpoint made a value file obsolete.
+    /// A checkpoint made a file of stored values obsolete.
     ValueFileDropped,
-    /// A member sent values to a peer that needed them for a repair.
+    /// A member sent values to a peer whose own copies were damaged.
     RepairServed,
     /// A member that could not apply an entry requested a snapshot.
     SnapshotRequested,
@@ -213,7 +213,7 @@ impl Default for Coverage {
 }
 
 impl Coverage {
-    /// Counts the marks that an observation shows.
+    /// Counts the noteworthy situations (marks) that an observation shows.
     pub(crate) fn observe(&mut self, observation: &Observation<'_>) {
         match observation {
             Observation::Raft { member, event } => self.on_event(member, event),

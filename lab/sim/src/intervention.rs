@@ -98,8 +98,9 @@ pub enum Intervention {
         /// The request.
         action: Action,
     },
-    /// Makes a client with a session send a write to a member. Before its first write, the client
-    /// waits until its session is granted.
+    /// Makes a client send a write to a member within a session, so that the write can be resent
+    /// without being executed twice. Before its first write, the client waits until the session's
+    /// lease is granted.
     Send {
         /// The machine that receives the write.
         machine: usize,
@@ -108,8 +109,8 @@ pub enum Intervention {
         /// The write.
         action: Action,
     },
-    /// Makes a client with a session send its last write again, whether or not that write got a
-    /// response.
+    /// Makes a client that `Send` has started resend its last write, whether or not that write got
+    /// a response.
     SendAgain {
         /// The machine that receives the write.
         machine: usize,

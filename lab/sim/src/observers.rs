@@ -16,8 +16,8 @@ use crate::trace::TraceHash;
 /// A callback that receives each observation, with its simulated time in microseconds.
 pub type Listener = Box<dyn FnMut(u64, &Observation<'_>)>;
 
-/// The consumers of a run's observations: the history, the checkers, the coverage counts, the trace
-/// hash and an optional listener.
+/// The consumers of a run's observations: the record of past facts, the checkers, the coverage
+/// counts, the hash of all observations, and an optional listener callback.
 #[derive(Clone, Debug)]
 pub(crate) struct Observers {
     plan: Plan,

@@ -11,27 +11,30 @@ pub struct Plan {
     pub seed: u64,
     /// The initial number of members.
     pub members: usize,
-    /// The initial commit quorum in votes; `None` for a majority. The election quorum is derived
-    /// from it.
+    /// The number of votes that the initial configuration needs to commit an entry; `None` for a
+    /// majority. The election quorum is chosen so that the two intersect.
     pub first_commit_votes: Option<u64>,
     /// The number of additional machines, for members that are added later.
     pub spares: usize,
     /// The duration of the phase with faults, in microseconds.
     pub faults_us: u64,
-    /// The maximum time, in microseconds, that the healed majority may go without progress before
-    /// it has acknowledged a write.
+    /// The maximum time, in microseconds, that the cluster may go without progress once the faults
+    /// have ended for a quorum of the members. It applies until that quorum has served a write and
+    /// a read.
     pub progress_within_us: u64,
     /// The maximum time, in microseconds, that the fully healed cluster may go without progress
     /// while its members converge to equal states.
     pub convergence_within_us: u64,
     /// The load of the key-value clients.
     pub clients: ClientPlan,
-    /// The number of key-value clients that have a session, and may therefore retry writes with an
-    /// unknown outcome.
+    /// The number of key-value clients that have a session: a lease and serial numbers with which
+    /// the store deduplicates their writes. These clients may retry a write whose outcome is
+    /// unknown.
     pub sessions: usize,
-    /// The number of additional clients that watch keys.
+    /// The number of clients that watch keys, in addition to the key-value clients.
     pub watchers: usize,
-    /// The number of additional clients that hold leases.
+    /// The number of clients that hold leases and contend for a lock, in addition to the key-value
+    /// clients.
     pub lease_clients: usize,
     /// The number of ZooKeeper clients.
     pub zookeeper_clients: usize,
@@ -51,19 +54,20 @@ pub struct Plan {
     pub max_batching_us: u64,
     /// The maximum error of a clock's rate, in millionths.
     pub max_clock_drift_ppm: u64,
-    /// Whether members publish their names, which takes one log entry per member.
+    /// Whether each member proposes its own name for the cluster's configuration, which takes one
+    /// log entry per member.
     pub publishes_names: bool,
     /// The options of each member's replica.
     pub replica: tenure_replica::Options,
     /// The maximum number of keys that a command may touch and still be applied in the event loop.
     /// A worker applies larger commands.
     pub max_inline_keys: usize,
-    /// Whether members keep values in files. At each start a member then draws its own threshold,
-    /// file size and cache size.
+    /// Whether members may keep the values of keys in files instead of in memory. If so, each
+    /// member draws at every start its own minimum size for such values, file size and cache size.
     pub has_value_files: bool,
-    /// The value of `catch_up_entries` on every second machine: the number of entries before a
-    /// checkpoint that stay in the log. With different values, one leader may still have entries
-    /// that another has compacted.
+    /// The replica option `catch_up_entries` for machines with odd numbers: the number of entries
+    /// before a checkpoint that stay in the log. If it differs from the other machines' value, one
+    /// leader may still have entries that another has compacted.
     pub other_catch_up_entries: u64,
     /// The options of each member's write-ahead log.
     pub log: tenure_wal::Options,
@@ -205,12 +209,14 @@ pub struct NetworkPlan {
     pub loss_ppm: u32,
     /// The probability that a message arrives twice, in millionths.
     pub duplication_ppm: u32,
-    /// Whether messages of one lane between two members stay in order, as on one connection.
+    /// Whether messages that pass through the same send queue arrive in order, as on one
+    /// connection. A member has two queues per peer, for bulk and for urgent messages.
     pub in_order: bool,
-    /// The bandwidth of the bulk lane, which carries large messages, in bytes per second.
+    /// The bandwidth from one member to another for bulk messages, such as appends and snapshot
+    /// chunks, in bytes per second.
     pub bandwidth_bytes_per_s: u64,
-    /// The capacity of the bulk lane's queue, in bytes. Further messages are returned to the
-    /// sender.
+    /// The capacity, in bytes, of a member's queue of bulk messages (such as appends and snapshot
+    /// chunks) for one peer. Further messages are returned to the sender.
     pub lane_bytes: usize,
     /// The probability that a member notices that its connection to a crashed or cut-off peer is
     /// broken, in millionths.
@@ -248,7 +254,8 @@ impl DiskPlan {
 pub struct FaultPlan {
     /// The mean interval between process crashes, after which all written data is still readable.
     pub process_crash_us: Option<u64>,
-    /// The mean interval between power losses, which any subset of the unsynced data may survive.
+    /// The mean interval between power losses. After one, any subset of the machine's unsynced data
+    /// may be lost.
     pub power_loss_us: Option<u64>,
     /// The probability that a process crash or power loss is timed to hit in the middle of a disk
     /// job, in millionths.
@@ -275,8 +282,8 @@ pub struct FaultPlan {
     pub disk_error_us: Option<u64>,
     /// The mean interval between transfers of leadership that an operator requests.
     pub transfer_us: Option<u64>,
-    /// The mean interval between reports to a member that its connections broke, although its peers
-    /// are alive.
+    /// The mean interval between faults in which all connections of one member break, although its
+    /// peers are alive.
     pub connection_loss_us: Option<u64>,
     /// The mean interval between changes of a clock's rate, some of which include a forward jump.
     pub clock_change_us: Option<u64>,
@@ -291,15 +298,15 @@ pub struct FaultPlan {
     /// The mean interval between disk corruptions: a bit is flipped or a file is lost while the
     /// member is down.
     pub rot_us: Option<u64>,
-    /// The share of bad sectors in the value files of member 1, in millionths. If it is not 0, that
-    /// member's value files also get flipped bits or are lost.
+    /// The share of bad sectors in the files in which member 1 stores the values of keys, in
+    /// millionths. If it is not 0, those files also get flipped bits or are lost.
     pub bad_sectors_ppm: u32,
     /// The mean interval between times at which the disks of one or all members run out of space.
     pub full_disk_us: Option<u64>,
     /// The mean time for which a disk stays full.
     pub mean_full_disk_us: u64,
-    /// The mean interval between messages from an unknown peer, which knows the cluster and sends
-    /// messages that would do harm if they were accepted.
+    /// The mean interval between forged messages from a non-member, which knows the cluster and
+    /// sends messages that would do harm if they were accepted.
     pub unknown_peer_us: Option<u64>,
     /// The mean interval between replays, in which messages that a member sent at any earlier time
     /// are delivered again. If it is set, a member's messages are also replayed at each of its
@@ -307,8 +314,8 @@ pub struct FaultPlan {
     pub replay_us: Option<u64>,
     /// The probability that a fault targets the leader instead of a random machine, in millionths.
     pub at_leader_ppm: u32,
-    /// The probability, in millionths, that a fault hits a leader shortly after its election or the
-    /// start of a membership change, or a member that installs or sends a snapshot. Situations like
-    /// the paper's figure 8 arise from such unfinished work.
+    /// The probability, in millionths, of an extra fault at a critical moment: on a leader just
+    /// after it is elected or changes the configuration, or on the sender or receiver of a
+    /// snapshot. Situations like the paper's figure 8 arise from such unfinished work.
     pub targeted_ppm: u32,
 }

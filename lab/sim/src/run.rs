@@ -20,20 +20,21 @@ use crate::observers::Listener;
 use crate::plan::Plan;
 use crate::world::World;
 
-/// The number of checkpoint-sized disk jobs that a follower may have to wait for: a checkpoint
-/// being taken on the leader and one on the follower, the read of the snapshot, and its
-/// installation.
+/// The number of checkpoint-sized disk jobs whose duration is added to a phase's time limit. A
+/// follower may have to wait for the leader's checkpoint, its own checkpoint, the read of a
+/// snapshot, and the snapshot's installation.
 const MAX_CHECKPOINT_WAITS: u64 = 4;
-/// The number of maximum-size messages that a follower may have to wait for: one that a former
-/// leader has sent, and the one that the follower needs.
+/// The number of maximum-size messages whose transmission time is added to a phase's time limit. A
+/// follower may have to wait for one that a former leader has sent, and for the one that it needs.
 const MAX_LONG_MESSAGE_WAITS: u64 = 2;
-/// The maximum number of events without progress. More events indicate a message storm, in which
+/// The maximum number of simulator events that a healed cluster may take without appending or
+/// committing an entry or storing a snapshot chunk. More events indicate a message storm, in which
 /// members reply to each other without end.
 const MAX_IDLE_EVENTS: u64 = 1 << 19;
 /// The simulated time between two checks of whether a phase is over, in microseconds.
 const LOOK_US: u64 = 10_000;
-/// The maximum total duration of a phase that keeps making progress, as a multiple of the time that
-/// it may go without progress.
+/// The factor between a phase's two time limits: a phase that keeps making progress may last this
+/// many times as long as it may go without progress.
 const MAX_BACKLOG: u64 = 5;
 
 /// A callback that receives the lines of a trace.
@@ -52,7 +53,8 @@ pub struct Report {
     pub answered: u64,
     /// The number of committed entries.
     pub committed: u64,
-    /// The number of bytes that all members have written to their own checkpoints.
+    /// The total number of bytes that members have written when taking checkpoints, not counting
+    /// received snapshots.
     pub checkpoint_bytes: u64,
     /// The hash of the run's observations. Two runs have equal hashes only if the same events
     /// happened in them.
@@ -111,16 +113,17 @@ enum Phase {
     Before,
     /// Faults are injected while clients make requests.
     Faults,
-    /// An operator has requested a final membership change, during which the majority will be
-    /// healed.
+    /// An operator has requested one more membership change, so that the faults end in the middle
+    /// of a change.
     LastChange,
-    /// The healed majority has to acknowledge a write.
+    /// The faults have ended for a quorum of the members, which now has to serve a write and a
+    /// read.
     Progress,
     /// All machines are healed, and the members have to agree on one configuration.
     Settling,
     /// All leases that are not renewed have to expire, and all watchers have to catch up.
     Waiting,
-    /// Every member has to serve a probe's write and read, and then become idle.
+    /// Every member has to serve a write and a read from a new client, and then become idle.
     Answering,
     /// All messages in flight have to arrive.
     Quiet,
@@ -143,7 +146,7 @@ struct TimeLimit {
     last_deadline_us: u64,
     reached: u64,
     since_us: u64,
-    /// The number of events that had been played at the last progress.
+    /// The number of simulator events that had been played when the cluster last made progress.
     since_events: u64,
 }
 
@@ -155,10 +158,11 @@ pub struct Run {
     /// The simulated time of the next check of whether the phase is over.
     look_us: u64,
     time_limit: TimeLimit,
-    /// The probe clients whose responses this phase waits for.
+    /// The numbers of the probes that this phase waits for. A probe is a client that tests whether
+    /// one member serves a write and a read.
     probes: Vec<usize>,
-    /// The follower whose peer URL the final change updates, and the number of changes that had
-    /// completed before.
+    /// The follower that was asked to change its peer URL at the end of the run, and the number of
+    /// membership changes that had completed before that request.
     moved: Option<(NodeId, u64)>,
 }
 
@@ -186,9 +190,9 @@ impl Run {
         self.world.reseed(seed);
     }
 
-    /// Schedules an intervention for the simulated time `at_us`, or for now if that time has
-    /// passed. The same interventions give the same run, and nothing before the first of them
-    /// changes.
+    /// Schedules an intervention (a scripted fault or request) for the simulated time `at_us`, or
+    /// for now if that time has passed. Runs with the same plan and interventions are identical,
+    /// and an intervention changes nothing before its time.
     ///
     /// # Panics
     /// Panics if the intervention names a machine that the plan does not have.
@@ -306,9 +310,9 @@ impl Run {
         }
     }
 
-    /// Heals a majority, sends a probe to each of its machines, and begins the phase `Progress`.
-    /// One response is enough, since some machines may have to catch up while the others make
-    /// progress.
+    /// Ends the faults for a quorum of the members, starts a client for each of them that tries a
+    /// write and a read, and begins the phase `Progress`. One successful client is enough, since
+    /// some members may have to catch up while the others make progress.
     fn heal_majority(&mut self) {
         let machines = self.world.heal_majority();
         self.probes = self.world.send_probes(&machines);
@@ -397,8 +401,9 @@ impl Run {
         (self.phase, self.look_us) = (phase, now_us);
     }
 
-    /// Whether the phase has exceeded its time limit. If so, this emits `Observation::Stuck`;
-    /// should that rule be switched off, the run continues as if the goal had been reached.
+    /// Whether the phase has exceeded its time limit. If so, this emits `Observation::Stuck`, which
+    /// a checker reports as a violation. If the plan switches that check off, the run continues
+    /// with the next phase.
     fn has_timed_out(&mut self) -> bool {
         let now_us = self.now_us();
         let reached = self.world.reached(&self.time_limit.machines);

@@ -107,7 +107,7 @@ fn names() -> String {
 /// The result of [`shrink`]: the smallest failing run that was found.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
-    /// The settings that differ from those drawn by the seed.
+    /// The overrides that turn the original plan into the shrunk plan.
     pub settings: Vec<Setting>,
     /// The failure of the shrunk run.
     pub failure: Failure,
@@ -149,7 +149,7 @@ fn try_one(plan: &mut Plan, candidate: Setting, shrunk: &mut Shrunk) {
     }
 }
 
-/// The settings that would make `plan` smaller, the most informative first.
+/// The parameter overrides that would simplify `plan`, in the order in which shrinking tries them.
 fn candidates(plan: &Plan, failure: &Failure) -> Vec<Setting> {
     let mut candidates = Vec::new();
     let mut add = |name: &'static str, value: u64| candidates.push(Setting { name, value });
@@ -197,7 +197,8 @@ fn what_happens(faults: &FaultPlan) -> [(&'static str, Option<u64>); 16] {
     ]
 }
 
-/// The current values of the other settings that shrinking tries to set to zero, with their names.
+/// The name and current value of each setting that shrinking tries to set to zero, apart from the
+/// intervals between faults.
 fn amounts(plan: &Plan) -> [(&'static str, u64); 18] {
     [
         ("targeted-ppm", u64::from(plan.faults.targeted_ppm)),

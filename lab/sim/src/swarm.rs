@@ -11,17 +11,18 @@ use crate::plan::{ClientPlan, DiskPlan, FaultPlan, NetworkPlan, Plan, Weights};
 
 const MILLISECOND_US: u64 = 1_000;
 const SECOND_US: u64 = 1_000_000;
-/// The mean interval between transfers of leadership in a calm run, in microseconds. It is long
-/// enough for the previous transfer to end.
+/// The mean interval between transfers of leadership in a run without faults, in microseconds. It
+/// is long enough for the previous transfer to end.
 const RARE_US: u64 = 5 * SECOND_US;
 /// A checkpoint throughput so high that nothing waits for it, in bytes per second.
 const FAST_BYTES_PER_S: u64 = 1_000_000_000;
 /// The bandwidth, in bytes per second, at or below which a link counts as slow: sending a snapshot
 /// may outlast the clients' timeout.
 const SLOW_BYTES_PER_S: u64 = 100_000;
-/// The request timeout in calm runs with long-running requests, in microseconds.
+/// The request timeout, in microseconds, in those runs without faults in which applying a request
+/// can take longer than an election timeout.
 const TIME_LIMIT_US: u64 = 100 * SECOND_US;
-/// The average number of seeds per calm run (a run without faults).
+/// On average, one in this many seeds gives a run without faults.
 const CALM_EVERY: u64 = 25;
 /// A snapshot chunk size that is large enough for most checkpoints of a run to fit into one chunk.
 const LARGE_CHUNK_BYTES: usize = 256 << 10;
@@ -280,8 +281,8 @@ fn quiet_network() -> NetworkPlan {
     }
 }
 
-/// Draws the parameters that have random streams of their own, so that adding a parameter does not
-/// change the rest of a seed's plan.
+/// Draws those parameters of the plan that each use a separate random number generator, so that
+/// adding such a parameter does not change the rest of a seed's plan.
 fn draw_apart(plan: &mut Plan) {
     fill_disks(plan);
     values_on_disk(plan);
@@ -325,9 +326,9 @@ fn draw_apart(plan: &mut Plan) {
     }
 }
 
-/// Restricts the plan's faults to partitions and frequent membership changes. A restart erases a
-/// former leader's volatile state, so other runs hardly ever have a former leader that outlives
-/// several configurations.
+/// Restricts the plan's faults to partitions and frequent membership changes. This lets a deposed
+/// leader keep its volatile state across several configurations, which hardly ever happens in runs
+/// with restarts.
 fn reconfigure_without_restarts(plan: &mut Plan) {
     let timeout_us = plan.replica.raft.election_timeout_us;
     (plan.members, plan.spares, plan.faults_us) = (3, plan.spares.min(1), 60 * SECOND_US);
@@ -355,7 +356,8 @@ fn fill_disks(plan: &mut Plan) {
     plan.faults.mean_full_disk_us = random.pick(&[timeout_us / 2, 4 * timeout_us, 20 * timeout_us]);
 }
 
-/// Draws the parameters of value files and of their corruption, from a separate random stream.
+/// Draws whether members store the values of keys in files, and how those files are corrupted, from
+/// a separate random stream.
 fn values_on_disk(plan: &mut Plan) {
     let mut random = Random::new(plan.seed.rotate_left(28)).split();
     plan.has_value_files = random.chance(400_000);
@@ -443,8 +445,8 @@ fn disk_plan(random: &mut Random, election_timeout_us: u64) -> DiskPlan {
     }
 }
 
-/// Draws the mean interval between two faults, or `None` with the probability `never_ppm`. Each
-/// doubling of the interval from `at_least_us` on is equally likely.
+/// Draws the mean interval between two faults, or `None` with the probability `never_ppm`. The
+/// interval is roughly log-uniform, from `at_least_us` to at most twice `at_most_us`.
 fn rate(random: &mut Random, never_ppm: u32, at_least_us: u64, at_most_us: u64) -> Option<u64> {
     let doublings = random.below(u64::from((at_most_us / at_least_us).ilog2()) + 1);
     let shortest_us = at_least_us << doublings;

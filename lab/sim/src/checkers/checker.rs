@@ -43,7 +43,8 @@ pub(crate) fn require(
     if holds { Ok(()) } else { Err(Violation { checker, cause: cause() }) }
 }
 
-/// The context in which a checker sees an observation: the time, the plan and the history so far.
+/// The context in which a checker sees an observation: the simulated time, the run's parameters,
+/// and the facts accumulated from earlier observations.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment<'a> {
     /// The simulated time of the observation, in microseconds.

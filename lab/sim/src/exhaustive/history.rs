@@ -8,7 +8,8 @@ use tenure_raft::{Entry, EntryId, Index, NodeId, ReadId, RoleKind, Term};
 use super::server::{Output, Server};
 use crate::checkers::{Verdict, require};
 
-/// The past events on the path to a state that the safety properties depend on.
+/// The facts that the safety checks need about the steps that led to a state: past leaders,
+/// entries, commits and pending reads.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct History {
     /// The leader of each term, and its log when it was elected.

@@ -24,13 +24,13 @@ pub struct Scenario {
     /// all entries committed and all messages delivered.
     pub(super) first_leader: Option<usize>,
     last_term: Term,
-    /// The inputs that may happen besides deliveries and syncs. There can be at most eight
-    /// allowances.
+    /// The inputs that may happen besides message deliveries and disk syncs, each with a limit on
+    /// how often. There can be at most eight.
     pub(super) allowances: Vec<Allowance>,
     /// Pairs of servers between which nothing is delivered.
     cut: &'static [(u64, u64)],
-    /// Whether messages that only save time are delivered: refused votes and pre-votes, commit
-    /// notices, and notices of a newer term.
+    /// Whether the network delivers the messages that only speed Raft up: refused votes and
+    /// pre-votes, commit notices, and notices of a newer term.
     carries_hints: bool,
 }
 

@@ -54,7 +54,8 @@ struct State {
     servers: [Id; MAX_SERVERS],
     network: Id,
     history: Id,
-    /// The number of times that each allowance of the scenario has been used, in four bits each.
+    /// The number of times that each of the scenario's limited inputs (`allowances`) has happened,
+    /// packed in four bits each.
     used: u32,
 }
 
@@ -91,19 +92,19 @@ struct Step {
 
 struct Model<'a> {
     scenario: &'a Scenario,
-    /// Whether the search has begun. Before that, the scenario's restrictions on delivery do not
-    /// apply.
+    /// Whether the setup of the initial state is complete. During the setup all messages are
+    /// delivered, even those that the scenario would drop.
     has_begun: bool,
     servers: Interned<Server>,
     inputs: Interned<Input>,
     /// The interned states of the network, each a sorted set of ids of `Input::Deliver`.
     networks: Interned<Vec<Id>>,
     histories: Interned<History>,
-    /// A cache of steps, by server state and input. `None` means that the input cannot happen, or
-    /// leads beyond the bounds.
+    /// A cache of the result of each input in each server state, by their interned ids. `None`
+    /// means that the input cannot happen, or exceeds the scenario's bounds.
     steps: Table<(Id, Id), Option<Rc<Step>>>,
-    /// A cache of the history after a step, by the previous history, the server state and the
-    /// input.
+    /// A cache of `History::record`. It maps the interned ids of a history, a server state and an
+    /// input to the id of the history after that input.
     records: Table<(Id, Id, Id), Id>,
 }
 
@@ -235,7 +236,7 @@ impl Model<'_> {
     }
 
     /// Returns the state after `input` happens at `server`; `None` if the input cannot happen, or
-    /// leads beyond the bounds.
+    /// exceeds the scenario's bounds, such as its highest term.
     fn next(&mut self, mut state: State, server: usize, input: Id) -> Verdict<Option<State>> {
         let before = state.servers[server];
         let Some(step) = self.step(before, input)? else { return Ok(None) };

@@ -46,7 +46,8 @@ pub(super) struct Server {
     disk: Restored,
     writes: Vec<Write>,
     has_slow_disk: bool,
-    /// The number of messages that have arrived since the disk was last idle.
+    /// The number of messages that have arrived while a disk write was in progress, since the disk
+    /// was last idle.
     pub(super) arrivals_during_write: u8,
     now: Time,
     starts: u64,

@@ -8,7 +8,8 @@ use tenure_raft::{EntryId, Index, Term};
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Committed {
     terms: Vec<Term>,
-    /// For each term, the last entry that was first reported as committed in that term.
+    /// For each term, the highest entry whose commitment was first reported by a member in that
+    /// term.
     by_leader: BTreeMap<Term, EntryId>,
 }
 

@@ -51,8 +51,9 @@ impl Change {
 /// The durable logs of all members, and their changes in flight.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Disks {
-    /// Each member's durable log, and its jobs in flight (`None` for a job that changes nothing).
-    /// There is at most one job, except when a compaction has overtaken a job that waits for space.
+    /// For each member, its durable log and the changes that its unfinished log jobs will make
+    /// (`None` for a job that changes nothing). A member has at most one such job, unless a
+    /// compaction runs while another job waits for disk space.
     members: BTreeMap<NodeId, (DurableLog, Vec<Option<Change>>)>,
     /// An empty log, which is returned for members that have not been observed yet.
     nothing: DurableLog,

@@ -39,7 +39,7 @@ pub enum Detail {
     Short,
     /// Changes of state, and also every message, disk job and client operation.
     Full,
-    /// All observations, including those that follow from others and are left out of traces.
+    /// All observations, including redundant ones that the level `Full` leaves out.
     Everything,
 }
 
@@ -97,7 +97,8 @@ pub enum Observation<'a> {
         from: NodeId,
         /// The message.
         message: &'a PeerMessage,
-        /// Whether the receiver accepts messages from this sender at all.
+        /// Whether the receiver accepts the message. It may ignore a sender that it does not know
+        /// as a member.
         is_heard: bool,
     },
     /// A member has handled the message that has just arrived.
@@ -126,7 +127,8 @@ pub enum Observation<'a> {
     Committed {
         /// The entry's index and term.
         entry: EntryId,
-        /// The cluster time that the leader stamped on the entry.
+        /// The time that the leader stamped on the entry, on a cluster-wide clock that runs only
+        /// while there is a leader.
         time: ClusterTime,
         /// The user on whose behalf the entry was proposed, if authentication was enabled.
         caller: Option<&'a Caller>,
@@ -163,7 +165,8 @@ pub enum Observation<'a> {
         /// The member whose job is done.
         member: NodeId,
     },
-    /// A worker begins to execute long-running entries.
+    /// A member's apply worker begins to execute entries that touch too many keys to be applied in
+    /// the event loop.
     ApplyBegun {
         /// The member whose worker executes the entries.
         member: NodeId,
@@ -204,8 +207,8 @@ pub enum Observation<'a> {
         action: Action,
         /// The member to which the request is sent.
         member: NodeId,
-        /// Whether the operation has a session, so that it is executed at most once however often
-        /// it is retried.
+        /// Whether the operation carries a session id and a serial number, so that it is executed
+        /// at most once however often it is retried.
         is_repeatable: bool,
     },
     /// A member receives a client's write or linearizable read, to which it responds later.
@@ -217,7 +220,8 @@ pub enum Observation<'a> {
         /// The request.
         action: Action,
     },
-    /// A request arrives at a machine whose process is down, or does not serve such requests yet.
+    /// A client's request is rejected because the member is down, or because it is a serializable
+    /// read and the member has not caught up since its start.
     Rejected {
         /// The operation's id.
         operation: OperationId,
@@ -258,8 +262,9 @@ pub enum Observation<'a> {
         keys: [u8; 2],
         /// The first revision that the client has not received yet, at which the watch starts.
         next: i64,
-        /// Whether the watch must survive compactions. This is the case if the client reads every
-        /// response at once, and the member still has the start revision.
+        /// Whether it is a violation if a compaction cancels the watch. This is the case if the
+        /// client reads every response at once, and the member has not compacted the start
+        /// revision.
         must_last: bool,
     },
     /// A watching client receives a response.
@@ -319,8 +324,8 @@ pub enum Observation<'a> {
         error: &'a MemberError,
         /// Whether the error occurred while the member was starting.
         is_starting: bool,
-        /// Whether the member's disk is full, and the member had reserved the space that it needs
-        /// to continue.
+        /// Whether the member's disk is full although the member had reserved space for that case.
+        /// The lack of space then does not normally justify the stop.
         has_reserve: bool,
     },
     /// A planned crash hits a member during its recovery.
@@ -328,8 +333,8 @@ pub enum Observation<'a> {
         /// The member that crashes.
         member: NodeId,
     },
-    /// A member detects corruption on its disk, or has lost its data so that its peers would reject
-    /// it. The member never starts again.
+    /// A starting member turns out to be damaged: it detects corruption on its disk, or it has lost
+    /// data so that its peers would reject it. The member never starts again.
     DamageFound {
         /// The damaged member.
         member: NodeId,
@@ -370,7 +375,7 @@ pub enum Observation<'a> {
         /// The fault.
         fault: Fault<'a>,
     },
-    /// An unknown peer sends a message to a member.
+    /// A non-member sends a forged message to a member.
     UnknownPeerSpoke {
         /// The receiver, before it handles the message.
         member: MemberView<'a>,
@@ -378,10 +383,10 @@ pub enum Observation<'a> {
         from: NodeId,
         /// The message.
         message: &'a PeerMessage,
-        /// Whether the member has no leader, and has to accept the message.
+        /// Whether the member accepts the message, which it may do only while it has no leader.
         is_heard: bool,
     },
-    /// A member has handled an unknown peer's message, and did not have to accept it.
+    /// A member has been given a non-member's forged message that it should ignore.
     UnknownPeerIgnored {
         /// The receiver, after it has handled the message.
         member: MemberView<'a>,
@@ -531,11 +536,11 @@ pub enum Fault<'a> {
 /// A goal that a healed cluster must reach within a time limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Goal {
-    /// The healed majority acknowledges a write.
+    /// A quorum of the members, whose faults have ended, serves a write and a read.
     Progress,
     /// All members have equal states, and nothing is pending.
     Convergence,
-    /// A membership change is made during a transfer of leadership.
+    /// A membership change that is requested during a transfer of leadership completes.
     Change,
     /// All leases that are not renewed have expired, and all watchers are up to date.
     NobodyWaits,

@@ -4,7 +4,8 @@ use tenure_kv::zookeeper::{Output, Request};
 
 use crate::workload::Frame;
 
-/// An event on a ZooKeeper client's connection. Each response carries its request as its tag.
+/// A message that is sent or received on a ZooKeeper client's connection. Each response includes
+/// the request that it answers.
 #[derive(Clone, Copy, Debug)]
 pub enum Traffic<'a> {
     /// The client sends a frame.

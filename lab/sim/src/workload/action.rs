@@ -131,8 +131,8 @@ impl Action {
         }
     }
 
-    /// Whether the request is a write whose command identifies its operation. This holds for all
-    /// writes except compactions.
+    /// Whether the request is a write whose command contains its operation's id, so that a log
+    /// entry can be traced to the operation. This holds for all writes except compactions.
     pub(crate) fn is_unique(self) -> bool {
         self.is_write() && !matches!(self, Action::Compact { .. })
     }

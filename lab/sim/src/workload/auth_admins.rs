@@ -13,7 +13,7 @@ use crate::workload::pace::Backoff;
 const CHANGE_US: u64 = 400_000;
 /// The number of roles besides `root`.
 const ROLES: u64 = 3;
-/// The probability that a change is attempted by a user other than `root`.
+/// The probability that a user other than `root` attempts the next change of users or roles.
 const PRESUMES_PPM: u32 = CERTAIN_PPM / 10;
 /// The probability that the next change enables authentication, while it is disabled.
 const ENABLES_PPM: u32 = CERTAIN_PPM / 2;
@@ -29,8 +29,8 @@ pub(crate) struct AuthAdmins {
     keys: u8,
     random: Random,
     pace: Backoff,
-    /// The highest count of applied user changes seen at any member. An increase resets the
-    /// backoff.
+    /// The highest number of changes of users and roles that any member was seen to have applied.
+    /// When it increases, the delay between changes is reset to its normal mean.
     changes: u64,
 }
 
@@ -46,18 +46,19 @@ impl AuthAdmins {
         }
     }
 
-    /// Draws the delay until the next change, in microseconds; `None` in a run without users.
+    /// Draws the delay until the next change of users or roles, in microseconds; `None` in a run
+    /// without users.
     pub(crate) fn next_in_us(&mut self) -> Option<u64> {
         (self.users > 0).then(|| self.pace.next_in_us(CHANGE_US, &mut self.random))
     }
 
-    /// Picks the machine that receives the next change.
+    /// Picks the machine that receives the next change of users or roles.
     pub(crate) fn choose(&mut self, machines: &[usize]) -> usize {
         self.random.pick(machines)
     }
 
-    /// Draws the next change and its caller, given the `users` known to the member that will
-    /// receive it.
+    /// Draws the next change of users or roles, and the user who requests it. `users` is the auth
+    /// state of the member that will receive the request.
     pub(crate) fn draw(&mut self, users: &Users) -> (Caller, UserCommand) {
         if users.changes() > self.changes {
             self.changes = users.changes();

@@ -6,8 +6,7 @@
 
 use tenure_store::{Caller, Proof, ROOT, Users};
 
-/// The spacing of clients that authenticate as `root`: those whose number is a multiple of this
-/// value.
+/// A client authenticates as `root` if its number is a multiple of this value.
 const ROOT_EVERY: usize = 3;
 
 /// The name of the user with this number. A run with `n` users has the numbers below `n`.
@@ -25,7 +24,8 @@ pub(crate) fn root() -> Caller {
 pub(crate) struct ClientCredentials {
     name: String,
     shows: ProofKind,
-    /// The proof that the client last obtained; `None` if it has to obtain a new one.
+    /// The token or certificate that the client last obtained; `None` if it has to obtain a new
+    /// one.
     proof: Option<Proof>,
 }
 
@@ -34,7 +34,8 @@ pub(crate) struct ClientCredentials {
 enum ProofKind {
     /// A token that a member has issued for the user's password.
     Credential,
-    /// A token that was signed externally, at an auth revision.
+    /// A token that was signed outside the cluster, and names the auth revision at which it was
+    /// issued.
     AuthRevision,
     Certificate,
 }
@@ -55,9 +56,10 @@ impl ClientCredentials {
         ClientCredentials { name: ROOT.to_owned(), shows: ProofKind::Certificate, proof: None }
     }
 
-    /// Returns the caller for a request to a member that knows `users`, and obtains a proof if the
-    /// client has none. As in the server, there is no caller while authentication is disabled, or
-    /// if a proof is needed and the user does not exist.
+    /// Returns the identity under which the client's request runs at a member that knows `users`.
+    /// If the client has no token or certificate, it first obtains one. As in the server, the
+    /// result is `None` while authentication is disabled, or if none can be obtained because the
+    /// user does not exist.
     pub(crate) fn caller(&mut self, users: &Users) -> Option<Caller> {
         if !users.is_enabled() {
             return None;
@@ -73,8 +75,8 @@ impl ClientCredentials {
         self.proof.map(|proof| Caller::User { name: self.name.clone(), proof })
     }
 
-    /// Discards the client's proof after a refused request, so that the next request obtains a new
-    /// one.
+    /// Discards the client's token or certificate after a refused request, so that the next request
+    /// obtains a new one.
     pub(crate) fn forget(&mut self) {
         self.proof = None;
     }

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use tenure_kv::lock;
 use tenure_store::{Command, KeyCommand, Operand, PutRequest, RangeRequest, RequestOp, Snapshot};
 
-/// The name of the lock.
+/// The name of the etcd lock for which the lease clients contend.
 const NAME: &[u8] = b"lock";
-/// The prefix of the keys with which clients claim the lock.
+/// The prefix of the keys that clients write to queue for the lock.
 const CLAIMS: &str = "lock/";
 /// The key that the lock protects.
 const PROTECTED: &str = "protected";
@@ -16,28 +16,30 @@ const PROTECTED: &str = "protected";
 /// A client's step in etcd's lock recipe.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LockStep {
-    /// Writes the client's claim key. An existing claim keeps its position in the queue.
+    /// Queues the client for the lock by writing its claim, a key attached to its lease. An
+    /// existing claim keeps its position in the queue.
     Claim,
-    /// Reads the claims, to find out whether the client holds the lock.
+    /// Reads the keys in the lock's queue, to find out whether the client holds the lock.
     Look,
-    /// Writes the key that the lock protects, if the client's claim still exists.
+    /// Writes the key that the lock protects, if the client's key in the lock's queue still exists.
     Write {
-        /// The fencing token: the create revision of the client's claim.
+        /// The fencing token: the create revision of the client's key in the lock's queue.
         token: i64,
     },
-    /// Deletes the client's claim, which releases the lock.
+    /// Releases the lock by deleting the client's key in the lock's queue.
     Release {
-        /// The create revision of the client's claim.
+        /// The create revision of the client's key in the lock's queue.
         token: i64,
     },
 }
 
-/// The position of a client's claim in the lock's queue.
+/// The position of a client's key in the lock's queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct QueuePosition {
-    /// The create revision of the claim, which serves as the fencing token.
+    /// The create revision of the client's key in the lock's queue, which serves as the fencing
+    /// token.
     pub(crate) token: i64,
-    /// Whether the claim is the oldest, so that its client holds the lock.
+    /// Whether the client's key is the oldest in the queue, so that the client holds the lock.
     pub(crate) is_first: bool,
 }
 
@@ -84,7 +86,8 @@ impl LockStep {
     }
 }
 
-/// The queue position of the claim of `lease` in `state`; `None` if there is no such claim.
+/// The position in the lock's queue of the key attached to `lease`; `None` if `state` has no such
+/// key.
 pub(crate) fn place_of(lease: i64, state: &Snapshot) -> Option<QueuePosition> {
     let first = |request| state.range(&request).ok()?.kvs.pop();
     let token = first(RangeRequest { key: lock::key(NAME, lease), ..RangeRequest::default() })?
@@ -92,7 +95,7 @@ pub(crate) fn place_of(lease: i64, state: &Snapshot) -> Option<QueuePosition> {
     Some(QueuePosition { token, is_first: first(lock::predecessor(NAME, token)).is_none() })
 }
 
-/// Whether `key` is a claim on the lock, or the key that the lock protects.
+/// Whether `key` is in the lock's queue, or is the key that the lock protects.
 pub(crate) fn is_of_lock(key: &[u8]) -> bool {
     key.starts_with(CLAIMS.as_bytes()) || key == PROTECTED.as_bytes()
 }

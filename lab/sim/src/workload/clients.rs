@@ -16,12 +16,13 @@ use super::response::ClientResponse;
 use super::selection::Selection;
 use crate::plan::{ClientPlan, Plan, Weights};
 
-/// The probability that a client retries a write that is safe to retry. Some choices between
-/// variants of an operation also use this value.
+/// The probability that a client retries a write that is safe to retry. The value is also reused
+/// for unrelated random choices, such as whether a read of all keys gets a filter.
 const AGAIN_PPM: u32 = CERTAIN_PPM / 2;
 /// The probability that a comparison uses a relation other than equality.
 const OTHER_RELATION_PPM: u32 = CERTAIN_PPM / 4;
-/// The maximum delay before a probe retries, in microseconds.
+/// The maximum delay, in microseconds, before a retry by a probe: a client that tests whether one
+/// member serves requests after the faults have ended.
 const PROBE_AGAIN_US: u64 = 20_000;
 
 /// The event that a client is waiting for.
@@ -36,24 +37,31 @@ pub(crate) enum Waiting {
 }
 
 /// The role of a client: random load, a scripted request, or a stage of a probe. A probe is a
-/// client that stays with one member, to test whether that member serves requests after healing.
+/// client that stays with one member, to test whether that member serves requests after the faults
+/// have ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Purpose {
     /// The client makes random requests.
     Load,
-    /// The probe deletes all keys to free space. This is its first stage in a run with a quota.
+    /// The client is a probe, which tests a member after the faults. In a run with a quota it first
+    /// deletes all keys, to free space.
     ProbeDelete,
-    /// The probe compacts the history to free space.
+    /// The client is a probe, which tests a member after the faults, and is compacting the history
+    /// to free space.
     ProbeCompact,
-    /// The probe retries a write until it is acknowledged.
+    /// The client is a probe, which tests a member after the faults, and retries a write until it
+    /// is acknowledged.
     ProbeWrite,
-    /// The probe retries a read until it gets a result.
+    /// The client is a probe, which tests a member after the faults, and retries a read until it
+    /// gets a result.
     ProbeRead,
-    /// The probe has completed its write and its read.
+    /// The client is a probe that has finished testing its member: its write and its read have
+    /// completed.
     Answered,
-    /// The probe is cancelled: its response is not needed any more.
+    /// The client is a probe (a test of one member) that was cancelled, because its result is not
+    /// needed any more.
     GivenUp,
-    /// The client makes this one request, on behalf of an intervention.
+    /// The client makes only this request, which was scripted with an `Intervention`.
     Errand(Action),
 }
 
@@ -68,11 +76,13 @@ pub(crate) struct Request {
     pub(crate) member: usize,
 }
 
-/// The TTL of a session's lease, in seconds. It is longer than any run.
+/// The TTL, in seconds, of the lease that identifies a client's session for deduplicating retries.
+/// It is longer than any run.
 pub(crate) const SESSION_TTL_S: i64 = 100_000;
-/// The lease id of the first client's session. Further clients use consecutive ids.
+/// The lease id of the first client's session, which deduplicates its retried writes. Further
+/// clients use consecutive ids.
 const FIRST_SESSION: i64 = 1 << 40;
-/// The lowest lease id for the sessions of clients that interventions start.
+/// The lowest lease id for the sessions of scripted clients, which `Intervention::Send` starts.
 const FIRST_SENT_SESSION: i64 = 1 << 41;
 
 /// A client's session: a lease and a serial number that the client attaches to its writes, so that
@@ -110,7 +120,8 @@ pub(crate) struct Clients {
     has_quota: bool,
     /// The machines to which clients may send requests.
     pub(crate) reachable: Vec<usize>,
-    /// Whether the random load has stopped. Probes and scripted clients still make requests.
+    /// Whether the random load has stopped. Scripted clients, and those that test members after the
+    /// faults, still make requests.
     pub(crate) closed: bool,
     pub(crate) answered: u64,
 }
@@ -200,7 +211,7 @@ impl Clients {
             .position(|client| client.session.is_some_and(|session| session.lease == lease))
     }
 
-    /// Cancels these probes, whose responses are not needed any more.
+    /// Stops the clients numbered `probes`, which were testing whether members serve requests.
     pub(crate) fn give_up(&mut self, probes: &[usize]) {
         for &probe in probes {
             self.each[probe].purpose = Purpose::GivenUp;

@@ -25,7 +25,7 @@ pub enum Side {
     CreateRevision(i64),
     /// The number of writes since the key was created, which is 0 for a missing key.
     Version(i64),
-    /// The key's value, compared with the value that this operation wrote.
+    /// The key's value, compared with the value written by the operation with this id.
     Writer(OperationId),
 }
 

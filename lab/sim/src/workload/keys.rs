@@ -39,7 +39,8 @@ pub struct KeyState {
     pub version: i64,
 }
 
-/// Parses a key-value into the key's number and state; `None` if no client wrote it.
+/// Parses a key-value into the key's number and state; `None` if it is not in the form that
+/// simulated clients write.
 pub(crate) fn pair_of(kv: &KeyValue) -> Option<(u8, KeyState)> {
     let key = key_of(&kv.key)?;
     let writer = writer_of(kv.value.view().bytes()?)?;
@@ -62,8 +63,8 @@ pub(crate) fn end_of(last: u8) -> Bytes {
     format!("{}\0", KEYS[usize::from(last)]).into()
 }
 
-/// The exclusive end of a deleted range whose last key is `last`. It contains the operation's id,
-/// which makes the command unique.
+/// The exclusive end of the range for a delete whose last key is `last`. The operation's id is
+/// appended to that key, so that the command can be traced to its operation.
 pub(crate) fn end_of_delete(last: u8, id: OperationId) -> Bytes {
     format!("{}\0{:08x}", KEYS[usize::from(last)], id.0).into()
 }

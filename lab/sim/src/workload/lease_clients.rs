@@ -13,13 +13,15 @@ const MAX_TTL_S: u64 = 3;
 const FORGETS_PPM: u32 = CERTAIN_PPM / 8;
 /// The probability that a client revokes its lease, at each of its actions.
 const REVOKES_PPM: u32 = CERTAIN_PPM / 16;
-/// The probability that a client takes a step of the lock recipe instead of renewing its lease.
+/// The probability that a client takes its next step of acquiring, using or releasing the lock,
+/// instead of renewing its lease.
 const CONTENDS_PPM: u32 = CERTAIN_PPM * 2 / 3;
-/// The probability that the lock's holder releases the lock instead of writing the protected key.
+/// The probability that the lock's holder releases the lock instead of writing the key that the
+/// lock protects.
 const RELEASES_PPM: u32 = CERTAIN_PPM / 4;
 const SECOND_US: u64 = 1_000_000;
 
-/// A client's request about a lease, or about the lock that it claims with the lease.
+/// A client's request about a lease, or about the lock that it acquires with the lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LeaseAction {
     /// Grants a lease.
@@ -39,7 +41,8 @@ pub enum LeaseAction {
         /// The lease's id.
         id: i64,
     },
-    /// Takes a step of the lock recipe.
+    /// Takes a step of etcd's lock recipe: queues for the lock, checks whether it is held, writes
+    /// under it or releases it.
     Lock {
         /// The id of the client's lease.
         id: i64,
@@ -82,7 +85,7 @@ impl LeaseAction {
 #[derive(Clone, Copy, Debug)]
 struct Held {
     id: i64,
-    /// The client's next step in the lock recipe.
+    /// The client's next step in acquiring, using or releasing the lock.
     next: LockStep,
 }
 
@@ -168,8 +171,8 @@ impl LeaseClients {
         self.each[lease_client].take_if(|held| held.id == id);
     }
 
-    /// Records that a client's claim with this token is released, so that the client claims the
-    /// lock again.
+    /// Records that a client has released the lock that it held with the lease `id` and the fencing
+    /// token `token`. Its next step is to queue for the lock again.
     pub(crate) fn on_released(&mut self, lease_client: usize, id: i64, token: i64) {
         let held = self.each[lease_client].as_mut().filter(|held| held.id == id);
         if let Some(held) = held.filter(|held| held.next == LockStep::Release { token }) {
@@ -177,8 +180,8 @@ impl LeaseClients {
         }
     }
 
-    /// Chooses a client's next lock step after it has read the claims. `own` is the position of its
-    /// own claim, if that exists.
+    /// Chooses a client's next step after it has read the lock's queue. `own` is the position of
+    /// the client's own key in that queue, if the key exists.
     pub(crate) fn on_claims(&mut self, lease_client: usize, id: i64, own: Option<QueuePosition>) {
         let Some(held) = self.each[lease_client].as_mut().filter(|held| held.id == id) else {
             return;

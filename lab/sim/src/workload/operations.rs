@@ -31,7 +31,8 @@ pub enum Content {
 #[derive(Clone, Debug)]
 pub(crate) struct Operations {
     actions: Vec<Action>,
-    /// The session id and serial number of each operation, if it has a session.
+    /// For each operation, the session id and serial number that deduplicate its retries, if it has
+    /// them.
     serials: Vec<Option<(i64, u64)>>,
     by_command: BTreeMap<Bytes, OperationId>,
     /// The caller of each operation's latest authenticated request.
@@ -76,8 +77,8 @@ impl Operations {
         self.command_of(id, self.action(id))
     }
 
-    /// Whether the operation has a session, so that it can be retried even if it may have been
-    /// executed.
+    /// Whether the operation carries a session id and a serial number, so that it can be retried
+    /// even if it may have been executed.
     pub(crate) fn is_repeatable(&self, id: OperationId) -> bool {
         self.serials[id.0 as usize].is_some()
     }

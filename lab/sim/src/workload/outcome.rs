@@ -58,7 +58,7 @@ pub(crate) enum Outcome {
     NothingToKeep {
         revision: i64,
     },
-    /// The result of `Action::DeleteSome`: the number of deleted keys, and the sum of their mod
+    /// The result of deleting a range of keys: the number of deleted keys, and the sum of their mod
     /// revisions.
     DeletedSome {
         revision: i64,
@@ -124,7 +124,7 @@ impl Outcome {
     }
 }
 
-/// The error of parsing a key-value that no client wrote.
+/// The error for a key-value that is not in the form that simulated clients write.
 struct Foreign;
 
 /// Parses an optional key-value of a response. Fails if no client wrote it.
@@ -132,8 +132,8 @@ fn one_pair(kv: Option<&KeyValue>) -> Result<Option<KeyState>, Foreign> {
     kv.map(|kv| pair_of(kv).map(|(_, pair)| pair).ok_or(Foreign)).transpose()
 }
 
-/// The number of key-values in `kvs` and the sum of their mod revisions; `None` if no client wrote
-/// one of them.
+/// The number of key-values in `kvs` and the sum of their mod revisions; `None` if any of them is
+/// not in the form that simulated clients write.
 fn sum_of(kvs: &[KeyValue]) -> Option<(i64, i64)> {
     let pairs = kvs.iter().map(pair_of).collect::<Option<Vec<_>>>()?;
     Some((pairs.len() as i64, pairs.iter().map(|(_, pair)| pair.mod_revision).sum()))

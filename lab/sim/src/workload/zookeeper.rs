@@ -66,16 +66,17 @@ pub(crate) struct Link {
     in_flight: usize,
 }
 
-/// The traffic that a ZooKeeper client generates without interventions.
+/// The traffic that a ZooKeeper client generates on its own, apart from scripted requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Behavior {
     /// Sends random requests.
     Busy,
     /// Only sends pings, and stays with its member as long as that member responds, like the holder
-    /// of a lock. A member that is cut off can keep only such a client, since the first write of a
-    /// busy client blocks its connection.
+    /// of a lock. Only such a client stays connected to a member that is cut off from the cluster,
+    /// since a write would block the connection.
     Idle,
-    /// Only sends pings, and never reconnects. All other requests come from interventions.
+    /// Only sends pings, and never reconnects. All other requests are scripted with an
+    /// `Intervention`.
     Scripted,
 }
 

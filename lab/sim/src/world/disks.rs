@@ -49,8 +49,8 @@ impl Disks {
         self.all().iter().any(|disk| disk.has_power_failed())
     }
 
-    /// Arms a power failure in the middle of an upcoming change to the log's or the checkpoints'
-    /// disk.
+    /// Sets up a power failure that hits during one of the next few modifications of the log's disk
+    /// or of the checkpoints' disk.
     pub(super) fn arm_worker_crash(&self, random: &mut Random) {
         // A log write makes one or two changes to its disk; a checkpoint makes a dozen before its
         // manifest is in place.
@@ -61,7 +61,8 @@ impl Disks {
         disk.fail_power_after(random.below(soon));
     }
 
-    /// Arms a power failure in the middle of a change that the upcoming recovery makes to a disk.
+    /// Sets up a power failure that hits during one of the next few modifications of a random disk,
+    /// to interrupt the upcoming recovery.
     pub(super) fn arm_recovery_crash(&self, random: &mut Random) {
         const RECOVERY_CHANGES: u64 = 12;
         random.pick(&self.all()).fail_power_after(random.below(RECOVERY_CHANGES));
@@ -120,8 +121,8 @@ impl Disks {
         Some(format!("bit {bit} of {name} has turned over"))
     }
 
-    /// Flips a bit in a random value file. If the member is down, the file is sometimes removed
-    /// instead.
+    /// Flips a bit in a random one of the files that store the values of keys. If the member is
+    /// down, the file is sometimes removed instead.
     pub(super) fn damage_values(&self, is_down: bool, random: &mut Random) {
         let mut names = self.checkpoints.names();
         names.retain(|name| is_value_file(name));

@@ -18,9 +18,10 @@ use crate::world::network::{Cut, LaneId};
 pub(super) enum Event {
     /// An input for a member's process, which is delivered only if that process is still running.
     To { member: usize, start: u64, input: Input },
-    /// A message arrives, unless its addressee is down or its machine has become another member.
+    /// A message arrives, unless its receiver is down or the receiver's machine now hosts a new
+    /// member.
     Arrival { from: NodeId, to: NodeId, message: PeerMessage },
-    /// A lane has finished transmitting a message, and can transmit the next one.
+    /// This send queue has finished transmitting a message, and can transmit the next one.
     Wire(LaneId),
     /// A client's request arrives at a member.
     Request { client: usize, request: Request },
@@ -54,10 +55,10 @@ pub(super) enum Event {
     Emptied { member: usize, fillings: u64 },
     /// A network cut is healed.
     Mend(Cut),
-    /// A flapping cut recurs, and lasts for half of `every_us`. `left` is the number of repetitions
-    /// after this one.
+    /// The links of `cut` are cut again, for half of `every_us`, as part of a partition that recurs
+    /// every `every_us`. `left` is the number of repetitions after this one.
     Flap { cut: Cut, every_us: u64, left: u32 },
-    /// An external intervention.
+    /// A scripted fault or request, injected from outside the run.
     Intervention(Box<Intervention>),
 }
 
@@ -78,7 +79,8 @@ pub(crate) enum Packet {
 pub(super) enum Input {
     /// The process's timer fires: one of its deadlines may have passed.
     Timer,
-    /// The batching delay ends: the process emits the jobs for the input that it has received.
+    /// The delay during which the process collects input ends: it emits the jobs for all that input
+    /// in one batch.
     Batch,
     /// The log worker's job is done.
     LogDone,

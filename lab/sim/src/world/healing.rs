@@ -9,8 +9,8 @@ use super::network::Cut;
 use super::{World, views};
 use crate::observation::{DiskPart, Observation};
 
-/// The case of `degrade_others` in which a random subset of the links to the unhealed machines is
-/// cut.
+/// The number of the random choice in `degrade_others` that cuts a random subset of the links
+/// between the healed machines and the others.
 const SOME_LINKS: u64 = 5;
 
 impl World {
@@ -21,9 +21,9 @@ impl World {
         self.observers.observe(self.now_us, &Observation::FaultsEnded { members: &members });
     }
 
-    /// Begins a final membership change in half of the runs that have changes, so that healing
-    /// happens in the middle of a change. Returns the delay until healing, in microseconds, or
-    /// `None` in the other runs.
+    /// Begins one more membership change, in half of the runs that have such changes, so that the
+    /// faults end in the middle of a change. Returns the delay until they should end, in
+    /// microseconds, or `None` if no change was begun.
     pub(crate) fn begin_last_change(&mut self) -> Option<u64> {
         if self.plan.faults.member_change_us.is_none()
             || !self.nemesis.random.chance(CERTAIN_PPM / 2)
@@ -152,7 +152,7 @@ impl World {
         probes
     }
 
-    /// Cancels these probes, whose responses are not needed any more.
+    /// Stops the clients numbered `probes`, which were testing whether members serve requests.
     pub(crate) fn give_up(&mut self, probes: &[usize]) {
         self.clients.give_up(probes);
     }

@@ -225,13 +225,13 @@ impl World {
     }
 }
 
-/// Whether saving the member's record has failed for lack of disk space.
+/// Whether saving the member's identity and metadata has failed for lack of disk space.
 fn is_out_of_space(error: &IdentityError) -> bool {
     matches!(error, IdentityError::Io { source, .. } if lacks_space(source))
 }
 
-/// Applies the next entry to `store`, and returns whether the quota rejects it. The checker `quota`
-/// verifies those rejections.
+/// Applies the next committed entry to `store`, and returns whether it is rejected because the
+/// state exceeds its size quota. The checker `quota` verifies those rejections.
 fn finds_no_space(store: &mut Store, time: ClusterTime, payload: &Payload) -> bool {
     let index = store.applied_index() + 1;
     let command = if let Payload::Command(bytes) = payload { command_bytes(bytes) } else { None };

@@ -11,8 +11,8 @@ use crate::observation::{Fault, MemberError, Observation};
 use crate::workload::ClientResponse;
 
 impl World {
-    /// Stops a member whose disk has returned an error. If an armed power failure caused the error,
-    /// the stop is reported as that crash.
+    /// Stops a member whose disk has returned an error. If the error comes from a crash that was
+    /// injected in the middle of a disk job, it is reported as a crash, not as a disk failure.
     pub(super) fn on_disk_failed(&mut self, member: usize, error: &MemberError) {
         let it = &self.members[member];
         if it.disks.has_power_failed() {
@@ -147,8 +147,8 @@ impl World {
         it.last_boot = process.replica.identity().boot;
     }
 
-    /// Schedules another crash soon after a start, if the member is in a crash loop. Messages from
-    /// an earlier boot may then arrive during a later one.
+    /// Schedules another crash soon after a start, if the member is in a crash loop. Messages meant
+    /// for an earlier process may then reach a later one.
     fn crash_again(&mut self, member: usize) {
         let it = &mut self.members[member];
         if it.faults.crashes_left > 0 {

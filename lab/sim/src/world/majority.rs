@@ -65,12 +65,12 @@ impl World {
         machines
     }
 
-    /// Whether one of `machines` could win an election among them. A candidate with uncommitted
-    /// entries, which may include a membership change, may need the vote of a learner whose log is
-    /// more up to date.
+    /// Whether one of `machines` could win an election with only their votes. Forming a quorum is
+    /// not enough: a candidate with uncommitted entries, which may include a membership change, may
+    /// need the vote of a learner whose log is more up to date.
     ///
-    /// An unhealed leader may still replicate its log to any subset of `machines`, so every subset
-    /// is tried.
+    /// A leader outside `machines` may still replicate its log to any subset of them, so the result
+    /// must hold for every subset.
     fn can_elect(&self, machines: &[usize]) -> bool {
         let leader = self.leader().filter(|leader| !machines.contains(leader));
         let subsets = leader.map_or(1, |_| 1 << machines.len());
@@ -86,8 +86,8 @@ impl World {
         })
     }
 
-    /// Whether one of `machines` could win an election among them. Each pair is a member id, and
-    /// the machine whose log and configuration that member is assumed to have.
+    /// Whether one of `machines` could win an election with only their votes. Each pair is a member
+    /// id, and the machine whose log and configuration that member is assumed to have.
     fn can_elect_with(&self, machines: &[(NodeId, usize)]) -> bool {
         let last_of = |member: usize| {
             let it = &self.members[member];
@@ -104,8 +104,9 @@ impl World {
         })
     }
 
-    /// Returns `machines` in the order in which they are considered for staying unhealed. The order
-    /// is random, but usually has the leader first, so that the others have to continue without it.
+    /// Returns `machines` in the order in which they are considered for being left out of the
+    /// quorum whose faults end first. The order is random, but usually starts with the leader, so
+    /// that the others have to continue without it.
     fn exclusion_order(&mut self, machines: &[usize]) -> Vec<usize> {
         let leader = self.leader();
         let random = &mut self.nemesis.random;

@@ -24,7 +24,7 @@ pub(super) struct Member {
     first: Configuration,
     /// Whether the member's disk is permanently lost, so that the member never starts again.
     pub(super) is_lost: bool,
-    /// The boot number that the member recorded at its last start.
+    /// The count of starts that the member stored on its disk at its last start.
     pub(super) last_boot: u64,
     /// The configuration that the member used when it last ran.
     pub(super) last_in_force: Configuration,
@@ -36,7 +36,8 @@ pub(super) struct Member {
     /// A counter that increases at every start and crash. Events that carry an earlier value are
     /// dropped.
     pub(super) start: u64,
-    /// Whether the last start completed, and reserved space for the next start.
+    /// Whether the member's last start completed, and left a file that reserves disk space for the
+    /// next start.
     pub(super) has_kept_space: bool,
     /// The events that are queued while the process is paused; `None` if it is not paused.
     pub(super) held: Option<Vec<Event>>,
@@ -54,27 +55,27 @@ pub(super) struct FaultState {
     pub(super) checkpoints_stalled_until_us: u64,
     /// The crash, if any, that is armed to hit in the middle of a disk job.
     pub(super) armed_crash: Option<ArmedCrash>,
-    /// The number of times that the disks were filled. Only the end of the latest filling frees the
-    /// space.
+    /// The number of times that the machine's disks were filled up. If such faults overlap, this
+    /// count ensures that only the end of the latest one frees the space.
     pub(super) fillings: u64,
     /// The number of remaining crashes in a crash loop, each of which happens soon after a start.
     pub(super) crashes_left: u64,
-    /// The number of remaining rounds in which an operator requests a membership change right after
-    /// a start, and the member crashes once it has forwarded the request. Each boot numbers its
-    /// requests from 1, so a late response can carry the number of a new request.
+    /// The number of remaining repetitions of this fault: right after a start, the member forwards
+    /// a request for a membership change and crashes. Request numbers restart at 1 in each process,
+    /// so a late response can then carry the number of a new request.
     pub(super) change_retries: u64,
 }
 
 /// A crash that is armed to hit at a certain point of a disk job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ArmedCrash {
-    /// The crash hits in the middle of a change to a disk.
+    /// The crash hits in the middle of an operation that modifies a disk.
     InChange(Crash),
     /// The crash hits after a log write, and before its fsync.
     BeforeSync(Crash),
 }
 
-/// Cloning a machine forks its disks, so that the copy is independent.
+/// Cloning a machine copies the content of its disks, so that the clone is independent.
 impl Clone for Member {
     fn clone(&self) -> Member {
         let disks = self.disks.fork();
@@ -153,8 +154,8 @@ impl Member {
         (self.faults.log_stalled_until_us, self.faults.checkpoints_stalled_until_us) = (0, 0);
     }
 
-    /// Whether the process that has just started has lost the record of earlier starts: its boot
-    /// number has not increased.
+    /// Whether the process that has just started has lost the record of earlier starts: the count
+    /// of starts on its disk has not increased.
     pub(super) fn has_forgotten_its_starts(&self) -> bool {
         self.process
             .as_ref()
@@ -233,8 +234,8 @@ impl Member {
     }
 }
 
-/// The difference between two successive member ids of one machine. It exceeds the number of
-/// machines in any run.
+/// The amount by which a machine's member id increases each time its disks are wiped. It exceeds
+/// the number of machines in any run, so ids never collide.
 const GENERATION: u64 = 64;
 
 /// The member id of the machine `number` after it has been wiped `generation` times.

@@ -9,8 +9,8 @@ use super::member::number_of;
 use super::network::{Delivery, Departure, LaneId};
 use crate::observation::{Observation, Sending};
 
-/// The number of further times in a row that a member crashes after forwarding a request for a
-/// membership change, once such a crash has happened.
+/// The number of extra times that a member crashes right after forwarding a request for a
+/// membership change, once one such crash has happened.
 const CHANGE_RETRIES: u64 = 4;
 
 impl World {
@@ -96,8 +96,8 @@ impl World {
         }
     }
 
-    /// Transmits the messages queued on a lane, until one occupies the link for some time. The rest
-    /// are scheduled for the end of that time.
+    /// Transmits the messages in the send queue `way`. If one takes time to transmit, the remaining
+    /// messages are scheduled for when it has finished.
     pub(super) fn depart(&mut self, way: LaneId) {
         while let Some(departure) = self.network.depart(self.now_us, way) {
             let Departure { from, to, message, delivery, next_us } = departure;
@@ -140,8 +140,8 @@ impl World {
         }
     }
 
-    /// Schedules, at random, a crash of a member that is sending a request to a peer, so that the
-    /// response reaches a new process.
+    /// Sometimes schedules a crash of a member that is sending a request to its leader, so that the
+    /// response may arrive after the member has restarted.
     fn may_hit_asker(&mut self, member: usize, message: &PeerMessage) {
         let is_change = matches!(message, PeerMessage::ChangeMembers(_));
         let is_retry = is_change && self.members[member].faults.change_retries > 0;
@@ -162,7 +162,7 @@ impl World {
 }
 
 /// Whether the message is a request that a member makes to its leader for a client or an operator:
-/// a forward, a forward probe, a membership change or a ReadIndex request.
+/// forwarded writes, a query for lost forwarded writes, a membership change or a ReadIndex request.
 fn is_question(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Forward(_) | PeerMessage::ForwardProbe(_) | PeerMessage::ChangeMembers(_) => {

@@ -71,16 +71,17 @@ pub(crate) struct World {
     /// The randomness for events inside members: the durations of disk jobs, batching delays, and
     /// the seed of each start.
     random: Random,
-    /// The number of snapshot chunks that members have stored. It measures progress that no log
-    /// shows.
+    /// The number of snapshot chunks that members have stored. It counts as progress, since a
+    /// member's log does not grow while it receives a snapshot.
     chunks_stored: u64,
-    /// The number of bytes that all members have written to their own checkpoints.
+    /// The total number of bytes that members have written when taking checkpoints, not counting
+    /// received snapshots.
     checkpoint_bytes: u64,
     /// In runs with a quota, a real store that has applied all committed entries. It determines
     /// which entries the quota rejects, since the checkers' model does not track sizes.
     quota_store: Option<Store>,
-    /// For each ordered pair of machines, their `start` counters at the last handshake from the
-    /// first machine to the second.
+    /// For each ordered pair of machines, the two processes (identified by their `start` counters)
+    /// that last completed a handshake. A restart of either machine requires a new handshake.
     connections: BTreeMap<(usize, usize), (u64, u64)>,
     observers: Observers,
 }
@@ -96,8 +97,9 @@ struct Operators {
     changes_made: u64,
     /// The members whose addition an operator has requested.
     asked_to_come: BTreeSet<NodeId>,
-    /// The members of each configuration that was proposed to a leader's Raft core, each with the
-    /// number of committed configurations at that time.
+    /// The members of each configuration that a leader's Raft core has accepted as a proposal, each
+    /// paired with the number of configurations committed by then. Such a member's machine is not
+    /// wiped until another configuration is committed.
     proposed: BTreeSet<(NodeId, usize)>,
 }
 
@@ -297,7 +299,8 @@ impl World {
         self.now_us
     }
 
-    /// The plan of the run. Healing sets its rates of disk stalls and misreads to zero.
+    /// The parameters of the run. Their rates of disk stalls and corrupt reads are set to zero when
+    /// the faults end.
     pub(crate) fn plan(&self) -> &Plan {
         &self.plan
     }
@@ -322,7 +325,8 @@ impl World {
         self.events
     }
 
-    /// The number of bytes that all members have written to their own checkpoints.
+    /// The total number of bytes that members have written when taking checkpoints, not counting
+    /// received snapshots.
     pub(crate) fn checkpoint_bytes(&self) -> u64 {
         self.checkpoint_bytes
     }

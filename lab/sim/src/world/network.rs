@@ -22,8 +22,9 @@ pub(super) enum Delivery {
     Lost,
 }
 
-/// The identifier of a lane: the sending machine, the receiving machine, and whether it is the bulk
-/// lane.
+/// The identifier of a lane, which is a send queue from one machine to another. Each direction has
+/// two lanes: one for bulk messages such as appends, and one for urgent messages such as
+/// heartbeats.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct LaneId {
     pub(super) from: usize,
@@ -31,14 +32,15 @@ pub(super) struct LaneId {
     pub(super) is_bulk: bool,
 }
 
-/// A message that has been taken from its lane and transmitted, with its outcome.
+/// A message that has been taken from its send queue and transmitted, and whether and when it
+/// arrives.
 #[derive(Debug)]
 pub(super) struct Departure {
     pub(super) from: NodeId,
     pub(super) to: NodeId,
     pub(super) message: PeerMessage,
     pub(super) delivery: Delivery,
-    /// The simulated time at which the lane can transmit its next message.
+    /// The simulated time at which the next message in the same send queue can be transmitted.
     pub(super) next_us: u64,
 }
 
@@ -57,11 +59,11 @@ fn bounds(plan: &NetworkPlan, is_bulk: bool) -> LaneBounds {
     }
 }
 
-/// The state of one lane between two machines: its queue, and the progress of its transmissions.
+/// One send queue from one machine to another, and the progress of its transmissions.
 #[derive(Clone, Debug)]
 struct Link {
-    /// The ids of the sender and the receiver of the queued messages. They change when a machine
-    /// becomes another member.
+    /// The member ids of the sender and the receiver of the queued messages. They change when a
+    /// machine is wiped and reused for a new member.
     ends: Option<(NodeId, NodeId)>,
     lane: Lane,
     /// Whether a message is being transmitted.
@@ -88,7 +90,8 @@ pub(super) struct Network {
     random: Random,
     members: usize,
     links: Vec<[Link; 2]>,
-    /// For each link, the number of active cuts that include it.
+    /// For each ordered pair of machines, the number of active partitions that cut the link between
+    /// them.
     cuts: Vec<u32>,
     disturbances: Vec<Option<Disturbance>>,
 }
@@ -128,8 +131,8 @@ impl Network {
         &mut self.links[link][usize::from(way.is_bulk)]
     }
 
-    /// Queues a message from the member `from` to the member `to` on the lane `way`. Returns the
-    /// message if the lane is full.
+    /// Adds a message from the member `from` to the member `to` to the send queue `way`. Returns
+    /// the message if the queue is full.
     #[must_use]
     pub(super) fn push(
         &mut self,
@@ -147,7 +150,7 @@ impl Network {
         link.lane.push(Time(now_us), message)
     }
 
-    /// Whether a link is transmitting, so that the next message has to wait.
+    /// Whether the send queue `way` is transmitting a message, so that the next one has to wait.
     pub(super) fn is_busy(&mut self, way: LaneId) -> bool {
         self.at(way).is_busy
     }
@@ -235,8 +238,8 @@ impl Network {
         message.size_bytes() as u64 * 1_000_000 / self.plan.bandwidth_bytes_per_s
     }
 
-    /// Draws the latency, in microseconds, of something small that uses no lane, such as a client's
-    /// request or the notice of a broken connection.
+    /// Draws the latency, in microseconds, of something small that bypasses the members' send
+    /// queues, such as a client's request or the notice of a broken connection.
     pub(super) fn delay_us(&mut self) -> u64 {
         delay_us(&self.plan, &mut self.random)
     }

@@ -38,29 +38,31 @@ pub(super) struct Waiter {
 pub(crate) enum LeaseWaiter {
     /// The lease client with this number, and its request.
     LeaseClient(usize, LeaseAction),
-    /// The key-value client with this number, which has requested the lease of its session.
+    /// The key-value client with this number, which has requested the lease with which its retried
+    /// writes are deduplicated.
     Session(usize),
-    /// A client that an intervention has started.
+    /// A scripted client, which an `Intervention` has started.
     Errand,
 }
 
-/// A member's state for serving ZooKeeper clients. The processor tags each response with its
-/// request.
+/// A member's state for serving ZooKeeper clients: the request processor, and its pending input and
+/// proposals.
 #[derive(Clone, Debug)]
 pub(super) struct ZooKeeperPort {
     pub(super) processor: Processor<Request>,
-    /// The state machine's notices since the processor last advanced.
+    /// The events that the state machine has emitted, and that have not been passed to `processor`
+    /// yet.
     pub(super) notices: Vec<Notice>,
-    /// The connection of each proposal in flight.
+    /// For each pending proposal, the id of the connection whose requests it carries.
     pub(super) proposals: BTreeMap<RequestId, u64>,
-    /// The session renewal in flight, if any. It is made with `extend_timers`, which waits for no
-    /// disk.
+    /// The pending request that renews ZooKeeper sessions, if any. It is proposed with
+    /// `Replica::extend_timers`, so it does not wait for a disk write.
     pub(super) renewal: Option<(RequestId, tenure_kv::zookeeper::Renewal)>,
     /// The connections that have received a frame since they were last served.
     pub(super) ready: Vec<u64>,
 }
 
-/// The state of handling a lack of disk space for the log.
+/// A member's progress in handling a full log disk.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct LogSpace {
     /// Whether the replica has been notified that the log lacks space.
@@ -147,8 +149,8 @@ pub(super) struct Process {
     pub(super) watches: Option<Watches>,
     /// The state for serving ZooKeeper clients; `None` until the first client connects.
     pub(super) zookeeper: Option<ZooKeeperPort>,
-    /// The store's history as it was before each compaction, kept until it has been passed to the
-    /// watches.
+    /// The store's history of changes as it was just before each compaction. It is kept until it
+    /// has been passed to the watches, so that they miss no events.
     pub(super) compacted: Vec<Changes>,
     /// The membership changes that operators wait for.
     pub(super) changes: BTreeMap<RequestId, MemberChange>,
@@ -199,7 +201,7 @@ impl Process {
         }
     }
 
-    /// Returns a copy of the process that uses `disks`, which are a fork of its own disks.
+    /// Returns a copy of the process that uses `disks`, which must be copies of its own disks.
     pub(super) fn fork_onto(&self, disks: &Disks) -> Process {
         Process {
             replica: self.replica.clone(),
@@ -229,7 +231,7 @@ impl Process {
         RequestId(self.last_renewal)
     }
 
-    /// Proposes the queued renewals, if they are due.
+    /// Proposes the queued lease renewals as one batch, if a batch is due.
     pub(super) fn renew_leases(&mut self, now: Time) {
         if let Some(batch) = self.renewals.begin(now) {
             self.renewing = Some(self.replica.propose(now, &batch));
@@ -276,8 +278,9 @@ impl Process {
         }
     }
 
-    /// Whether the member's applied configuration contains the name that it has published. A
-    /// removed member is exempt, even if an operator has added it again through the Raft core.
+    /// Whether the member's name, which it proposes itself at each start, is in the configuration
+    /// that it has applied. Always true for a removed member, even if an operator has added it
+    /// again through the Raft core.
     pub(super) fn is_known(&self) -> bool {
         let id = self.replica.node().id();
         let known = MemberInfo::from_configuration(self.replica.applied_configuration(), id);

@@ -10,7 +10,8 @@ use crate::workload::{Purpose, Waiting};
 use crate::world::member::{Member, peer_urls};
 use crate::world::{World, views};
 
-/// The port of the peer URL that a follower gets in the final membership change.
+/// The port of the new peer URL that one follower is given at the end of a run, to test a
+/// membership change during a transfer of leadership.
 const LAST_ADDRESS: u64 = 9;
 
 impl World {
@@ -63,13 +64,15 @@ impl World {
             / self.plan.network.bandwidth_bytes_per_s
     }
 
-    /// Whether any of `probes` has completed its write and its read.
+    /// Whether any of the clients numbered `probes`, each of which tests one member, has completed
+    /// its write and its read.
     pub(crate) fn has_responded_to_any(&self, probes: &[usize]) -> bool {
         probes.iter().any(|&probe| self.clients.each[probe].purpose == Purpose::Answered)
     }
 
-    /// Whether all of `probes` have completed their write and their read. Probes of removed members
-    /// are ignored, since a late request may still remove a member.
+    /// Whether all clients numbered `probes`, each of which tests one member, have completed their
+    /// write and their read. Clients of removed members are ignored, since a late request may still
+    /// remove a member.
     pub(crate) fn has_responded_to_all(&self, probes: &[usize]) -> bool {
         let members = self.committed_members();
         probes
@@ -138,7 +141,8 @@ impl World {
         Some(id)
     }
 
-    /// Whether the change that [`World::move_follower`] requested is committed.
+    /// Whether the member `id` has, in the committed configuration, the new peer URL that
+    /// [`World::move_follower`] requested.
     pub(crate) fn has_moved(&self, id: NodeId) -> bool {
         MemberInfo::from_configuration(self.observers.history.configuration(), id).peer_urls
             == peer_urls(id, LAST_ADDRESS)
@@ -155,7 +159,8 @@ impl World {
         self.observers.observe(self.now_us, &Observation::Stuck { goal, idle_us, state: &state });
     }
 
-    /// Emits the observation that the cluster is at rest, which ends the run.
+    /// Emits the final observation of a run: all members have applied all committed entries, and
+    /// nothing is pending.
     pub(crate) fn show_at_rest(&mut self) {
         let committed = self.committed_members();
         let members = views(&self.members, self.now_us, &committed);

@@ -20,7 +20,7 @@ const MAX_SYNC_FACTOR: u64 = 3;
 const MAX_APPLY_FACTOR: u64 = 3;
 /// The maximum duration of a job that does not wait for an fsync, in microseconds.
 const MAX_CPU_US: u64 = 50;
-/// The number of bytes of the log's next segment that are prepared at a time.
+/// The number of bytes of the log's next segment file that are prepared in advance in one step.
 const PREPARE_BYTES: u64 = 16 << 10;
 
 impl World {
@@ -158,8 +158,8 @@ impl World {
 
     // ---- The worker that executes entries -------------------------------------------------------
 
-    /// Runs long-running entries on the apply worker, and schedules their completion after a random
-    /// duration. The member continues to handle input meanwhile.
+    /// Runs entries that touch many keys on the apply worker, and schedules their completion after
+    /// a random duration. The member continues to handle input meanwhile.
     pub(super) fn begin_to_apply(&mut self, member: usize, job: ApplyJob<Kv>) {
         let mean_us = self.plan.mean_apply_us;
         // Most jobs are short: if all were long, the cluster would merely be slow.
@@ -229,9 +229,9 @@ impl World {
         is_misread
     }
 
-    /// Draws the fixed part of a checkpoint job's duration in microseconds, which may include a
-    /// disk stall. For a job that stores or installs a snapshot, this may also schedule a targeted
-    /// fault.
+    /// Draws the part of a checkpoint job's duration that does not depend on its size, in
+    /// microseconds; it may include stalled fsyncs. If the job stores or installs a snapshot, this
+    /// may also schedule a fault for the member or the leader.
     fn checkpoint_job_us(&mut self, member: usize, job: &CheckpointJob<Kv>) -> u64 {
         let is_target = match job {
             CheckpointJob::Install { .. } => true,

@@ -83,9 +83,9 @@ fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
     );
 }
 
-/// Clients stop renewing their leases, and their claims expire with them. The next holder of the
-/// lock writes with a larger fencing token, which is also how the configuration of another system
-/// can be changed safely (Z7).
+/// Clients stop renewing their leases, and their keys in the lock's queue expire with the leases.
+/// The next holder of the lock writes with a larger fencing token, which is also how the
+/// configuration of another system can be changed safely (Z7).
 #[test]
 fn a2_a4_z4_z7_lock_passes_to_the_next_client_when_its_lease_expires() {
     let coverage = play(35_000, 20, |plan| {

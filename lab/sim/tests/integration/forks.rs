@@ -5,8 +5,9 @@ use std::rc::Rc;
 
 use tenure_sim::{Observation, Plan, Run};
 
-/// Returns the plan of a seed, shortened. Such plans have everything that a copy of a run could
-/// share by mistake: disks, logs, checkpoints, clients and faults.
+/// Returns the plan of a seed, with a short phase of faults. Such plans exercise everything that a
+/// cloned run could share with its original by mistake: disks, logs, checkpoints, clients and
+/// faults.
 fn plan(seed: u64) -> Plan {
     let mut plan = Plan::from_seed(seed);
     plan.faults_us = 4_000_000;

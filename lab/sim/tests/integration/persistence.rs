@@ -28,8 +28,9 @@ fn assert_reached(coverage: &Coverage, marks: &[Mark]) {
     }
 }
 
-/// The checkers compare every message with the disk of its sender, and the recovered data after a
-/// crash with the data that was reported durable.
+/// Members crash and lose power often, mostly in the middle of disk jobs. The checkers compare
+/// every message with the disk of its sender, and the data recovered after a crash with the data
+/// that was reported durable.
 #[test]
 fn p1_state_is_persisted_before_messages_that_depend_on_it_are_sent() {
     let (coverage, _) = play(11_000, 10, |plan| {
@@ -69,9 +70,9 @@ fn p2_a_restarted_member_catches_up_by_the_log_or_by_a_checkpoint() {
     );
 }
 
-/// Without compaction the state grows, and only its end changes between two checkpoints: some tens
-/// of kilobytes out of a megabyte. If each checkpoint wrote the whole state, a run would write
-/// fifty times as many bytes as it commits.
+/// Checkpoints write only what has changed. Without compaction the state grows to a megabyte, of
+/// which some tens of kilobytes are new at each checkpoint. If each checkpoint wrote the whole
+/// state, a run would write fifty times as many bytes as it commits.
 #[test]
 fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
     const VALUE_BYTES: usize = 700;

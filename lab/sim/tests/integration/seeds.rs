@@ -76,8 +76,9 @@ fn a_log_that_has_used_up_its_reserve_waits_for_disk_space() {
     );
 }
 
-/// A member with damaged value files is repaired by its peers. If they have compacted a value that
-/// one of its entries needs while it was down, only a snapshot gets it past that entry.
+/// A member whose stored values are damaged gets intact copies from its peers. If the member needs
+/// a value to apply an entry, and the peers compacted that value while it was down, only a snapshot
+/// gets it past that entry.
 #[test]
 fn a_member_with_damaged_values_is_repaired_or_sent_a_snapshot() {
     let plan = |seed| {
@@ -145,8 +146,8 @@ fn p2_a_member_far_behind_catches_up_under_load() {
     }
 }
 
-/// Regression seed: a joining member accepts a put in the same turn in which it installs its first
-/// snapshot, whose state is over the quota.
+/// Regression seed: a joining member accepts a put in the same batch of input in which it installs
+/// its first snapshot, whose state is over the quota.
 #[test]
 fn put_accepted_before_the_first_quota_check_is_not_a_violation() {
     run(Plan::from_seed(7_100_013_525)).unwrap_or_else(|failure| panic!("{failure}"));

@@ -18,16 +18,17 @@ const CALM: &str = "calm";
 /// leader.
 const MAX_HANDED_OVER: u64 = 8;
 
-/// Counts elections, transfers and messages, and checks the counts of a calm run when its first
-/// phase ends.
+/// Checks that a run without faults has no unnecessary elections or messages, and that its clients
+/// get responses.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Calm {
     elections: u64,
     transfers: u64,
     /// The number of operations whose outcome is unknown to their clients.
     unknown: u64,
-    /// Whether a member has installed a snapshot, as one that starts late may. That member cannot
-    /// know whether the snapshot contains its clients' writes, so unknown outcomes are allowed.
+    /// Whether any member has installed a snapshot, which can happen without faults if it starts
+    /// late. Such a member cannot know whether the snapshot contains its clients' writes, so
+    /// operations may then end with an unknown outcome.
     has_snapshot: bool,
     said: TrafficCounts,
     reads: u64,
@@ -44,7 +45,8 @@ struct TrafficCounts {
     entries: u64,
 }
 
-/// The amount of work in a run, from which its message budget is computed.
+/// The amount of work in a run without faults, from which the maximum allowed number of messages is
+/// computed.
 #[derive(Clone, Copy, Debug)]
 struct WorkCounts {
     members: u64,
@@ -152,7 +154,8 @@ fn has_leader(members: &[MemberView<'_>]) -> bool {
     members.iter().any(|member| leads(member.node()))
 }
 
-/// Checks that the traffic of a run without faults is within its message budget.
+/// Checks that the members of a run without faults have sent no more messages and entries (`said`)
+/// than `work` requires.
 fn check_budget(said: TrafficCounts, work: WorkCounts) -> Verdict {
     let WorkCounts { members, heartbeats, entries, reads, elections } = work;
     let followers = members - 1;

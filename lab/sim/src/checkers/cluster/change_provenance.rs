@@ -36,17 +36,21 @@ struct Begun<'a> {
     next: &'a Configuration,
 }
 
-/// Records the requested membership changes, and compares each new configuration with them.
+/// Checks that each membership change which a leader begins was requested or is automatic, that it
+/// leaves a reachable quorum unless it is forced, and that promoted learners have caught up.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ChangeProvenance {
-    /// The requests that the leader of each term has received, each with its `force` flag.
+    /// The membership changes that were requested from the leader of each term, each with its
+    /// `force` flag.
     in_term: BTreeMap<Term, Vec<(Wanted, bool)>>,
-    /// The requests that members have received and not responded to yet, each with its `force`
-    /// flag. A member that is elected makes its pending changes itself.
+    /// The requests for membership changes that members have received and not responded to yet,
+    /// each with its `force` flag. If such a member becomes the leader, it makes these changes
+    /// itself.
     pending: BTreeMap<(NodeId, RequestId), (MemberChange, bool)>,
     /// Each advance of the cluster's commit index: the time in microseconds, and the new index.
     committed: Vec<(u64, Index)>,
-    /// The time of the last accepted message, by receiver and sender.
+    /// The time at which each member last accepted a message from each peer, by receiver and
+    /// sender.
     heard_us: BTreeMap<(NodeId, NodeId), u64>,
     /// The information that each member publishes about itself at every start.
     said: BTreeMap<NodeId, MemberInfo>,
@@ -88,12 +92,13 @@ impl Checker for ChangeProvenance {
 }
 
 impl ChangeProvenance {
-    /// Records that the leader of `term` has received a request.
+    /// Records that the leader of `term` has received a request for a membership change.
     fn on_asked(&mut self, term: Term, wanted: Wanted, force: bool) {
         self.in_term.entry(term).or_default().push((wanted, force));
     }
 
-    /// Records a request that `member` has received, if that member is the leader.
+    /// Records a request for a membership change that `member` has received, if that member is the
+    /// leader.
     fn on_asked_member(&mut self, member: &MemberView<'_>, change: &MemberChange, force: bool) {
         if member.node().role() == RoleKind::Leader {
             self.on_asked(member.node().current_term(), Wanted::Change(change.clone()), force);
@@ -232,7 +237,8 @@ impl ChangeProvenance {
     }
 
     /// Whether `next` differs from `before` only in the information that members publish about
-    /// themselves. Peer URLs and known directory ids must stay the same.
+    /// themselves, such as their names. Peer URLs must stay the same, and so must the id of a
+    /// member's data directory once it is set.
     fn publishes(&self, before: &Configuration, next: &Configuration) -> bool {
         let known = infos(before);
         let is_told = |(id, info): (&NodeId, &MemberInfo)| {

@@ -25,7 +25,7 @@ const IN_VAIN: &str = "no-stale-change";
 const DONE: &str = "done-change-was-made";
 const REFUSAL: &str = "refusal-is-true";
 
-/// The reported outcome of a change.
+/// The outcome of a membership change, as a member reports it to the operator.
 type Outcome = Result<ChangeApplied, ChangeFailure>;
 
 /// A pending request for a membership change, at the member that received it from an operator.
@@ -36,8 +36,9 @@ struct Asked {
     force: bool,
     /// Whether the request was forwarded to another member.
     is_sent: bool,
-    /// Whether a leader's decision can have reached the member: a reply to this request of this
-    /// boot has arrived, or the member has itself been the leader since the request.
+    /// Whether a leader's decision on this request can have reached the member: a reply addressed
+    /// to the member's current process has arrived, or the member has itself been the leader since
+    /// the request.
     is_answered: bool,
     /// Whether the committed configuration already had the requested result at the time of the
     /// request.
@@ -126,8 +127,9 @@ impl Asked {
         })
     }
 
-    /// Checks the outcome that the member `id` reports against the messages that it has sent and
-    /// received.
+    /// Checks that the member `id` can know the outcome that it reports. For example, a success
+    /// needs a leader's decision, and a forwarded request cannot be reported as certainly not
+    /// executed.
     fn check_outcome(&self, id: NodeId, outcome: &Outcome) -> Verdict {
         // A member may refuse a request that it has not forwarded, based on its own state.
         let is_explained = match outcome {
@@ -173,8 +175,8 @@ fn is_noop(
     }
 }
 
-/// Checks that a reported success, or the reason for a refusal, was true at some time since the
-/// request.
+/// Checks that a membership change reported as done was in force, or that the reason given for its
+/// refusal was true, at some time since the request.
 fn check_true(
     moment: &Moment<'_>,
     member: &MemberView<'_>,
@@ -250,8 +252,9 @@ fn check_done(
     })
 }
 
-/// Checks that the reason for a refusal was true at some time since the request. `past` lists all
-/// committed configurations, and `asked` is the commit index at the time of the request.
+/// Checks that the reason for refusing a membership change was true at some time since the request.
+/// `past` lists all committed configurations, and `asked` is the commit index at the time of the
+/// request.
 fn check_refusal(
     past: &[(Index, Configuration)],
     asked: Index,
@@ -340,7 +343,8 @@ mod tests {
         assert_eq!(done(3, 9, 1).unwrap_err().checker, DONE);
     }
 
-    /// Regression test for seed 1500004712.
+    /// A voter that is only in the old half of a joint configuration is about to lose its vote, so
+    /// promoting it is not a no-op. Regression test for seed 1500004712.
     #[test]
     fn a_member_that_is_about_to_lose_its_vote_can_be_promoted() {
         let promote = MemberChange::Promote { id: node(2), votes: None, replaces: None };

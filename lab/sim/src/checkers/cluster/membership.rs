@@ -25,7 +25,8 @@ const ONCE: &str = "member-id-unique";
 const IN_FORCE: &str = "newest-configuration-in-force";
 const VOTER: &str = "leader-is-voter";
 
-/// Checks the committed configurations, and the configuration that each member uses.
+/// Checks the rules of membership changes: they happen one at a time through a joint configuration,
+/// quorums intersect, and each member uses the newest configuration in its log.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Membership {
     /// For each member, the last configuration that was verified against its log.
@@ -159,8 +160,8 @@ fn check_snapshot(history: &History, member: NodeId, snapshot: &Snapshot) -> Ver
 
 /// Checks that `configuration`, which the node uses, is the newest configuration in its log.
 ///
-/// Returns whether the check was possible: the history does not know an entry that a leader has
-/// just created until that entry is sent or written.
+/// Returns whether the check was possible: an entry that a leader has just created is missing from
+/// `history` until it is sent or written.
 fn check_in_force(history: &History, node: &Node, configuration: &Configuration) -> Verdict<bool> {
     let log = node.log();
     let mut expected = &log.snapshot().configuration;

@@ -57,8 +57,9 @@ fn is_planned(error: &MemberError) -> bool {
     error.io_error().is_some_and(|error| matches!(error.raw_os_error(), Some(EIO | ENOSPC)))
 }
 
-/// Whether the error is a lack of space in the log. This may prevent a start: a starting member
-/// writes to its log, and cannot release other space if that write needs a new segment.
+/// Whether the error says that the log's disk is out of space. Such an error may legitimately
+/// prevent a start: a starting member writes to its log, and cannot free other space if that write
+/// needs a new segment file.
 fn is_for_a_segment(error: &MemberError) -> bool {
     matches!(error, MemberError::Data(RecoveryError::Log(WalError::NoSpace { .. })))
 }

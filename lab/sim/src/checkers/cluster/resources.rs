@@ -14,8 +14,9 @@ use crate::observation::Observation;
 
 const CHECKER: &str = "bounded-queues";
 const KEPT: &str = "acknowledged-is-kept";
-/// The maximum number of queued log compactions. This allows for the checkpoints that a member can
-/// still take from its durable entries after the log's disk begins to stall.
+/// The maximum number of log compactions that may be queued for a member's log worker. While the
+/// log's disk stalls, the member can still take checkpoints of entries that are already durable,
+/// and each checkpoint queues a compaction.
 const MAX_COMPACTIONS: usize = 32;
 
 /// Checks the bounds on each member's queues and log, and that no member halts.
@@ -48,9 +49,9 @@ impl Checker for Resources {
 #[derive(Clone, Copy, Default, Debug)]
 struct Queued {
     log_jobs: usize,
-    /// The number of log compactions, which `log_jobs` does not include: one for each checkpoint
-    /// that was taken while the log's disk stalled. The number is bounded, because entries that the
-    /// stalled disk has not stored are not applied.
+    /// The number of queued log compactions, which `log_jobs` does not include. Each checkpoint
+    /// taken while the log's disk stalls adds one. The number is bounded, because the member
+    /// applies no entries that the stalled disk has not stored.
     compactions: usize,
     checkpoint_jobs: usize,
     /// The number of received snapshot chunks that wait to be stored, which `checkpoint_jobs` does
@@ -116,8 +117,8 @@ fn check(replica: &Replica, queued: Queued, options: &Options, machines: usize) 
     require(CHECKER, within, || format!("the workers of {id} have a queue: {queued:?}"))
 }
 
-/// Checks that a node whose workers are idle does not wait for entries or a snapshot chunk to be
-/// loaded.
+/// Checks that a Raft node is not waiting for entries or a snapshot chunk to be read from disk. It
+/// is called when the member's workers are idle, so such a read would never complete.
 fn check_idle(node: &Node) -> Verdict {
     let waits_for = invariants::loading_for(node).next();
     require(CHECKER, waits_for.is_none(), || {
@@ -126,9 +127,10 @@ fn check_idle(node: &Node) -> Verdict {
     })
 }
 
-/// Checks that the log does not grow without limit. A checkpoint must be taken every
-/// `checkpoint_entries` entries, or up to `max_checkpoint_delay` times later while a follower
-/// receives the previous one.
+/// Checks that the log does not grow without limit: at most
+/// `checkpoint_entries * max_checkpoint_delay` entries may have been applied since the last
+/// checkpoint. The factor allows for postponing a checkpoint while a follower receives the previous
+/// one.
 fn check_log(node: &Node, options: &Options) -> Verdict {
     let bound = options.checkpoint_entries.saturating_mul(options.max_checkpoint_delay);
     let entries = node.log().last_applied().0 - node.log().snapshot().last_included.index.0;

@@ -12,7 +12,8 @@ use crate::observation::{MemberView, Observation};
 
 const CHECKER: &str = "unknown-peers-change-nothing";
 
-/// Compares a member's status before and after it handles an unknown peer's message.
+/// Checks that a message from a non-member leaves its receiver's status unchanged or, if a
+/// leaderless receiver accepts it, raises the term by only a bounded step.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct UnknownPeers {
     before: Option<Status>,
@@ -43,8 +44,8 @@ impl Checker for UnknownPeers {
     }
 }
 
-/// Checks a message that a member accepts from an unknown peer: it must be a Raft message, with a
-/// bounded effect on the term.
+/// Checks a message that a member accepts from a non-member: it must be a Raft message, and may
+/// raise the member's term by only a bounded step.
 fn check_heard(member: &MemberView<'_>, message: &PeerMessage) -> Verdict {
     let PeerMessage::Raft(envelope) = message else {
         return require(CHECKER, false, || format!("{} listens to {message:?}", member.id()));
@@ -57,8 +58,9 @@ fn check_heard(member: &MemberView<'_>, message: &PeerMessage) -> Verdict {
     )
 }
 
-/// Checks that an unknown peer's message raises a member's term by a bounded step, and is not
-/// believed at all if it names a term that no real cluster reaches.
+/// Checks the term `believed` that a member in the term `current` takes from a non-member's message
+/// with the term `named`. It may exceed `current` by only a bounded step, and must be `None` if no
+/// real cluster reaches `named`.
 ///
 /// The bounds are repeated here, since the constants of the code under test must not decide the
 /// check.

@@ -8,7 +8,7 @@ use crate::workload::LockStep;
 
 const SECOND_US: u64 = 1_000_000;
 
-/// A lease.
+/// A lease in the reference model.
 #[derive(Clone, Debug)]
 struct Lease {
     lasts_us: u64,
@@ -17,12 +17,12 @@ struct Lease {
     owner: Option<String>,
 }
 
-/// The reason why a command should not be in the log.
+/// The reason why a committed command should never have been in the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Misplaced {
     /// No simulated client or member sends such a command.
     NobodySent,
-    /// A client that does not hold the lock writes the protected key.
+    /// A client writes the key that the lock protects, without holding the lock.
     NotHolder {
         /// The client's fencing token.
         token: i64,
@@ -31,7 +31,8 @@ pub(crate) enum Misplaced {
     },
 }
 
-/// The model's leases, and the create revision of each lease's claim on the lock.
+/// A reference model of the leases, and of the lock that clients acquire with them: it holds the
+/// create revision of each lease's key in the lock's queue.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct LeaseModel {
     leases: BTreeMap<i64, Lease>,
@@ -39,9 +40,9 @@ pub(crate) struct LeaseModel {
 }
 
 impl LeaseModel {
-    /// Executes a lease command or a step of the lock recipe, and returns the store's new revision.
-    /// `revision` is the revision before the command, and `time_us` is the cluster time of its
-    /// entry.
+    /// Executes a lease command or a transaction of etcd's lock recipe, and returns the store's new
+    /// revision. `revision` is the revision before the command, and `time_us` is the time that the
+    /// leader stamped on its entry.
     pub(crate) fn execute(
         &mut self,
         command: &Command,
@@ -120,8 +121,8 @@ impl LeaseModel {
             .is_some_and(|lease| lease.owner.as_deref() != caller.and_then(name_of))
     }
 
-    /// Removes a lease and its claim. Returns the number of revisions that this creates: 1 if there
-    /// was a claim, otherwise 0.
+    /// Removes a lease, and its key in the lock's queue. Returns the number of revisions that this
+    /// creates: 1 if there was such a key, otherwise 0.
     fn end(&mut self, lease: i64) -> i64 {
         self.leases.remove(&lease);
         i64::from(self.claims.remove(&lease).is_some())

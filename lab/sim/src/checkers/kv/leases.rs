@@ -25,7 +25,7 @@ const PPM: u64 = 1_000_000;
 struct Asked {
     action: LeaseAction,
     at_us: u64,
-    /// The sum of all clock jumps before the request, in microseconds.
+    /// The sum of all members' forward clock jumps in the run before this request, in microseconds.
     jumped_us: u64,
 }
 
@@ -35,8 +35,9 @@ struct Held {
     ttl_s: i64,
     /// The time at which the client first learned that the lease exists.
     granted_at_us: Option<u64>,
-    /// The time until which the lease must exist, before the sum of all clock jumps in the run is
-    /// subtracted.
+    /// The simulated time until which the lease must exist, plus the sum of all clock jumps before
+    /// its last successful grant or renewal was requested. Subtracting the current sum of jumps
+    /// gives the earliest allowed expiry.
     sure_until_us: u64,
     /// Whether the client holds the lock, provided that its lease still exists.
     has_lock: bool,
@@ -44,13 +45,14 @@ struct Held {
     released_at_us: u64,
 }
 
-/// Tracks the leases that clients hold or have stopped renewing, and checks their expiry and the
-/// lock.
+/// Checks that no lease expires before its TTL has passed, and that no two clients hold the
+/// lease-based lock at the same time.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Leases {
     asked: BTreeMap<(NodeId, RequestId), Asked>,
     held: BTreeMap<i64, Held>,
-    /// The sum of all clock jumps, in microseconds. A lease may expire that much earlier.
+    /// The sum of all members' forward clock jumps so far, in microseconds. Each jump allows the
+    /// leases that exist at that time to expire that much earlier.
     jumped_us: u64,
 }
 
@@ -124,8 +126,8 @@ impl Leases {
         held.granted_at_us.get_or_insert(now_us);
     }
 
-    /// Records that a client has read that its claim is the oldest, and checks that no other client
-    /// holds the lock.
+    /// Records that a client has acquired the lock, because it has read that its key is the oldest
+    /// in the lock's queue. Checks that no other client holds the lock.
     fn on_locked(&mut self, asked: Asked, now_us: u64) -> Verdict {
         let id = asked.action.id();
         let jumped_us = self.jumped_us;
@@ -145,7 +147,7 @@ impl Leases {
         })
     }
 
-    /// Checks that a lease which a renewal did not find was allowed to have expired.
+    /// Handles a renewal that did not find its lease: checks that the lease has not expired early.
     fn check_ended(&mut self, asked: Asked, now_us: u64) -> Verdict {
         let id = asked.action.id();
         let Some(held) = self.held.remove(&id) else { return Ok(()) };

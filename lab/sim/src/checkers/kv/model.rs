@@ -27,9 +27,10 @@ pub(crate) struct Model {
     keys: Vec<Vec<Change>>,
     /// The store's revision after each log index, starting with index 0.
     revisions: Vec<i64>,
-    /// The log index and the compact revision of each effective compaction.
+    /// The log index and the compact revision of each compaction that succeeded.
     compactions: Vec<(u64, i64)>,
-    /// For each session, the serial numbers that were executed or rejected.
+    /// For each client session, the serial numbers of its writes that were executed or rejected.
+    /// They are used to detect duplicates.
     serials: BTreeMap<i64, BTreeSet<u64>>,
     leases: LeaseModel,
     users: UserModel,
@@ -64,13 +65,13 @@ impl Model {
         self.compactions.last().map_or(-1, |&(_, revision)| revision)
     }
 
-    /// Whether an effective compaction had exactly this compact revision.
+    /// Whether a compaction at exactly this revision has succeeded.
     pub(crate) fn was_compacted_at(&self, revision: i64) -> bool {
         self.compactions.iter().any(|&(_, compacted)| compacted == revision)
     }
 
-    /// Whether `caller` is authorized to execute `content` as the next entry. A write in a session
-    /// also requires that the caller owns the session's lease.
+    /// Whether `caller` is authorized to execute `content` as the next entry. If the write belongs
+    /// to a session (a lease used to deduplicate retries), the caller must also own that lease.
     pub(crate) fn allows(&self, caller: Option<&Caller>, content: &Content) -> bool {
         let is_foreign = match content {
             Content::Operation(_, _, Some((session, _))) if self.users.is_enabled() => {
@@ -84,7 +85,7 @@ impl Model {
         self.users.allows(caller, content) && !is_foreign
     }
 
-    /// Executes the next entry, whose cluster time is `time_us`.
+    /// Executes the next log entry, on which the leader stamped the time `time_us`.
     pub(crate) fn take(&mut self, caller: Option<&Caller>, content: &Content, time_us: u64) {
         match content {
             _ if !self.allows(caller, content) => self.skip(),
@@ -96,9 +97,9 @@ impl Model {
         }
     }
 
-    /// Records a session's serial number, and returns whether its write is to be executed. A
-    /// duplicate is not executed, nor is a serial number that lags the session's highest by
-    /// `SESSION_WINDOW` or more.
+    /// Records the serial number of a session's write, and returns whether the write is to be
+    /// executed. It is skipped if the number was seen before, or lags the session's highest number
+    /// by `SESSION_WINDOW` or more.
     pub(crate) fn is_due(&mut self, (session, serial): (i64, u64)) -> bool {
         let serials = self.serials.entry(session).or_default();
         let latest = serials.last().copied().unwrap_or_default();
@@ -110,7 +111,8 @@ impl Model {
         self.revisions.push(self.revision());
     }
 
-    /// Executes, as the next entry, a command that is not one of the clients' unique writes.
+    /// Executes, as the next entry, a command that cannot be traced to one client operation, such
+    /// as a compaction or a lease, lock or user command.
     pub(crate) fn execute_command(
         &mut self,
         command: &Command,
@@ -253,8 +255,8 @@ impl Model {
         }
     }
 
-    /// Adds a version of `key` at the next revision. If `writer` is `None`, the key keeps its
-    /// value.
+    /// Adds a version of `key` at the next revision, with the value of the operation `writer`. If
+    /// `writer` is `None`, the key keeps its value.
     fn put(&mut self, key: u8, writer: Option<OperationId>) {
         let revision = self.revision() + 1;
         let old = self.latest(key);

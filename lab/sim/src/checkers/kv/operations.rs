@@ -45,8 +45,8 @@ enum Stage {
 #[derive(Clone, Debug)]
 struct Operation {
     action: Action,
-    /// Whether the operation has a session: it may appear in the log several times, and is executed
-    /// only the first time.
+    /// Whether the write carries a session id and a serial number, which deduplicate retries: it
+    /// may appear in the log several times, and is executed only the first time.
     is_repeatable: bool,
     /// The highest log index of any operation that had completed when this operation began. This
     /// operation must not take effect at a lower index.
@@ -58,8 +58,8 @@ struct Operation {
 }
 
 impl Operation {
-    /// Marks the operation as certainly not executed, unless it has a session, in which case an
-    /// earlier attempt may still be executed.
+    /// Marks the operation as certainly not executed, unless its client may retry it
+    /// (`is_repeatable`), in which case an earlier attempt may still be executed.
     fn refuse(&mut self) {
         if !self.is_repeatable {
             self.stage = Stage::Refused;
@@ -67,7 +67,8 @@ impl Operation {
     }
 }
 
-/// Records every client operation of a run, and checks its response against the model.
+/// Records every key-value operation of a run, and checks its response against a reference model of
+/// the store.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Operations {
     each: Vec<Operation>,
@@ -164,7 +165,8 @@ impl Operations {
 
     // ---- The log --------------------------------------------------------------------------------
 
-    /// Executes a newly committed entry in the model, and checks that the entry may be in the log.
+    /// Executes a newly committed entry in the reference model. Fails if, for example, nobody sent
+    /// its command, or it executes an operation a second time.
     fn on_committed(
         &mut self,
         index: u64,
@@ -365,8 +367,9 @@ impl Operations {
     }
 }
 
-/// Converts a store's history into changes sorted by revision and key, leaving out the lock's keys.
-/// Returns `None` if no client made one of the changes, or if the revisions are out of order.
+/// Converts a store's events into changes sorted by revision and key, leaving out the keys used by
+/// the lock workload. Returns `None` if an event cannot be attributed to a simulated client, or if
+/// the revisions are out of order.
 fn changes_of(events: impl Iterator<Item = Event>) -> Option<Vec<Change>> {
     let of_keys = events.filter(|event| !is_of_lock(&event.kv.key));
     let mut changes = of_keys.map(|event| change_of(&event)).collect::<Option<Vec<_>>>()?;

@@ -16,15 +16,16 @@ use crate::workload::{Action, Content, OperationId, Response};
 
 const CHECKER: &str = "permissions";
 
-/// The authorization results of an operation's log entries. An operation with a session may have
-/// several entries, so both flags may be set.
+/// Whether a write was allowed or refused, according to the permissions at its log entry. A retried
+/// write may have several entries, so both flags may be set.
 #[derive(Clone, Copy, Default, Debug)]
 struct Decided {
     allowed: bool,
     refused: bool,
 }
 
-/// Tracks the users and roles over time, and checks each response against them.
+/// Tracks the users and roles at each log index, and checks that each read or write is allowed or
+/// refused as its caller's permissions require.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Permissions {
     /// The users and roles after each authorized user command, with the index of its entry.
@@ -91,7 +92,8 @@ impl Permissions {
         }
     }
 
-    /// Checks that the response to a write agrees with the permissions at its entry.
+    /// Checks that a write was allowed or refused according to the permissions in force at its log
+    /// entry.
     fn on_written(
         &self,
         id: OperationId,

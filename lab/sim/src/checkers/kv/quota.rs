@@ -23,19 +23,21 @@ const ALIKE: &str = "quota-is-alike";
 const REFUSED: &str = "puts-need-space";
 const BOUNDED: &str = "quota-bounds-state";
 
-/// A member's knowledge of free space, as of its last `Settled` observation.
+/// One member's knowledge of which members lack space, as of the last time that it had handled all
+/// its input.
 #[derive(Clone, Default, Debug)]
 struct Known {
-    /// Whether the members with space were too few for a commit quorum.
+    /// Whether, as far as this member knew, too few members had space to form a commit quorum.
     is_full: bool,
     /// The members that were known to lack space.
     short: Vec<NodeId>,
-    /// The puts that the member has received since then, while no quorum had space, and has not
-    /// responded to.
+    /// The unanswered puts that the member has received while `is_full` was set, since it last
+    /// finished handling its input.
     taken: BTreeSet<OperationId>,
 }
 
-/// Checks the size of the members' states, and that puts are refused when there is no space.
+/// Checks that all members compute the same state size at the same index, that no put grows a state
+/// that exceeds the quota, and that a member refuses puts while it knows of no quorum with space.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Quota {
     sizes: BTreeMap<u64, u64>,

@@ -8,7 +8,7 @@ use tenure_store::{Caller, Command, LeaseCommand, Permission, Proof, ROOT, UserC
 
 use crate::workload::{Action, Content, Need, OperationId};
 
-/// A user.
+/// A user in the reference model of authentication.
 #[derive(Clone, Debug)]
 struct User {
     /// The sequence number of the change that last set the user's password.
@@ -73,8 +73,9 @@ impl UserModel {
             })
     }
 
-    /// Whether `caller` may execute a command that is not one of the clients' unique writes. Any
-    /// user may grant a lease; all other such commands need the role `root`.
+    /// Whether `caller` may execute a command that cannot be traced to one client operation, such
+    /// as a compaction or a lease or user command. Any user may grant a lease; all other such
+    /// commands need the role `root`.
     fn allows_command(&self, caller: Option<&Caller>, command: &Command) -> bool {
         let is_for_all = matches!(command, Command::Leases(LeaseCommand::Grant { .. }));
         let is_on_keys = matches!(command, Command::Keys(_));
@@ -84,8 +85,8 @@ impl UserModel {
                 .is_some_and(|user| is_for_all || user.roles.contains(ROOT))
     }
 
-    /// The user that `caller` names, if the caller's proof is valid. An outdated auth revision
-    /// invalidates a proof only for requests on keys (`is_on_keys`).
+    /// The user that `caller` names, if the caller's token or certificate is valid. A token with an
+    /// outdated auth revision is invalid only for requests on keys (`is_on_keys`).
     fn user(&self, caller: Option<&Caller>, is_on_keys: bool) -> Option<&User> {
         static WITHOUT_ROLES: User = User { credential: 0, roles: BTreeSet::new() };
         let Some(Caller::User { name, proof }) = caller else { return None };

@@ -16,7 +16,8 @@ use crate::plan::Plan;
 const KEPT: &str = "every-record-has-its-value";
 const BOUNDED: &str = "unsaved-values-are-bounded";
 
-/// Checks the values of members whose files the simulation has not damaged.
+/// Checks that every value stored in a file is readable, unless the simulation damages that
+/// member's files, and that the size of the values not yet saved to files stays within its bound.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Values;
 

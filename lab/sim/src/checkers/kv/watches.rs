@@ -43,7 +43,8 @@ struct Watcher {
     must_last: bool,
 }
 
-/// Checks the responses to all watching clients against the events of the model.
+/// Checks that each watching client receives exactly the events that the reference model of the
+/// store predicts.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Watches {
     model: Model,

@@ -30,12 +30,12 @@ const KNOWN: &str = "match-index-is-durable";
 const SHOWN: &str = "only-verified-entries";
 const STALE: &str = "stale-term-ignored";
 const LATER: &str = "later-term-adopted";
-/// The maximum amount by which an unknown peer's message raises a member's term
-/// (docs/internals/adr/0013-unknown-peers.md).
+/// The maximum amount by which a member's term rises on a message from a server that it does not
+/// know as a member (docs/internals/adr/0013-unknown-peers.md).
 const UNKNOWN_PEERS_STEP: u64 = 1 << 20;
 
-/// The prefix of a follower's log that the follower has been able to verify against the leader of
-/// one term.
+/// The prefix of a follower's log that is known to match the log of one term's leader, judging by
+/// the follower's commit index and the messages that it has received.
 #[derive(Clone, Default, Debug)]
 struct Shown {
     through: Index,
@@ -45,13 +45,14 @@ struct Shown {
     early: BTreeSet<(Index, Index)>,
 }
 
-/// Checks match indexes, the entries that followers acknowledge and commit, and the handling of
-/// terms.
+/// Checks that a leader's match indexes are durable on its followers, that followers acknowledge
+/// and commit only entries known to match the leader's log, and that nodes adopt later terms and
+/// ignore messages of earlier terms.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Agreement {
     shown: BTreeMap<(NodeId, Term), Shown>,
-    /// The receiver's prior state and the message's properties, while a Raft message is being
-    /// handled.
+    /// While a member handles a Raft message: the member's state before the message, and the facts
+    /// about the message that are needed to check the member afterwards.
     arriving: Option<(Before, Arriving)>,
 }
 
@@ -175,13 +176,14 @@ fn check_known(node: &Node, disks: &Disks) -> Verdict {
 }
 
 impl Agreement {
-    /// Discards the verified prefixes of a member that has restarted, since it has received nothing
-    /// from a leader yet.
+    /// Forgets how far the log of a restarted member was known to match each leader's log, since
+    /// the new process has received nothing from a leader yet.
     fn on_started(&mut self, member: NodeId) {
         self.shown.retain(|(id, _), _| *id != member);
     }
 
-    /// Extends the receiver's verified prefix by what an arriving message proves.
+    /// Updates how far the log of `node` is known to match its leader's log, from the arriving
+    /// message `envelope`.
     fn on_arrival(&mut self, node: &Node, envelope: &Envelope) {
         if envelope.term < node.current_term() {
             return;
@@ -213,8 +215,8 @@ impl Agreement {
         }
     }
 
-    /// Checks a node after it has handled a message: it adopts a later term, ignores an earlier
-    /// term, and commits only verified entries.
+    /// Checks a node after it has handled a message: it must adopt a later term, ignore a message
+    /// of an earlier term, and commit as a follower only entries known to match the leader's log.
     fn on_handled(&self, before: &Before, node: &Node, arriving: Arriving) -> Verdict {
         let Arriving { term, is_known, may_be_unheard } = arriving;
         let most = if is_known {
@@ -248,7 +250,7 @@ impl Agreement {
         })
     }
 
-    /// Checks that a follower acknowledges only entries that it has verified against its leader.
+    /// Checks that a follower acknowledges only entries that it knows to match its leader's log.
     fn on_send(&self, envelope: &Envelope) -> Verdict {
         let Message::AppendEntriesReply(AppendReply::Accepted { match_index: index }) =
             envelope.message

@@ -30,8 +30,8 @@ const STALE: &str = "stale-reply-ignored";
 /// A logical time: the number of observations so far. It orders the events of each machine.
 type Step = u32;
 
-/// One machine's matrix clock. For each pair of a listener and a speaker, it holds the latest step
-/// of the speaker that the listener is known to have learned of.
+/// One machine's matrix clock. For each pair of machines, a listener and a speaker, it holds the
+/// speaker's latest logical time that the listener is known to have learned of through messages.
 #[derive(Clone, Debug)]
 struct Matrix {
     size: usize,
@@ -57,16 +57,17 @@ impl Matrix {
     }
 }
 
-/// Keeps a matrix clock for each machine and each message, and checks reads and replies against
-/// them.
+/// Uses matrix clocks to check that a linearizable read is served only after a quorum has heard
+/// from the serving member since the read began, and that replies to a member's earlier term or
+/// earlier process have no effect.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Causality {
     step: Step,
     clocks: Vec<Matrix>,
-    /// The sender's clock for each message, by the message's hash. Among equal messages the latest
-    /// counts, since no protocol can distinguish them.
+    /// The sender's matrix clock at the time of sending, by the message's hash. If equal messages
+    /// are sent several times, the latest clock is kept, since no protocol can distinguish them.
     stamps: BTreeMap<u64, Arc<Matrix>>,
-    /// The step at which each member sent its first message in each term.
+    /// The logical time at which each member sent its first message in each term.
     terms: BTreeMap<(NodeId, Term), Step>,
     starts: BTreeMap<NodeId, Step>,
     reads: BTreeMap<OperationId, Step>,
@@ -199,8 +200,8 @@ fn is_reply(envelope: &Envelope) -> bool {
     !envelope.message.is_request() && !envelope.message.is_from_leader()
 }
 
-/// Whether the message would change the member's Raft node. The message is tried on a copy, whose
-/// time is first advanced by a message without effect.
+/// Whether `envelope` would change the member's Raft node. It is tried on a copy of the node, whose
+/// clock is advanced first so that expired timers do not count as a change.
 fn changes_node(member: &MemberView<'_>, envelope: &Envelope) -> bool {
     let mut without = member.node().clone();
     without.step(member.clock, Envelope { message: Message::NewerTerm, ..envelope.clone() });
@@ -209,8 +210,8 @@ fn changes_node(member: &MemberView<'_>, envelope: &Envelope) -> bool {
     with != without
 }
 
-/// Whether the message would change the number of jobs that the member emits. The baseline is a
-/// message that only advances the time; both are tried on copies of the replica.
+/// Whether `message` would make the member's replica emit a different number of jobs than a message
+/// without effect would. Both are tried on copies of the replica.
 fn causes_jobs(member: &MemberView<'_>, from: NodeId, message: &PeerMessage) -> bool {
     let jobs_after = |message| {
         let mut copy = member.replica.clone();

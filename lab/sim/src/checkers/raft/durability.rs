@@ -13,7 +13,8 @@ use crate::observation::{Observation, Recovered};
 
 const CHECKER: &str = "durability";
 
-/// Checks the log that a member recovers at each start.
+/// Checks that a starting member recovers exactly the log that was durable, with or without the
+/// write in flight at its crash, and relies on no unsynced files.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Durability;
 

@@ -11,8 +11,8 @@ use crate::observation::Observation;
 
 const EVENTS: &str = "configuration-events";
 
-/// Runs the invariant checks of `tenure-raft`, and keeps a summary of each member's previous step
-/// for them.
+/// Runs the invariant checks of `tenure-raft` after each step of a member, and checks that the
+/// member reports every change of its configuration by an event.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Invariants {
     before: BTreeMap<NodeId, Summary>,

@@ -57,8 +57,8 @@ impl Checker for LogMatching {
     }
 }
 
-/// Checks that `entries` follow `prev` without a gap, and that each equals its first occurrence in
-/// `known`.
+/// Checks that `entries` follow `prev` without a gap, and that each equals the entry with the same
+/// index and term in `known`, if one was observed before.
 fn check(known: &Entries, mut prev: EntryId, entries: &[Entry]) -> Verdict {
     for Entry { id, payload, .. } in entries {
         require(CHECKER, prev.index.next() == id.index && prev.term <= id.term, || {
@@ -80,7 +80,8 @@ fn check(known: &Entries, mut prev: EntryId, entries: &[Entry]) -> Verdict {
     Ok(())
 }
 
-/// Checks that every newly committed entry up to `commit` has been written or sent before.
+/// Checks that every newly committed entry up to `commit` was observed earlier, in a log write or a
+/// message.
 fn check_proposed(history: &History, member: &MemberView<'_>, commit: EntryId) -> Verdict {
     for index in (history.committed.last_index().0 + 1..=commit.index.0).map(Index) {
         let id = EntryId::new(index, member.node().log().term_at(index).unwrap_or_default());

@@ -24,8 +24,8 @@ const ONCE: &str = "read-id-unique";
 pub(crate) struct Reads {
     /// For each pending client read, the cluster's commit index when a member received it.
     accepted: BTreeMap<OperationId, Index>,
-    /// For each ReadIndex request, the cluster's commit index and the sender's number of starts
-    /// when the request was first sent.
+    /// For each ReadIndex request, two values from when it was first sent: the cluster's commit
+    /// index, and how many times its sender had started.
     asked: BTreeMap<(NodeId, ReadId), (Index, u64)>,
     /// The number of starts of each member.
     starts: BTreeMap<NodeId, u64>,

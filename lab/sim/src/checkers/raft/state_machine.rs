@@ -18,18 +18,26 @@ use crate::observation::Observation;
 
 const CHECKER: &str = "state-machine-safety";
 const COMMITTED: &str = "only-committed-applied";
-/// The rule that the members' own comparison of their states raises no false alarm.
+/// The rule that no member has an alarm. Members raise one if they compare their states and find a
+/// difference, which must never happen in a simulated run.
 const ALARMS: &str = "no-false-alarm";
 /// The rule that the revision which a member serves never decreases, even across restarts.
 const MONOTONIC: &str = "visible-revision-never-falls";
 
-/// Records the state hash at every observed index, and checks that all members agree on it.
+/// Checks four rules about the members' state machines:
+///
+/// - Members have equal state hashes at equal applied indexes, and a member's applied index does
+///   not decrease while it runs.
+/// - A member applies only committed entries.
+/// - No member has an alarm.
+/// - The revision that a member serves never decreases, even across restarts.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct StateMachines {
     states: BTreeMap<u64, (StateHash, NodeId)>,
-    /// The applied index of each member in its current boot.
+    /// The applied index of each member, which is reset when the member restarts.
     applied: BTreeMap<NodeId, u64>,
-    /// The latest revision that each member has made visible to clients, in any boot.
+    /// The latest revision that each member has made visible to clients. It is kept across
+    /// restarts.
     shown: BTreeMap<NodeId, i64>,
 }
 

@@ -14,8 +14,8 @@ const CHECKER: &str = "leader-stickiness";
 /// Checks that a vote request does not change the term or vote of a follower with a live leader.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Stickiness {
-    /// The candidate, and the receiver's prior term and vote, while a follower with a live leader
-    /// handles a vote request.
+    /// Set while a follower with a live leader handles a vote request: the candidate's id, and the
+    /// follower's term and vote before the request.
     disturbance: Option<(NodeId, HardState)>,
 }
 

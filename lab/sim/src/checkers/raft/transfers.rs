@@ -35,8 +35,9 @@ impl Checker for Transfers {
     }
 }
 
-/// Checks that the whole log of `from` is on the disk of `to`. (A member in a later term may have
-/// truncated it, and then ignores the message.)
+/// Checks that the whole log of the leader `from` is on the disk of `to`, to which it sends
+/// TimeoutNow. A target in a later term is exempt: it may have truncated its log, and ignores the
+/// message.
 fn check(disks: &Disks, from: &Node, to: NodeId) -> Verdict {
     let last = from.log().last();
     let disk = disks.log_of(to);

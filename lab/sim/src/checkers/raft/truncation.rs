@@ -62,8 +62,8 @@ impl Checker for Truncation {
 
 /// Checks that a member installs a snapshot only if its log lacks the snapshot's last entry.
 /// Otherwise the log must be kept, including the entries after the snapshot (paper §7). The
-/// exception is a member whose apply is paused, which keeps its log and takes only the snapshot's
-/// state.
+/// exception is a member that has paused applying entries, for example because its state is
+/// corrupt: it keeps its log and takes only the snapshot's state.
 fn check_needed(node: &Node, last_included: EntryId) -> Verdict {
     require(CHECKER, !node.log().matches(last_included) || node.is_apply_paused(), || {
         format!(
@@ -73,8 +73,9 @@ fn check_needed(node: &Node, last_included: EntryId) -> Verdict {
     })
 }
 
-/// Checks that a change of a durable log keeps all entries that agree with the leader of the disk's
-/// term. `in_leaders_log` returns the term of that leader's entry at an index.
+/// Checks that `change` removes no entry of the durable log `disk` that matches the leader's log.
+/// The leader is that of the term stored on `disk`, and `in_leaders_log` returns the term of its
+/// entry at an index.
 fn check_change(
     member: NodeId,
     disk: &DurableLog,

@@ -17,7 +17,8 @@ use crate::observation::Observation;
 const CHECKER: &str = "write-before-send";
 const GENUINE: &str = "sender-is-genuine";
 
-/// Compares each message with the disk of its sender.
+/// Checks that each Raft message names its true sender and receiver, and that the term, vote and
+/// acknowledged entries that it reports are already on the sender's disk.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct WriteBeforeSend;
 
@@ -108,7 +109,9 @@ mod tests {
         may_send_to_leader_with(Term(2), term, to, message)
     }
 
-    /// Like `may_send`, but the leader's entry at index 1 has the term `in_leaders_log`.
+    /// Whether the checker allows n1 to send `message`, when n1's disk has term 3, a vote for n2
+    /// and the entry 1@2 (index@term), and the leader's entry at index 1 has the term
+    /// `in_leaders_log`.
     fn may_send_to_leader_with(in_leaders_log: Term, term: u64, to: u64, message: Message) -> bool {
         let mut disks = Disks::default();
         let hard_state = Some(HardState { current_term: Term(3), voted_for: Some(id(2)) });

@@ -22,9 +22,9 @@ const EVENTS: &str = "event-before-response";
 const MONOTONIC: &str = "zxid-never-falls";
 const SYNC: &str = "sync-sees-all";
 const EARLY: &str = "session-not-early";
-/// The rule that every member has the model's zxid at its applied index. A difference shows, for
-/// example, that a session ended, or wrote through a connection that it had left, when it did not
-/// in the model.
+/// The rule that each member's zxid equals the reference model's zxid at the member's applied
+/// index. A difference means that the member executed other transactions than the model: for
+/// example, it ended a session, or accepted a write from a connection that the session had left.
 const TRANSACTIONS: &str = "znode-transactions";
 
 const PPM: u64 = 1_000_000;
@@ -56,7 +56,8 @@ struct Connection {
     watches: Watches,
 }
 
-/// Checks the traffic on the connections of ZooKeeper clients against the model.
+/// Checks the responses and watch events that ZooKeeper clients receive against a reference model
+/// of the znodes and sessions.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Connections {
     model: Model,

@@ -99,7 +99,7 @@ impl Model {
         self.transactions.get(usize::try_from(zxid - self.first_zxid).ok()?).map(Rc::as_ref)
     }
 
-    /// Executes an entry without a command. The first such entry of a new term renews every
+    /// Executes a no-op or configuration entry. The first such entry of a new term renews every
     /// session.
     pub(super) fn on_no_op(&mut self, term: u64, now_us: u64) {
         if self.transactions.len() > 1 && std::mem::replace(&mut self.term, term) != term {

@@ -167,7 +167,8 @@ impl World {
         self.respond(member, client, operation, action, Response::Read { state, result: &result });
     }
 
-    /// Loads the values that a response refers to. Returns `false` if one of them is unreadable.
+    /// Loads the values in a response that are stored in files. Returns `false` if one of them is
+    /// unreadable.
     fn load(&mut self, member: usize, result: &mut Result<impl HasValues, Rejection>) -> bool {
         let Process { cache, replica, .. } = self.process(member);
         let is_loaded = match result {

@@ -17,7 +17,8 @@ use crate::world::clients::users::in_name_of;
 use crate::world::event::Event;
 use crate::world::process::{LeaseWaiter, Process, load_values};
 
-/// The probability that a watcher changes members whenever there is an event at its member.
+/// The probability that a watcher leaves its member to watch elsewhere, each time that member has
+/// handled input.
 const MOVES_PPM: u32 = CERTAIN_PPM / 64;
 /// The probability that applied changes reach a member's watches at once, and not in one batch with
 /// later changes.
@@ -127,8 +128,8 @@ impl World {
         }
     }
 
-    /// Requests the lease of a client's session, if the client has a session whose grant is not
-    /// confirmed yet.
+    /// Requests the lease with which a client's retried writes are deduplicated, if the client uses
+    /// one and its grant is not confirmed yet.
     pub(crate) fn ask_for_session(&mut self, client: usize) {
         let Client { session, member, badge, .. } = &mut self.clients.each[client];
         let Some(session) = session.filter(|session| !session.is_granted) else { return };

@@ -98,8 +98,8 @@ impl World {
         self.add_in(in_us, Event::ZooKeeperClient { client });
     }
 
-    /// Makes a ZooKeeper client perform the action of an intervention. The first connect creates
-    /// the client.
+    /// Makes a ZooKeeper client perform a scripted action. The first `Connect` action creates the
+    /// client.
     pub(crate) fn direct_zookeeper_client(
         &mut self,
         machine: usize,
@@ -206,8 +206,8 @@ impl World {
         self.wake(member);
     }
 
-    /// Handles the completion of a replica's request, if the ZooKeeper processor made that request.
-    /// Returns whether it did.
+    /// Handles the completion of `request` at the member's replica, if the request was made on
+    /// behalf of ZooKeeper clients. Returns whether it was.
     pub(crate) fn on_zookeeper_reply(
         &mut self,
         member: usize,
@@ -229,9 +229,9 @@ impl World {
         connection.is_some()
     }
 
-    /// Advances the member's ZooKeeper processor, proposes its commands and sends its output, as
-    /// the server's tasks do after each batch of the event loop. Returns whether anything was
-    /// proposed.
+    /// Serves the member's ZooKeeper connections: proposes their pending commands, and sends their
+    /// responses and watch events, as the server's tasks do after each batch of the event loop.
+    /// Returns whether anything was proposed.
     pub(crate) fn serve_zookeeper(&mut self, member: usize) -> bool {
         let it = &mut self.members[member];
         let now = it.clock.time_at(self.now_us);

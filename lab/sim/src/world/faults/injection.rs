@@ -12,11 +12,11 @@ use crate::world::faults::nemesis::FaultKind;
 use crate::world::member::ArmedCrash;
 use crate::world::network::Cut;
 
-/// The maximum time for which a crash waits for the middle of a job, in microseconds. After that it
-/// happens regardless.
+/// The maximum time, in microseconds, by which a crash is postponed so that it hits in the middle
+/// of a disk job. After that it happens regardless.
 const ARMED_US: u64 = 500_000;
-/// The number of times that a flapping cut recurs, within about the duration of an ordinary
-/// partition.
+/// The number of times that a flapping partition, which is cut and healed repeatedly, recurs. All
+/// repetitions together last about as long as an ordinary partition.
 const FLAPS: u32 = 8;
 
 impl World {
@@ -100,8 +100,9 @@ impl World {
         }
     }
 
-    /// Schedules, with the plan's probability, a fault for a member that has just begun work that
-    /// others wait for.
+    /// Schedules, with the probability `targeted_ppm`, a fault for a member at a critical moment:
+    /// it has just been elected or changed the configuration, or is sending or receiving a
+    /// snapshot.
     pub(crate) fn schedule_targeted_fault(&mut self, member: usize) {
         let network_us = self.network.delay_us();
         let disk_us = self.plan.disks.mean_sync_us;

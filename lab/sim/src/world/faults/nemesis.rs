@@ -13,7 +13,7 @@ use crate::world::network::Cut;
 /// The mean downtime of a process that is restarted at once, in microseconds.
 const BLINK_US: u64 = 2_000;
 
-/// A kind of fault that the nemesis schedules at the rate given in the plan.
+/// A kind of fault that is injected at random times, at the rate given in the plan.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum FaultKind {
     ProcessCrash,
@@ -126,8 +126,8 @@ impl Nemesis {
         self.random.chance(self.plan.mid_job_ppm)
     }
 
-    /// Draws the delay until a targeted fault hits a member that has just begun some work; `None`
-    /// if no fault hits it. `network_us` and `disk_us` are typical latencies.
+    /// Draws the delay until a fault hits a member at a critical moment, such as just after its
+    /// election; `None` if no fault hits it. `network_us` and `disk_us` are typical latencies.
     pub(crate) fn targeted_fault_in_us(&mut self, network_us: u64, disk_us: u64) -> Option<u64> {
         if self.is_over || !self.random.chance(self.plan.targeted_ppm) {
             return None;

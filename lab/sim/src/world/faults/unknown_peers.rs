@@ -23,15 +23,15 @@ use tenure_testkit::Random;
 use crate::observation::Observation;
 use crate::world::World;
 
-/// The member id of the unknown peer. It would belong to the 64th machine, and no run has that
-/// many.
+/// The member id that the sender of forged messages claims. It would belong to the 64th machine,
+/// and no run has that many.
 const UNKNOWN_PEER: u64 = 64;
-/// The upper bound of the attempt and request numbers in forged replies. It exceeds the number of
-/// attempts and requests that are ever pending.
+/// The exclusive upper bound of the numbers by which forged replies refer to forwarded writes and
+/// membership requests. It exceeds the number of those that are ever pending.
 const NUMBERS: u64 = 64;
 
 impl World {
-    /// Sends a forged message from an unknown peer to the leader or a random member.
+    /// Sends a forged message from a non-member to the leader or a random member.
     pub(crate) fn speak_as_unknown_peer(&mut self, leader: Option<usize>) {
         let member = self.nemesis.victim(leader);
         let it = &mut self.members[member];
