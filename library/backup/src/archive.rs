@@ -20,8 +20,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The slowest tolerated upload rate. An upload's timeout grows by one second per this many bytes.
 const MIN_BYTES_PER_SECOND: u64 = 128 << 10;
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_mins(5);
-/// The timeout of a complete listing. It is generous: a week of a busy cluster's objects takes 120
-/// pages, and a bucket that rejects deletes keeps growing.
+/// The timeout for listing all pages of a bucket's objects. It is generous: a week of a busy
+/// cluster's objects takes 120 pages, and a bucket that rejects deletes keeps growing.
 const LIST_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// A handle to the continuous backup of one cluster: its bucket and encryption keys. Cheap to

@@ -9,15 +9,18 @@ use tenure_raft::{ClusterTime, Term};
 
 use crate::point::Timestamp;
 
-/// The maximum disagreement between two clock samples of one leader that is attributed to
-/// scheduling delay, in microseconds.
+/// The maximum difference, in microseconds, between how far a leader's wall clock and the cluster
+/// time have advanced that is attributed to scheduling delay, and not to an adjustment of the wall
+/// clock.
 const MAX_JITTER_US: u64 = 100_000;
-/// The longest pause of the cluster time that is attributed to an election, in microseconds. A
-/// longer outage is indistinguishable from a new leader whose wall clock is ahead.
+/// The longest pause of the cluster time, which stands still while there is no leader, that is
+/// attributed to an election, in microseconds. A longer outage is indistinguishable from a new
+/// leader whose wall clock is ahead.
 const MAX_ELECTION_US: u64 = 10_000_000;
 
-/// A simultaneous reading of the cluster time and a leader's wall clock. The offset between the two
-/// is constant during that leader's term, unless the wall clock is adjusted.
+/// A simultaneous reading of a leader's wall clock and the cluster time (the clock whose values log
+/// entries carry). The offset between the two is constant during that leader's term, unless the
+/// wall clock is adjusted.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct ClockSample {
     /// The leader's term; 0 if the sample cannot be attributed to a leader.
@@ -63,8 +66,9 @@ impl Span {
         Span { earliest: time, latest: time }
     }
 
-    /// Estimates the wall-clock time of an entry that was committed between two samples, from its
-    /// term and cluster time.
+    /// Estimates the wall-clock time at which an entry was written, from its `term` and its cluster
+    /// time `time`. `before` and `after` are readings of both clocks from before and after the
+    /// entry was committed.
     pub(crate) fn between(
         before: &ClockSample,
         after: &ClockSample,

@@ -78,8 +78,9 @@ impl Encryption {
         self.0.first().map_or(0, Key::id)
     }
 
-    /// Wraps `content` in an envelope that is bound to the object's name, and encrypts it if there
-    /// is a key.
+    /// Returns the bytes to store for the object `name`: a header, then `content` (encrypted if
+    /// there is a key), then an authentication tag or a checksum. The tag or checksum also covers
+    /// `name`, so that a renamed object is detected.
     pub(crate) fn seal(&self, name: &str, salt: [u8; SALT_BYTES], content: &[u8]) -> Bytes {
         let mut object = Vec::with_capacity(HEADER_BYTES + content.len() + MAX_TAG_BYTES);
         object.extend([&MAGIC[..], &[VERSION], &self.key_id().to_le_bytes(), &salt].concat());

@@ -62,10 +62,12 @@ pub enum ArchiveError {
         /// The first restorable state after the target, if any.
         after: Option<Box<Moment>>,
     },
-    /// The archive has several timelines and none was named, or the named timeline has forked.
+    /// The target may refer to several histories of the cluster: the backup has several timelines
+    /// and none was chosen, or two copies of the cluster have written to the chosen timeline.
     #[error("the backup has several histories, so one must be chosen: {}", list(.0))]
     Ambiguous(Vec<Candidate>),
-    /// The leaders' clocks do not determine the state at the target time.
+    /// The state at the target time cannot be determined, because a leader's clock was wrong or the
+    /// cluster was down.
     #[error(
         "the time is ambiguous, because a leader's clock was wrong or the cluster was down. By \
          one clock the state at that time is {earliest}, and by another one it is {latest} or later"
@@ -76,8 +78,8 @@ pub enum ArchiveError {
         /// The state just after the last entry that may have been written by the target time.
         latest: Point,
     },
-    /// The target's log hash differs from the backup's at the same index. The field is the backup's
-    /// point at that index.
+    /// The target is a point from a diverged history: its log hash differs from the hash that the
+    /// backup has at the same index. The field is the backup's point at that index.
     #[error("the target is on another branch: the backup has {0} at its index")]
     OtherBranch(Point),
     /// An object that the restore needs cannot be used.
@@ -90,9 +92,9 @@ pub enum ArchiveError {
         name: String,
         /// The reason why the object cannot be used.
         why: ObjectError,
-        /// The last state before the object that can be restored without it, if known.
+        /// The last state before the unusable object that can be restored without it, if known.
         before: Option<Box<Moment>>,
-        /// The first state after the object that can be restored without it, if known.
+        /// The first state after the unusable object that can be restored without it, if known.
         after: Option<Box<Moment>>,
     },
     /// The state cannot be loaded, applied or written.
@@ -100,7 +102,8 @@ pub enum ArchiveError {
     Start(#[from] StartError),
 }
 
-/// One of the histories to which an ambiguous target may refer.
+/// One of several diverged or unrelated histories in a backup, to any of which an ambiguous restore
+/// target may refer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Candidate {
     /// The id of the cluster that has written the history.

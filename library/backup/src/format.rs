@@ -18,13 +18,14 @@ use crate::clock::{ClockSample, Span};
 use crate::names::{BaseName, LogName};
 use crate::point::Timestamp;
 
-/// The content of a log object.
+/// The content of a log object: an object in the bucket that holds consecutive Raft entries.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Log {
     /// The hash of the state after the last entry, if the uploader has seen that state.
     pub(crate) state_hash: Option<u64>,
-    /// The latest clock sample. It is the earlier of the two samples that date the entries of the
-    /// next log object.
+    /// The latest simultaneous reading of the cluster time and the leader's wall clock. The next
+    /// uploaded object uses it, together with a newer reading, to estimate when its entries were
+    /// written.
     pub(crate) clock: ClockSample,
     pub(crate) entries: Vec<(Entry, Span)>,
 }
@@ -77,7 +78,8 @@ impl Log {
     }
 }
 
-/// The metadata of a base snapshot. It is stored in a separate object from the snapshot's parts.
+/// The metadata of a snapshot in the bucket. It is stored in its own object, apart from the objects
+/// with the snapshot's data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Manifest {
     pub(crate) snapshot: Snapshot,

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::names::{BaseId, BaseName, Directory, Lifetime, LogName, Name, Object, ReplayRecord};
 
-/// The grace period for snapshot parts whose manifest is not listed, in milliseconds of the
-/// timeline's uptime. The parts may be another leader's, whose upload of the manifest may still
-/// take effect.
+/// The time after which a snapshot's data objects are deleted if the bucket lists no manifest for
+/// them, in milliseconds of the backup's running time (`Lifetime::uptime_ms`). They may be from
+/// another leader, whose upload of the manifest may still take effect.
 const ORPHAN_GRACE_MS: u64 = 24 * 3_600_000;
 
-/// The listed objects of one timeline.
+/// The objects that a listing of the bucket has found in the directory of one timeline (one history
+/// of the cluster).
 #[derive(Clone, Debug)]
 pub(crate) struct Listing {
     pub(crate) directory: Directory,
@@ -38,7 +39,7 @@ impl Listing {
             .filter_map(|object| if let Object::Log(log) = object { Some(log) } else { None })
     }
 
-    /// The base snapshots whose parts are all listed, oldest first.
+    /// The complete snapshots, whose manifest and data objects are all listed, oldest first.
     pub(crate) fn bases(&self) -> impl DoubleEndedIterator<Item = &BaseName> {
         let all = self
             .objects
@@ -47,7 +48,8 @@ impl Listing {
         all.filter(|base| self.base_bytes(base).is_some())
     }
 
-    /// The total size of a base snapshot's parts in bytes, or `None` if a part is missing.
+    /// The total size in bytes of the objects that hold a snapshot's data, or `None` if one of them
+    /// is missing.
     pub(crate) fn base_bytes(&self, base: &BaseName) -> Option<u64> {
         (0..base.parts).map(|number| self.objects.get(&base.part(number))).sum()
     }

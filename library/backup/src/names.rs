@@ -22,41 +22,45 @@ use crate::point::{Moment, Point, Timeline, Timestamp};
 /// arithmetic on these numbers from overflowing.
 const MAX_NUMBER: u64 = 1 << 62;
 
-/// The directory of a timeline.
+/// The name of the directory in the bucket that holds the objects of one timeline (one history of a
+/// cluster).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Directory {
     pub(crate) timeline: Timeline,
     pub(crate) cluster_id: u64,
-    /// The cluster's history id, by which a cluster recognizes its own timelines. Unlike the
-    /// cluster id, it is random.
+    /// A random id of the cluster's history, which changes at a restore or a forced new cluster. A
+    /// cluster recognizes its own backup directories by this id, since different clusters can have
+    /// the same cluster id.
     pub(crate) history_id: u64,
 }
 
 /// The upload time and the retention of an object, which determine when it expires.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct Lifetime {
-    /// The timeline's uptime when the object was uploaded, in milliseconds. Each leader continues
-    /// counting from its predecessor's last value with its own monotonic clock, so the uptime never
-    /// advances faster than real time.
+    /// The upload time of the object, in milliseconds of *uptime*: the time for which leaders have
+    /// been running the backup of this timeline. Each leader continues counting from its
+    /// predecessor's last value with its own monotonic clock, so the uptime never advances faster
+    /// than real time.
     pub(crate) uptime_ms: u64,
-    /// The retention that the uploader was configured with, in seconds. A later leader never
-    /// shortens it.
+    /// The time for which the object is retained, in seconds, as configured on the member that
+    /// uploaded it. A later leader with a shorter setting still honours this value.
     pub(crate) retention_s: u32,
 }
 
-/// The name of a log object, which holds the entries in `(after, last]`. The range is empty if the
-/// cluster was idle.
+/// The parsed name of a log object: an object in the bucket that holds the Raft entries with
+/// indexes in `(after, last]`. The range is empty if the cluster was idle.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct LogName {
     pub(crate) last: u64,
     pub(crate) lifetime: Lifetime,
-    /// A wall-clock time at which `last` was the newest entry. If the time of that entry is
-    /// uncertain, this is its lower bound, so that the backup is never reported as more recent than
-    /// it is.
+    /// A wall-clock time at which the entry at index `last` was the newest entry. If it is
+    /// uncertain when that entry was written, this is the earliest possible time, so that the
+    /// backup is never reported as more recent than it is.
     pub(crate) time: Timestamp,
     pub(crate) after: u64,
-    /// The state machine's cursor after the entry `last`. If the object was closed at its size
-    /// limit, this is the cursor of an earlier state.
+    /// The state machine's cursor (its own position in its history of changes, such as a revision)
+    /// after the entry `last`. If the object was cut off at its size limit, this is the cursor of
+    /// an earlier state.
     pub(crate) cursor: u128,
     /// The hash of the whole log up to `after`, which identifies the object's predecessor.
     pub(crate) hash_before: u64,
@@ -72,14 +76,16 @@ pub(crate) struct LogName {
     pub(crate) nonce: u32,
 }
 
-/// The name of a snapshot's manifest, which is uploaded after its parts. The snapshot is called a
-/// base because the log is replayed on top of it.
+/// The parsed name of a base snapshot's manifest: the metadata object that is uploaded after the
+/// objects with the snapshot's data (its parts). The snapshot is called a base because the log is
+/// replayed on top of it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct BaseName {
     pub(crate) index: u64,
     pub(crate) lifetime: Lifetime,
     pub(crate) time: Timestamp,
-    /// The cursor of the snapshot's state.
+    /// The state machine's cursor in the snapshot: its own position in its history of changes, such
+    /// as a revision.
     pub(crate) cursor: u128,
     /// The hash of the whole log up to `index`.
     pub(crate) log_hash: u64,
@@ -87,7 +93,8 @@ pub(crate) struct BaseName {
     pub(crate) parts: u64,
 }
 
-/// The identity of a base snapshot: the fields that the names of its manifest and its parts share.
+/// The identity of a snapshot in the bucket: the fields that appear in the names of all its
+/// objects, both the manifest and the pieces of its data.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct BaseId {
     pub(crate) index: u64,
@@ -95,7 +102,7 @@ pub(crate) struct BaseId {
     nonce: u32,
 }
 
-/// The recorded result of a full replay of a timeline.
+/// The recorded result of verifying a backup by replaying one timeline in full.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ReplayRecord {
     /// The index of the timeline's last entry at the time of the replay.
@@ -106,8 +113,8 @@ pub struct ReplayRecord {
     pub is_ok: bool,
 }
 
-/// The name of an object within a timeline's directory. A base snapshot's manifest sorts before its
-/// parts.
+/// The parsed name of an object in the bucket, without its directory. A snapshot's manifest
+/// (`Base`) sorts before the pieces of its data (`Part`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Object {
     Base(BaseName),
@@ -126,8 +133,8 @@ impl Lifetime {
         Lifetime { uptime_ms, retention_s }
     }
 
-    /// Whether the object has left the retention window at the uptime `now`. The longer of the
-    /// object's own retention and the current retention applies.
+    /// Whether an object with this upload time and retention has expired. `now` has the current
+    /// time and the currently configured retention; the longer of the two retentions applies.
     pub(crate) fn is_over(self, now: Lifetime) -> bool {
         let retention_s = self.retention_s.max(now.retention_s);
         self.uptime_ms + 1000 * u64::from(retention_s) <= now.uptime_ms

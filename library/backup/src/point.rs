@@ -43,7 +43,8 @@ pub struct Point {
     pub hash: Option<u32>,
 }
 
-/// A [`Point`] with its time and cursor.
+/// A restorable state: its [`Point`], with its wall-clock time and the state machine's cursor (such
+/// as a revision).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Moment {
     /// The restore point that identifies the state.
@@ -51,12 +52,13 @@ pub struct Moment {
     /// A time at which the cluster had this state.
     pub time: Timestamp,
     /// The state machine's [cursor](tenure_runtime::capability::Incremental::cursor) at the point,
-    /// or 0 if the state machine has no cursor. At the end of a range, this may be the cursor of an
-    /// earlier state.
+    /// such as a revision, or 0 if the state machine has no cursor. For `Range::last`, this may be
+    /// the cursor of an earlier state.
     pub cursor: u128,
 }
 
-/// The state to restore. Parsed from `latest`, an RFC 3339 time, or a point.
+/// The state to restore. Parsed from `latest`, an RFC 3339 time, or a restore point
+/// (`TIMELINE@INDEX-HASH`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Target {
@@ -67,9 +69,9 @@ pub enum Target {
     /// The first state whose [cursor](tenure_runtime::capability::Incremental::cursor) is at least
     /// `first`. The target matches no state if that cursor exceeds `last`.
     Cursor {
-        /// The lowest acceptable cursor.
+        /// The lowest state machine cursor (such as a revision) that the restored state may have.
         first: u128,
-        /// The highest acceptable cursor.
+        /// The highest state machine cursor (such as a revision) that the restored state may have.
         last: u128,
     },
     /// The state at exactly this point.
@@ -81,7 +83,8 @@ impl Point {
         Point { timeline, index, hash: Some(log_hash as u32) }
     }
 
-    /// Whether the two points have the same index, and are known to be on different branches.
+    /// Whether the two points have the same index but different log hashes, so that they belong to
+    /// diverged histories. False if either hash is unknown.
     pub(crate) fn contradicts(self, other: Point) -> bool {
         self.index == other.index
             && self.hash.zip(other.hash).is_some_and(|(own, other)| own != other)

@@ -13,16 +13,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-/// The weight of an idle connection in its host's share, relative to an established connection.
-/// Hardly any client has more established connections than this.
+/// The weight of a connection that has not sent a request yet, when hosts are compared to choose a
+/// connection to evict. A connection that has sent a request weighs 1, and hardly any client has
+/// more of those than this number.
 const IDLE_WEIGHT: usize = 8;
 
 /// Tracks the connections of one port by remote host, and chooses which to evict. The port enforces
 /// its own limit by calling [`ConnectionLimiter::evict_for`].
 #[derive(Default)]
 pub struct ConnectionLimiter {
-    /// Whether connections never become established. Each request then only renews a connection's
-    /// age, so that the least recently used connection can always be evicted.
+    /// Whether the limiter is for a port with short requests, such as health probes. A request then
+    /// does not protect its connection from eviction, but only makes it the most recently used one.
     is_for_probes: bool,
     slots: Mutex<Slots>,
 }
@@ -51,8 +52,9 @@ pub struct ConnectionSlot {
 }
 
 impl ConnectionLimiter {
-    /// Creates a limiter for ports with short requests, such as health probes. Connections never
-    /// become established, and a host's least recently used connection is evicted first.
+    /// Creates a limiter for ports with short requests, such as health probes. Sending a request
+    /// does not protect a connection from eviction: a host's least recently used connection is
+    /// evicted first.
     pub fn for_probes() -> ConnectionLimiter {
         ConnectionLimiter { is_for_probes: true, ..ConnectionLimiter::default() }
     }
@@ -86,11 +88,13 @@ impl ConnectionLimiter {
         )
     }
 
-    /// Like [`ConnectionLimiter::join`], but first tries to evict a connection if at least `limit`
-    /// are idle. Also returns whether a connection was evicted.
+    /// Registers a new connection like [`ConnectionLimiter::join`], but first tries to evict a
+    /// connection if at least `limit` connections have not sent a request yet. Also returns whether
+    /// a connection was evicted.
     ///
-    /// This is for ports whose connections never become established while they hold a slot, for
-    /// example because they drop it after their handshake.
+    /// This is for callers that never report a request with `ConnectionSlot::on_request`, so that
+    /// every registered connection counts towards `limit`. For example, a caller may keep a
+    /// connection registered only during its handshake.
     pub fn admit(
         self: &Arc<Self>,
         host: Option<IpAddr>,
@@ -105,9 +109,10 @@ impl ConnectionLimiter {
     /// Evicts a connection to make room for a new connection from the host `newcomer`. Returns
     /// whether a connection was evicted.
     ///
-    /// The victim's host has a larger share than `newcomer` would have, or an equal share and an
-    /// idle connection. That host loses its oldest idle connection, or else its newest established
-    /// connection.
+    /// A connection is *idle* until it sends its first request. A host's share is its number of
+    /// connections, in which each idle one counts `IDLE_WEIGHT` times. The victim's host has a
+    /// larger share than `newcomer` would have, or an equal share and an idle connection. That host
+    /// loses its oldest idle connection or, if it has none, its newest connection.
     pub fn evict_for(&self, newcomer: Option<IpAddr>) -> bool {
         let mut slots = self.lock();
         let own = slots.hosts.get(&newcomer).map_or(0, Host::weight) + IDLE_WEIGHT;
@@ -165,8 +170,8 @@ impl ConnectionSlot {
         }
     }
 
-    /// Whether the client has sent a request, which makes the connection established. Never true on
-    /// a port for probes.
+    /// Whether the client has sent a request on this connection. Always false if the limiter was
+    /// created with `ConnectionLimiter::for_probes`.
     pub fn is_established(&self) -> bool {
         self.is_established.load(Ordering::Relaxed)
     }

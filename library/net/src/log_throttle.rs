@@ -8,8 +8,9 @@ use tokio::time::Instant;
 
 /// The minimum time between two log messages of one throttle.
 const SILENCE: Duration = Duration::from_mins(1);
-/// The maximum number of reasons that have their own throttle at one time. Remote input can
-/// determine the reasons, so their number must be bounded.
+/// The maximum number of distinct reasons (such as error messages) that a `ReasonThrottle`
+/// rate-limits separately at one time. Remote input can determine the reasons, so their number must
+/// be bounded.
 const MAX_REASONS: usize = 64;
 
 /// A rate limit for a log message: at most one per minute.

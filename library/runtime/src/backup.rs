@@ -271,7 +271,8 @@ impl BackupInfo {
     }
 }
 
-/// A reader or writer of backup frames. The field is the running checksum of the frames so far.
+/// A reader or writer of the frames of a backup stream, each of which is a length, a checksum and a
+/// payload. The field is the running checksum of the frames so far.
 #[derive(Default)]
 struct Frames(u32);
 

@@ -28,7 +28,7 @@ pub(crate) enum Input {
     NotSent { message: PeerMessage },
     /// The log thread has completed a job.
     LogDone(LogDone),
-    /// The record thread has completed a request to save the member record.
+    /// A worker thread has completed a request to save the member's metadata (`MemberRecord`).
     RecordSaved,
     /// The application could not read one of the state machine's files.
     Damaged(FileId),
@@ -40,8 +40,8 @@ pub(crate) enum Input {
 
 /// A step of a peer handshake that the event loop executes, with the channel for its result.
 pub(crate) enum HandshakeStep {
-    /// This member has connected to the address of the peer `to`, and needs the hello to send to
-    /// it.
+    /// This member has connected to the address of the peer `to`, and needs the `Hello` message
+    /// that begins the handshake.
     Greet { to: NodeId, done: oneshot::Sender<Hello> },
     /// A peer has connected to this member and sent its hello, which needs a reply.
     Greeted { hello: Hello, done: oneshot::Sender<HandshakeReply> },
@@ -55,7 +55,8 @@ pub(crate) enum HandshakeStep {
 pub(crate) enum Stop {
     /// The member was removed from the cluster.
     Removed,
-    /// The data directory is no longer valid for this member.
+    /// The data directory is no longer valid for this member, for example because a peer has shown
+    /// that it was wiped or rolled back.
     Refused(IdentityFault),
     /// An essential component, such as the disk or the state machine, has failed.
     Failed(String),

@@ -110,8 +110,8 @@ impl<M: StateMachine> Member<M> {
         self.request(|reply| Request::ProposeIf(command, Box::new(conditions), reply)).await?
     }
 
-    /// Proposes a command that extends timers, without waiting for a disk write: see
-    /// [`Replica::extend_timers`].
+    /// Proposes a command that postpones timers of the state machine, such as lease expiries,
+    /// without waiting for a disk write: see [`Replica::extend_timers`].
     #[doc(hidden)]
     pub async fn extend_timers(&self, command: M::Command) -> Result<(), Failure> {
         self.query(|query| Request::ExtendTimers(command, query), |_| ()).await
@@ -190,7 +190,8 @@ impl<M: StateMachine> Member<M> {
         self.shared.identity.member_id
     }
 
-    /// The ids of the member, its cluster and its data directory, and its current boot number.
+    /// The ids of the member, its cluster and its data directory, and the number of times that the
+    /// member has started from that directory.
     #[doc(hidden)]
     pub fn identity(&self) -> Identity {
         self.shared.identity

@@ -18,7 +18,8 @@ pub trait Observer<M: StateMachine>: Send + 'static {
         dropper.drop_in_background(notice);
     }
 
-    /// Called after a batch has been processed, and before any of its responses is delivered.
+    /// Called after the event loop has processed a batch of inputs, and before any of the resulting
+    /// responses is delivered.
     fn after_batch(&mut self, replica: &Replica<M>, dropper: &Dropper) {}
 }
 

@@ -80,8 +80,8 @@ pub struct Options {
     /// default, and at least five heartbeat intervals. Requests time out after two election
     /// timeouts plus `request_timeout`.
     pub election_timeout: Duration,
-    /// The base timeout of proposals and reads, to which two election timeouts are added; 5 s by
-    /// default.
+    /// The time that proposals and reads may take in addition to two election timeouts, before they
+    /// time out; 5 s by default.
     pub request_timeout: Duration,
     /// Whether a follower starts an election early when regular heartbeats stop.
     pub suspect_silent_leader: bool,
@@ -105,8 +105,8 @@ pub struct Options {
     /// `tenure-backup`) has uploaded it; 0 by default. Beyond this limit, or on a full disk, the
     /// log is compacted anyway, and the backup has a gap.
     pub max_unarchived_bytes: u64,
-    /// The number of [unsaved bytes](crate::capability::Files::unsaved_bytes) that triggers a
-    /// snapshot, in addition to `snapshot_entries`; 32 MiB by default.
+    /// A snapshot is taken early when it would free this many [bytes of
+    /// memory](crate::capability::Files::unsaved_bytes) by moving data to files; 32 MiB by default.
     pub max_unsaved_bytes: u64,
     /// The size to which the log's segment files grow, in bytes; 24 MiB by default. Disk space for
     /// two segments is reserved from the start.

@@ -10,15 +10,16 @@ use tenure_net::tls::Stream;
 use tenure_raft::{NodeId, Time};
 use tenure_replica::{PeerMessage, Replica, StateMachine};
 
-/// The transport to the members that still run the previous Raft implementation. The event loop
-/// calls its methods, so they must not block. The transport is dropped once this member has
-/// switched to Tenure's protocol and [its state is settled](Replica::is_inheriting).
+/// The transport to the members that still run another Raft implementation, while a cluster
+/// migrates to Tenure. The event loop calls its methods, so they must not block. The transport is
+/// dropped once this member has switched to Tenure's protocol and has [finished taking over the
+/// state](Replica::is_inheriting).
 pub trait Predecessor<M: StateMachine>: Send + 'static {
     /// Polls for input. Returns `Ready` when [`Predecessor::deliver`] has something to deliver.
     fn poll_input(&mut self, context: &mut Context<'_>) -> Poll<()>;
 
-    /// Passes the received input to the replica. Called once in each batch, before client requests
-    /// are handled. An error stops the member.
+    /// Passes to the replica the input that this transport has received. Called once in each turn
+    /// of the event loop, before client requests are handled. An error stops the member.
     fn deliver(&mut self, now: Time, replica: &mut Replica<M>) -> Result<(), PredecessorError>;
 
     /// Handles a message that the replica sends to the member `to`. Returns the message if it must
@@ -31,14 +32,16 @@ pub trait Predecessor<M: StateMachine>: Send + 'static {
         message: PeerMessage,
     ) -> Option<PeerMessage>;
 
-    /// Called after a batch has been processed, and before any of its responses is delivered.
+    /// Called after the event loop has processed a batch of inputs, and before any of the resulting
+    /// responses is delivered.
     fn after_batch(&mut self, replica: &Replica<M>);
 }
 
-/// The reason why a member cannot continue to follow the predecessor.
+/// The reason why a member must stop while its cluster migrates from another Raft implementation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PredecessorError {
-    /// The predecessor has removed this member from the cluster.
+    /// The members that run the previous Raft implementation have removed this member from the
+    /// cluster.
     Removed,
     /// Any other failure. The message tells the operator what to do.
     Failed(String),

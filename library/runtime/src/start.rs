@@ -127,8 +127,8 @@ impl<M: StateMachine> Recovered<M> {
         self.http = Some(handler);
     }
 
-    /// Sets the transport that a member needs while it [follows a
-    /// predecessor](tenure_raft::Node::follows_predecessor).
+    /// Sets the transport that a member needs while it [migrates from another Raft
+    /// implementation](tenure_raft::Node::follows_predecessor).
     pub fn follow(&mut self, predecessor: Box<dyn Predecessor<M>>) {
         self.predecessor = Some(predecessor);
     }

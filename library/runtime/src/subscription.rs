@@ -19,8 +19,9 @@ pub struct Subscription<M: StateMachine, T, E> {
     member: Member<M>,
     view: Arc<dyn Fn(&M) -> T + Send + Sync>,
     notices: broadcast::Receiver<Notice>,
-    /// The applied index at which the latest value was read; `None` if events have been lost since
-    /// then.
+    /// The applied index at which the subscriber's value was last read from the state machine.
+    /// Events up to this index are skipped. `None` if events have been lost, so that the value must
+    /// be read again.
     seen: Option<Index>,
     events: PhantomData<fn() -> E>,
 }
@@ -30,8 +31,9 @@ pub struct Subscription<M: StateMachine, T, E> {
 pub enum Update<T, E> {
     /// The next event, in log order.
     Event(E),
-    /// A fresh value, after events were missed because the subscriber fell behind or the member
-    /// installed a snapshot. The following events continue from this value.
+    /// The subscribed value, read again from the state machine because events were missed: the
+    /// subscriber fell behind, or the member installed a snapshot. The following events continue
+    /// from this value.
     Reset(T),
 }
 

@@ -13,24 +13,27 @@ use tenure_replica::{Codec, ProposalId, command_bytes};
 use crate::reference::{Reference, Subject, Testable, View};
 use crate::report::Violation;
 
-/// The checker of one run: the reference of each release, and the history observed so far.
+/// Checks one simulation run. Holds a fault-free instance of the state machine for each release
+/// under test, and the entries and responses that were observed so far.
 pub(crate) struct Checker<'a, Old: Testable, New: Testable> {
-    /// The reference of the old release, in a run with an upgrade. It applies the log until the
-    /// feature level rises.
+    /// A fault-free instance of the old release's state machine, if the run tests an upgrade. It
+    /// applies the committed log until the cluster's feature level rises.
     pub(crate) old: Option<Reference<'a, Old>>,
     pub(crate) new: Reference<'a, New>,
     /// The membership as of the last committed entry.
     pub(crate) configuration: Configuration,
     /// Every entry that any member has written to its log.
     entries: BTreeMap<EntryId, Entry>,
-    /// The [key](Self::key) of each committed client command, by log index.
+    /// Each committed client command, by log index, in the release-independent form that
+    /// [`key`](Self::key) returns.
     commands: BTreeMap<Index, Bytes>,
-    /// The highest log index that any response has reflected.
+    /// The highest log index that a client has observed, as the entry of a completed proposal or as
+    /// the state that a read saw.
     pub(crate) acknowledged: Index,
     /// The indexes of the entries whose outputs were returned to a client.
     returned: BTreeSet<Index>,
-    /// The number of times that each command may appear in the log, by key: its proposals, minus
-    /// those that were certainly not executed.
+    /// The number of times that each command may appear in the log: its proposals, minus those that
+    /// were certainly not executed. Commands are identified by `Self::key`.
     credit: BTreeMap<Bytes, i64>,
 }
 
@@ -59,8 +62,8 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
         self.new.last_index()
     }
 
-    /// The reference of the old release, as long as the cluster's feature level has not risen above
-    /// that release's.
+    /// The fault-free instance of the old release's state machine; `None` if the run tests no
+    /// upgrade, or the cluster's feature level has risen above the old release's.
     pub(crate) fn current_old(&self) -> Option<&Reference<'a, Old>> {
         if self.new.feature_level() <= Old::FEATURE_LEVEL { self.old.as_ref() } else { None }
     }
@@ -82,7 +85,8 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
         self.entries.extend(entries.iter().map(|entry| (entry.id, entry.clone())));
     }
 
-    /// Applies the entries that a member's `log` has newly committed to the references.
+    /// Applies the newly committed entries of a member's `log` to the fault-free instances of the
+    /// state machine, with which the members are compared.
     pub(crate) fn follow(&mut self, log: &RaftLog) -> Result<(), Violation> {
         while self.commit_index() < log.commit_index() {
             let index = self.commit_index().next();
@@ -108,9 +112,9 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
         Ok(())
     }
 
-    /// Applies an entry to the old release's reference, and checks that the two releases are
-    /// compatible. Until the feature level rises, a member of either release may get its state from
-    /// a snapshot of the other.
+    /// Applies an entry to the fault-free instance of the old release, and checks that the old and
+    /// new releases are compatible. Until the feature level rises, a member of either release may
+    /// get its state from a snapshot of the other.
     fn follow_with_old(&mut self, entry: Entry) -> Result<(), Violation> {
         let old = self.old.as_mut().expect("it is current");
         let new = &self.new;
@@ -185,8 +189,8 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
         }
     }
 
-    /// Checks that no command was committed more often than it was proposed, and returns the view
-    /// of the final state.
+    /// Checks that no command was committed more often than it was proposed, and returns the final
+    /// state in comparable form.
     pub(crate) fn finish(mut self) -> Result<Box<dyn View>, Violation> {
         for (&index, command) in &self.commands {
             let credit = self.credit.entry(command.clone()).or_default();

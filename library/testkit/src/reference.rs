@@ -12,7 +12,8 @@ use tenure_replica::{Codec, SnapshotReader, State, StateMachine, command_bytes};
 use crate::random::Random;
 use crate::report::{Violation, diff};
 
-/// The number of entries between two checks that the reference's state survives `save` and `load`.
+/// The number of entries between two checks that the state machine's state survives `save` and
+/// `load`.
 const ROUND_TRIP_ENTRIES: u64 = 16;
 
 /// A state machine that the simulator can test: its commands and outputs implement `Debug`, and its
@@ -36,7 +37,8 @@ impl<V: PartialEq + Debug + 'static> View for V {
 type Function<M, T> = Box<dyn Fn(&M) -> T>;
 type Generate<M> = dyn Fn(&mut Random, &M) -> <M as StateMachine>::Command;
 
-/// The state machine under test: its constructor, command generator, view function and invariants.
+/// The state machine under test: its constructor, its command generator, a function that extracts a
+/// comparable value from its state, and its invariants.
 pub(crate) struct Subject<M: StateMachine> {
     pub(crate) new: Box<dyn Fn() -> M>,
     pub(crate) generate: Box<Generate<M>>,
@@ -53,8 +55,8 @@ pub(crate) struct Reference<'a, M: StateMachine> {
     steps: Vec<Step<M::Output>>,
 }
 
-/// The command and time of one committed entry, with the reference's output and view after applying
-/// it.
+/// The command and time of one committed entry, with the output and the state that a fault-free
+/// state machine has after applying it.
 struct Step<O> {
     command: Option<Bytes>,
     time: ClusterTime,
@@ -135,8 +137,9 @@ impl<'a, M: Testable> Reference<'a, M> {
         &*self.steps[index.0 as usize].view
     }
 
-    /// Checks that loading a snapshot of `writer` gives this reference's current state. The error
-    /// is a diff of the states, or the error of `save` or `load`.
+    /// Checks that a snapshot saved by `writer`, which may be of another release, loads into a
+    /// state that equals the current state of `self`. The error is a diff of the states, or the
+    /// error of `save` or `load`.
     pub(crate) fn check_snapshot_of<W: Testable>(
         &self,
         writer: &Reference<'_, W>,
@@ -216,8 +219,9 @@ impl<'a, M: Testable> Reference<'a, M> {
             .is_some_and(|at| self.steps.last().is_some_and(|last| at <= last.time))
     }
 
-    /// Returns the timer command of the newer release if this release could not accept that
-    /// command. Returns `None` unless both releases have a timer set.
+    /// In an upgrade test, returns the command that the timer of the `newer` release would propose,
+    /// if this older release could not accept it. Returns `None` unless both releases have a timer
+    /// set.
     pub(crate) fn refused_timer_of<N: Testable>(
         &self,
         newer: &Reference<'_, N>,

@@ -20,7 +20,7 @@ pub struct Report {
     pub membership_changes: u64,
     /// The number of snapshots that followers received and installed.
     pub snapshots_installed: u64,
-    /// The number of retries of session commands.
+    /// The number of times that a command was proposed again in the same session.
     pub retries: u64,
     /// The number of restarts that switched a member from the old release to the new release.
     pub upgrades: u64,
@@ -48,7 +48,8 @@ impl Report {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Violation {
-    /// A member and the reference have different states or outputs after the same entries.
+    /// A member's state or output differs from that of a fault-free instance of the state machine
+    /// that has applied the same entries.
     #[error(
         "replicas disagree after {entry}, so `apply` is not deterministic (the order of a hash \
          table? a clock? randomness?) or a snapshot has lost something\n{diff}"
@@ -56,7 +57,7 @@ pub enum Violation {
     Diverged {
         /// The entry after which the difference was found.
         entry: String,
-        /// The diff from the reference's state or output to the member's.
+        /// The diff from the expected state or output to the member's.
         diff: String,
     },
     /// `load` does not restore the state that `save` was called on.
@@ -74,7 +75,7 @@ pub enum Violation {
         name: &'static str,
         /// The entry that broke the invariant.
         entry: String,
-        /// The diff of the state before and after that entry.
+        /// The diff between the states before and after the entry that broke the invariant.
         diff: String,
     },
     /// A timer stays expired, so the leader would propose its command forever.

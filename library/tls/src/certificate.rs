@@ -22,8 +22,9 @@ pub struct Certificate {
     /// The DER of the part that the signature covers (`TBSCertificate`).
     pub(crate) signed: Vec<u8>,
     pub(crate) signature: Vec<u8>,
-    /// The signature algorithm, or a description of an algorithm that is not accepted. That error
-    /// is harmless in a trusted certificate, whose own signature is never verified.
+    /// The algorithm of the certificate's signature, or `Err` with a description if the algorithm
+    /// is not accepted. An `Err` is harmless in a trusted certificate, whose own signature is never
+    /// verified.
     pub(crate) algorithm: Result<Algorithm, String>,
     pub(crate) issuer: Vec<u8>,
     pub(crate) subject: Vec<u8>,

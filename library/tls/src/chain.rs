@@ -22,17 +22,19 @@ use crate::certificate::Certificate;
 const MAX_SIGNATURES: usize = 100;
 /// The maximum number of intermediates in a chain that webpki accepts.
 const MAX_WEBPKI_INTERMEDIATES: usize = 6;
-/// The maximum number of links from an issuer to a certificate that one search follows.
+/// The maximum number of links from an issuer to a certificate that are followed in one search for
+/// a certificate chain.
 const MAX_STEPS: usize = 1000;
 /// The maximum number of comparisons of a name with a name constraint in one search, as in Go.
 const MAX_COMPARISONS: usize = 250_000;
 
-/// The work that one search has done so far, which is checked against the limits.
+/// The work that one search for a certificate chain has done so far. The search fails if this
+/// exceeds limits such as `MAX_SIGNATURES`.
 #[derive(Default)]
 struct Work {
     steps: usize,
-    /// The cached results of signature checks, by the positions of the issuer and the certificate.
-    /// Positions count the trusted certificates, then the leaf, then the intermediates.
+    /// The cached results of signature checks, keyed by (issuer, signed certificate). Each is an
+    /// index into the list of the trusted certificates, followed by the leaf and the intermediates.
     signatures: BTreeMap<(usize, usize), bool>,
     comparisons: usize,
     /// The reason why the first candidate chain was rejected, other than a signature mismatch.
@@ -65,7 +67,8 @@ pub(crate) struct Search<'a> {
     pub(crate) purpose: Purpose,
     /// The current time, in seconds since 1970.
     pub(crate) now_s: i64,
-    /// Whether only chains that webpki accepts are valid, without the fallback.
+    /// Whether a chain is valid only if webpki accepts it. If false, a chain that webpki rejects is
+    /// checked again by Go's more lenient rules.
     pub(crate) is_strict: bool,
 }
 

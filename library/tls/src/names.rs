@@ -25,8 +25,8 @@ pub(crate) enum Constraint {
 impl Name {
     /// Whether this name matches `host`, a host name or IP address.
     ///
-    /// As in Go, a wildcard must be the whole first label, and one more label is enough: `*.etcd`
-    /// is common in container networks.
+    /// As in Go, a wildcard must be the whole first label, and needs only one label after it:
+    /// `*.etcd` is common in container networks.
     pub(crate) fn matches(&self, host: &str) -> bool {
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         match (self, bare.parse::<IpAddr>()) {
@@ -69,9 +69,10 @@ impl Name {
         }
     }
 
-    /// Whether this name falls under `constraint`, or `None` if the constraint is for another kind
-    /// of name. A name that matches only in part, or cannot be parsed, falls under an exclusion but
-    /// not under a permission.
+    /// Whether this name falls under the name constraint `constraint`, or `None` if the constraint
+    /// is for another kind of name. In doubtful cases, such as an unparsable name or a wildcard
+    /// that only overlaps the constraint, the result is `is_exclusion`, so that the doubt counts
+    /// against the certificate.
     fn is_in(&self, constraint: &Constraint, is_exclusion: bool) -> Option<bool> {
         Some(match (self, constraint) {
             (Name::Dns(name), Constraint::Dns(domain)) => {

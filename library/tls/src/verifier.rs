@@ -67,8 +67,8 @@ impl Verifier {
         Verifier { trust: Trust::Anybody, is_strict: false, policy: None, hints: Vec::new() }
     }
 
-    /// Sets whether to accept only chains that webpki accepts, by the rules of the public web. By
-    /// default a fallback also accepts the chains that Go accepts.
+    /// Sets whether to accept only the chains that webpki accepts, which follows the rules of the
+    /// public web. By default, chains that Go's TLS accepts are valid too.
     #[must_use]
     pub fn strict(self, is_strict: bool) -> Verifier {
         Verifier { is_strict, ..self }
@@ -81,8 +81,8 @@ impl Verifier {
         Verifier { policy: Some(policy), ..self }
     }
 
-    /// Applies the policy and verifies the chain. Returns the parsed leaf, or `None` if this
-    /// verifier accepts every certificate.
+    /// Runs the additional checks of the `Policy`, if one is set, and verifies the certificate
+    /// chain. Returns the parsed leaf, or `None` if this verifier accepts every certificate.
     fn verify(
         &self,
         leaf: &CertificateDer<'_>,

@@ -164,7 +164,8 @@ fn check_variable(name: &str, value: &str) -> Result<(), SettingError> {
     if is_valid { Ok(()) } else { Err(SettingError::new(format!("{name} must be {expected}"))) }
 }
 
-/// Whether both URL parsers of the S3 client accept the text.
+/// Whether `text` is a valid `http` or `https` URL for both the `http` crate and the `url` crate.
+/// The S3 client parses URLs with both.
 fn is_http_url(text: &str) -> bool {
     let is_http = |uri: http::Uri| matches!(uri.scheme_str(), Some("http" | "https"));
     text.parse().is_ok_and(is_http) && url::Url::parse(text).is_ok()

@@ -22,7 +22,8 @@ pub(crate) type HashCache = BTreeMap<(LogName, u64), u64>;
 /// A position in the log: an index, and the hash of the log up to that index.
 type State = (u64, u64);
 
-/// A branch under construction: the objects that have been assigned to it so far.
+/// A `Branch` (one linear history in a backup) under construction: the log objects and snapshots
+/// that have been assigned to it so far.
 #[derive(Default)]
 struct Draft {
     states: BTreeSet<State>,
@@ -32,7 +33,9 @@ struct Draft {
 }
 
 impl Archive {
-    /// Groups the objects of a timeline into branches. Fails only if a request to the bucket fails.
+    /// Groups the objects of a timeline into branches: linear histories, of which there are several
+    /// only if two copies of the cluster have written to the timeline. Fails only if a request to
+    /// the bucket fails.
     pub(crate) async fn branches(
         &self,
         listing: &Listing,
@@ -113,8 +116,10 @@ impl Archive {
 }
 
 impl Draft {
-    /// Adds the chain of log objects that leads to the state `end`. `all` has the timeline's log
-    /// objects, ordered by their last index.
+    /// Adds to this branch the log objects that lead up to `end`, an index and a log hash, by
+    /// following their hashes backwards. `all` has the timeline's log objects, ordered by their
+    /// last index. With `is_duplicate`, they are recorded as duplicates of entries that the branch
+    /// already has.
     fn add_chain(&mut self, all: &[LogName], end: State, is_duplicate: bool) {
         let added = if is_duplicate { &mut self.duplicates } else { &mut self.log };
         let mut pending = vec![end];

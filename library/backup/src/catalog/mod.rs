@@ -14,7 +14,8 @@ use crate::listing::Listing;
 use crate::names::{BaseName, Directory, Lifetime, LogName, Name, Object, ReplayRecord};
 use crate::point::{Moment, Timeline, Timestamp};
 
-/// The contents of an archive: the branches of all timelines, with their restorable ranges.
+/// The contents of a backup: every history of the cluster in it (a `Branch`), each with the ranges
+/// of states that can be restored.
 #[derive(Clone, Default, Debug)]
 pub struct Catalog {
     branches: Vec<Branch>,
@@ -26,12 +27,15 @@ pub struct Catalog {
 pub struct Branch {
     /// The ranges of restorable states, oldest first.
     pub ranges: Vec<Range>,
-    /// The result of the timeline's last full replay, if one was recorded.
+    /// The result of the last verification that replayed this branch's timeline in full, if one was
+    /// recorded.
     pub last_replay: Option<ReplayRecord>,
-    /// Whether the timeline has other branches. If so, `last_replay` may describe one of them.
+    /// Whether two copies of the cluster have written to this branch's timeline, so that it has
+    /// other branches. If so, `last_replay` may describe one of them.
     has_siblings: bool,
     pub(crate) directory: Directory,
-    /// The log objects without duplicates, ordered by their last index.
+    /// The names of the objects that hold the branch's log entries, ordered by their last index.
+    /// Objects that only duplicate those entries are omitted.
     pub(crate) log: Vec<LogName>,
 }
 
@@ -45,7 +49,8 @@ pub struct Range {
     /// The total size of the range's objects, in bytes.
     pub size_bytes: u64,
     pub(crate) directory: Directory,
-    /// The base snapshots, oldest first. There is at least one.
+    /// The snapshots from which a restore in this range can start, oldest first. There is at least
+    /// one.
     pub(crate) bases: Vec<BaseName>,
     /// The log objects, ordered by their last index. Objects that different members uploaded may
     /// overlap.
@@ -80,8 +85,9 @@ impl Archive {
         Ok(Catalog { branches })
     }
 
-    /// Records the result of a full replay of a branch in the bucket. The cluster then reports the
-    /// result in its metrics. If the replay failed, the leader uploads a new base snapshot.
+    /// Stores in the bucket the result of verifying `branch` by replaying it in full. The cluster
+    /// then reports the result in its metrics. If the replay failed, the leader uploads a new base
+    /// snapshot.
     ///
     /// # Errors
     ///
@@ -146,7 +152,8 @@ impl Branch {
         })
     }
 
-    /// The gaps before, between and after the ranges.
+    /// The periods whose states cannot be restored: before, between and after the branch's
+    /// restorable ranges.
     pub fn gaps(&self) -> Vec<Gap> {
         let end = self.uploaded();
         let Some((first, last)) = self.ranges.first().zip(self.ranges.last()) else {
@@ -181,9 +188,9 @@ impl Branch {
         !self.ranges.is_empty() || self.log.iter().any(|log| log.has_base)
     }
 
-    /// Returns the last replay if it reached entries that the bucket no longer has. No object
-    /// refers to its successor, so such a replay is the only evidence that the newest objects were
-    /// deleted.
+    /// Returns the record of the last verification replay, if that replay reached entries that the
+    /// bucket no longer has. No object refers to its successor, so such a record is the only
+    /// evidence that the newest objects were deleted.
     pub(crate) fn replay_beyond_end(&self) -> Option<ReplayRecord> {
         self.last_replay
             .filter(|replay| !self.has_siblings && replay.index > self.uploaded().point.index)
@@ -230,10 +237,12 @@ impl Range {
     }
 }
 
-/// The newest state of a contiguous run of log objects, with the latest time that the run covers.
+/// Returns the newest state in `log`, a sequence of log objects without gaps. The result has the
+/// latest time that these objects are known to cover.
 ///
-/// A member that uploads without a quorum, as it stops, claims only the earliest time of its last
-/// entry. Its object may be the newest although the leader has vouched for a later time in another.
+/// This time need not come from the newest object. A stopping member uploads without a quorum, and
+/// so dates its object with the earliest possible time of its last entry. An older object from the
+/// leader may have a later time.
 fn end_of_run(log: &[LogName], timeline: Timeline) -> Option<Moment> {
     let newest = log.last()?;
     let has_entries = newest.after < newest.last;

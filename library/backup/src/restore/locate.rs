@@ -8,12 +8,13 @@ use crate::error::{ArchiveError, Candidate};
 use crate::names::{LogName, Name, Object};
 use crate::point::{Moment, Point, Target, Timeline, Timestamp};
 
-/// A point, and the range that contains it.
+/// A restore point, and the range of restorable states that contains it.
 type Located<'a> = (&'a Range, Point);
 
 impl Archive {
-    /// Resolves a target to a point. For a cursor target, which only a replay can resolve exactly,
-    /// the point is at or after the target.
+    /// Resolves a restore target to a position in the backed-up log, and the restorable range that
+    /// contains it. Only a replay can resolve a `Target::Cursor` exactly, so for such a target the
+    /// position may be later than the target.
     pub(super) async fn locate<'a>(
         &self,
         catalog: &'a Catalog,
@@ -99,8 +100,8 @@ impl Archive {
         }
     }
 
-    /// Returns the branch's point at `index`. The point has no hash if the log object with that
-    /// entry cannot be read.
+    /// Returns the restore point for the entry at `index` in `branch`. The point has no log hash if
+    /// the object that holds the entry cannot be read.
     async fn point_at(&self, branch: &Branch, index: u64) -> Result<Point, ArchiveError> {
         let timeline = branch.timeline();
         if let Some(base) =
@@ -180,7 +181,8 @@ impl Archive {
     }
 }
 
-/// The lower and upper bound of the index of the last entry that was written by a given time.
+/// Bounds on the index of the last log entry that was written by a given wall-clock time. The
+/// bounds can differ because the times of entries are estimates.
 struct Cut {
     time: Timestamp,
     /// The lower bound: the index before the first entry that may have been written after `time`.

@@ -32,11 +32,11 @@ pub struct Plan {
     base: usize,
     /// Whether to fall back to an earlier base snapshot if the chosen one is unusable.
     may_fall_back: bool,
-    /// The point at which the replay ends. A replay to a cursor may end earlier.
+    /// The point at which the replay ends. For a `Target::Cursor`, this is only an upper bound.
     last: Point,
     target: Target,
-    /// The amount of unsaved state, in bytes, at which the replay writes a checkpoint. See
-    /// [`Replay::limit_memory`].
+    /// The replay writes a checkpoint to free memory when the state machine holds this many bytes
+    /// that a checkpoint would move to files. See [`Replay::limit_memory`].
     pub max_unsaved_bytes: u64,
 }
 
@@ -199,8 +199,8 @@ impl Archive {
         Ok(Plan { base, last, target, ..Plan::to_end(range) })
     }
 
-    /// Executes a plan, and returns the replayed state and its moment. Blocks the thread while it
-    /// applies entries.
+    /// Loads the plan's base snapshot and replays the log on top of it. Returns the resulting
+    /// state, and its position and time in the backup. Blocks the thread while it applies entries.
     #[doc(hidden)]
     pub async fn replay<M: StateMachine, D: Disk>(
         &self,
@@ -339,7 +339,8 @@ impl Archive {
 }
 
 impl Target {
-    /// Whether this is a cursor target whose highest acceptable cursor is below `cursor`.
+    /// Whether this is a `Target::Cursor` that a replay has overshot: `cursor`, the state machine's
+    /// position, is above the target's `last`.
     fn precedes_cursor(&self, cursor: u128) -> bool {
         matches!(*self, Target::Cursor { last, .. } if last < cursor)
     }

@@ -30,23 +30,25 @@ const CHECKPOINT_TIMEOUT: Duration = Duration::from_mins(10);
 /// Maximum concurrent deletes.
 const MAX_CONCURRENT_DELETES: usize = 4;
 
-/// The maintenance task's view of its timeline, as of the last listing.
+/// The state of the leader's task that uploads snapshots and deletes expired objects: what it knows
+/// from its last listing of the bucket.
 struct Survey {
-    /// The last listing, without the objects that have expired.
+    /// The result of the last listing of the bucket, without the objects that have expired.
     listing: Listing,
     hashes: HashCache,
     has_forked: bool,
-    /// Whether the newest base snapshot must be replaced, because it is encrypted with an old key
-    /// or predates a failed replay.
+    /// Whether the newest base snapshot must be replaced, because it is encrypted with an old key,
+    /// or was uploaded before a verification of the backup failed to replay it.
     is_base_obsolete: bool,
-    /// The last base snapshot whose upload failed before the manifest was sent. Its parts can be
-    /// deleted at once.
+    /// The last snapshot whose upload failed before its final object, the manifest, was sent. The
+    /// objects that were already uploaded for it can be deleted at once.
     abandoned: Option<BaseId>,
 }
 
 impl<M: StateMachine> Writer<'_, M> {
-    /// Repeatedly checks the timeline, deletes expired objects, and uploads a base snapshot if one
-    /// is due. Returns only if the timeline has forked.
+    /// Repeatedly checks the backup, deletes expired objects, and uploads a base snapshot if one is
+    /// due. Returns only if the backup has diverged from this member's history, because the cluster
+    /// was rolled back or a copy of it uploads to the same timeline.
     pub(super) async fn maintain_bases(&self) {
         let settings = &self.context.settings;
         let mut survey = Survey {
@@ -115,8 +117,9 @@ impl<M: StateMachine> Writer<'_, M> {
 
     // ---- Checks -------------------------------------------------------------------------------
 
-    /// Lists the timeline, and checks that it has not forked or lost objects, and that the log
-    /// leads from its tail back to a base snapshot. Updates `survey` and the metrics.
+    /// Lists this timeline's objects, and checks that they form a single history, that none was
+    /// lost, and that the log is contiguous from a base snapshot to the newest upload. Updates
+    /// `survey` and the metrics.
     async fn survey(&self, survey: &mut Survey) -> io::Result<()> {
         let context = self.context;
         let tail = self.await_tail(|_| true).await;
@@ -166,8 +169,9 @@ impl<M: StateMachine> Writer<'_, M> {
         Ok(())
     }
 
-    /// Finds the newest base snapshot from which the log leads to `tail`, and records it in the
-    /// writer's progress. Also determines whether that snapshot is obsolete.
+    /// Finds the newest base snapshot from which the backed-up log is contiguous up to the log
+    /// object `tail`, and records it in the writer's progress. Also sets `survey.is_base_obsolete`
+    /// if that snapshot must be replaced.
     async fn find_base(
         &self,
         survey: &mut Survey,
@@ -239,8 +243,8 @@ impl<M: StateMachine> Writer<'_, M> {
         true
     }
 
-    /// Uploads a checkpoint as a base snapshot: first the parts, then the manifest. Returns the
-    /// snapshot's name and its size in bytes.
+    /// Uploads a checkpoint as a base snapshot: first its data, split into objects, and then a
+    /// manifest with its metadata. Returns the snapshot's name and its size in bytes.
     ///
     /// Fails rather than upload an incomplete checkpoint, such as one that lacks a damaged value.
     async fn upload_base(

@@ -26,12 +26,13 @@ const MAX_READ_TIMEOUT: Duration = Duration::from_mins(5);
 /// The minimum time between two log lines about failures.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
-/// The position of the member's applied state, with a clock sample taken at that position.
+/// A point up to which the log can be uploaded: the position of the member's applied state, with
+/// the cluster time and wall-clock time at which it was read.
 #[derive(Clone, Copy)]
 pub(super) struct Mark {
     pub(super) position: Position,
-    /// The cluster time and wall-clock time of the mark. The sample's term is 0 unless a quorum has
-    /// confirmed the mark.
+    /// The cluster time and wall-clock time at which `position` was read. `clock.term` is the
+    /// leader's term if the read was linearizable, and 0 if it was local.
     pub(super) clock: ClockSample,
 }
 
@@ -40,8 +41,8 @@ impl Mark {
         self.position.index.0
     }
 
-    /// Whether a quorum has confirmed that the mark includes every write that was acknowledged
-    /// before the mark's time.
+    /// Whether this position comes from a linearizable read, and so includes every write that was
+    /// acknowledged before the time in `clock`.
     pub(super) fn is_confirmed(&self) -> bool {
         self.clock.term != Term(0)
     }
@@ -61,8 +62,9 @@ struct Retries {
     read_timeout: Duration,
     list_timeout: Duration,
     last_logged: Option<Instant>,
-    /// The archive's last index when this member last tried to transfer its leadership because it
-    /// could not continue the archive.
+    /// The last index in the backup at the time when this member last tried to transfer its
+    /// leadership because it could not continue the backup. Prevents a second attempt at the same
+    /// index.
     declined_at: Option<u64>,
 }
 
@@ -90,8 +92,8 @@ impl<M: StateMachine> Context<M> {
         self.member.inspect(|replica| replica.archived().clone()).await.unwrap_or_default()
     }
 
-    /// Takes a confirmed mark with a linearizable read. Retries until this member is the leader and
-    /// a quorum confirms the read.
+    /// Returns the member's applied position and the current time, from a linearizable read.
+    /// Retries until this member is the leader and a quorum confirms the read.
     pub(super) async fn mark(&self) -> Mark {
         loop {
             let host = self.member.host().clone();
@@ -117,8 +119,8 @@ impl<M: StateMachine> Context<M> {
         }
     }
 
-    /// Takes an unconfirmed mark of this member's applied state, without contacting a quorum. The
-    /// mark's time is only an upper bound of the time of the last applied entry.
+    /// Returns the member's applied position and the current time, without contacting a quorum. The
+    /// time is therefore only an upper bound of when the last applied entry was written.
     pub(super) async fn local_mark(&self) -> Option<Mark> {
         let inspect = |replica: &Replica<M>| {
             Some((replica.position()?.0, replica.node().log().applied_time()))
@@ -128,8 +130,8 @@ impl<M: StateMachine> Context<M> {
         Some(Mark { position, clock: ClockSample { term: Term(0), cluster_time, time } })
     }
 
-    /// Reads at least one entry after the index `after`, and none beyond `mark`. Returns `None` if
-    /// the entries were compacted.
+    /// Reads entries from the member's log: at least one after the index `after`, and none beyond
+    /// the index of `mark`. Returns `None` if the entries were compacted.
     pub(super) async fn entries(&self, after: u64, mark: &Mark) -> Option<Vec<Entry>> {
         assert!(after < mark.index(), "only applied entries are read");
         loop {
@@ -143,8 +145,9 @@ impl<M: StateMachine> Context<M> {
         }
     }
 
-    /// Tries to transfer the leadership, because this member cannot continue the archive after
-    /// `index`. The same may be true of all members, so each member tries only once per index.
+    /// Tries to transfer the leadership, because this member cannot continue the backup after the
+    /// entry at `index`. Other members may be unable to as well, so each member tries only once per
+    /// index.
     pub(super) async fn hand_over_leadership(&self, index: u64, why: &str) {
         let member = &self.member;
         let has_successor =
@@ -174,7 +177,7 @@ impl<M: StateMachine> Context<M> {
     }
 
     /// Lists the bucket with an adaptive timeout: twice the duration of the previous listing, but
-    /// at least `MIN_READ_TIMEOUT` and the idle interval.
+    /// at least `MIN_READ_TIMEOUT` and `Settings::idle_interval`.
     pub(super) async fn list(
         &self,
         directory: Option<Directory>,

@@ -39,8 +39,8 @@ impl<M: StateMachine> Writer<'_, M> {
         }
     }
 
-    /// Uploads all entries after `tail` up to `mark`, and returns the new tail. Uploads one object
-    /// even if there are no new entries.
+    /// Uploads all entries that follow `tail`, the last uploaded log object, up to the index of
+    /// `mark`. Returns the new last object. Uploads one object even if there are no new entries.
     async fn upload_through(&self, mut tail: Tail, mut mark: Mark) -> Tail {
         loop {
             let Some(next) = self.upload_next(&tail, &mark).await else {
@@ -59,8 +59,9 @@ impl<M: StateMachine> Writer<'_, M> {
         }
     }
 
-    /// Restarts the archived log at `mark`, after a gap or in a new timeline, and requests a new
-    /// base snapshot. Returns a placeholder tail from which the uploads continue.
+    /// Restarts the backed-up log at the position `mark`, after a gap or in a new timeline, and
+    /// requests a new base snapshot. Returns a placeholder for the last uploaded object, which the
+    /// next upload continues.
     fn begin_at(&self, mark: &Mark) -> Tail {
         self.progress().gap_end = mark.index();
         self.base_due.notify_one();
@@ -74,8 +75,9 @@ impl<M: StateMachine> Writer<'_, M> {
         Tail { name, clock: mark.clock }
     }
 
-    /// Uploads one log object with the entries after `tail`, up to `mark` or the object size limit.
-    /// Returns the new tail, or `None` if the entries were compacted.
+    /// Uploads one log object with the entries that follow `tail`, the last uploaded object, up to
+    /// the index of `mark` or the object size limit. Returns the new object, or `None` if the
+    /// entries were compacted.
     pub(super) async fn upload_next(&self, tail: &Tail, mark: &Mark) -> Option<Tail> {
         let mut log = self.read_entries(tail, mark).await?;
         let mut name = LogName {
@@ -144,8 +146,9 @@ impl<M: StateMachine> Writer<'_, M> {
     }
 }
 
-/// Updates the clock sample of a log object that ends at a confirmed mark. Returns the time up to
-/// which the archived log is then complete.
+/// Finishes a log object whose last entry is the newest one that a linearizable read has seen.
+/// `mark` has the cluster time and wall-clock time of that read, and is used to update `log.clock`.
+/// Returns the wall-clock time up to which the backed-up log is then complete.
 fn close(log: &mut Log, mut mark: ClockSample) -> Timestamp {
     if let Some((entry, span)) = log.entries.last() {
         // The mark's read may include entries that were written after the read was requested.

@@ -20,8 +20,9 @@ use crate::listing::Listing;
 use crate::names::{Directory, LogName, Name, Object};
 use crate::point::Timeline;
 
-/// The maximum number of a timeline's newest log objects that are tried as the tail. An interrupted
-/// upload may be listed as a damaged object, but each member has only one log upload in flight.
+/// The maximum number of log objects, from the newest backwards, that a member tries to read when
+/// it looks for an intact one to continue the backup from. An interrupted upload may be listed as a
+/// damaged object, but each member has only one log upload in flight.
 const MAX_UNREADABLE: usize = 8;
 
 /// The timeline and position at which a member resumes the uploads.
@@ -33,7 +34,7 @@ pub(super) struct Start {
     pub(super) uptime_ms: u64,
 }
 
-/// The relation of an archived state to this member's state.
+/// Whether a state in the backup is an earlier state of this member's own history.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ancestry {
     Ancestor,
@@ -104,9 +105,9 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
     }
 }
 
-/// Finds a start that leaves no gap in the archived log. It continues after `known`, the newest
-/// object that was reported to this member, or else after an object from a listing. Returns `None`
-/// if there is no such start.
+/// Finds a log object after which this member can resume the uploads without leaving a gap in the
+/// backup. Tries `known`, the newest upload that was reported to this member, or lists the bucket
+/// if `known` is `None`. Returns `None` if there is no such object.
 pub(super) async fn find_tail<M: StateMachine>(
     context: &Context<M>,
     known: Option<Name>,
@@ -135,10 +136,11 @@ pub(super) fn new_timeline<M: StateMachine>(context: &Context<M>, mark: &Mark, w
     Start { directory, tail: None, uptime_ms: 0 }
 }
 
-/// Returns the directory of a new timeline, with a random timeline id.
+/// Returns the directory name for a new timeline (a history of the cluster in the backup), with a
+/// random timeline id.
 ///
-/// Even the first timeline of a history gets a random id: an empty listing may come from a file
-/// system that is not mounted yet, and hide an older timeline.
+/// Even a cluster's first timeline gets a random id: an empty listing may come from a file system
+/// that is not mounted yet, and hide an older timeline.
 fn new_directory<M: StateMachine>(context: &Context<M>, mark: &Mark) -> Directory {
     Directory {
         timeline: Timeline(context.member.host().random()),
@@ -193,8 +195,9 @@ async fn own_timeline<'a, M: StateMachine>(
     None
 }
 
-/// Determines whether an archived state (an index and a log hash) is an ancestor of `mark`, by
-/// extending its hash with this member's entries up to the mark.
+/// Determines whether a state in the backup, given by its index and log hash, is an ancestor of
+/// this member's state at the position `mark`. Extends the hash with this member's entries up to
+/// `mark`, and compares the result with the member's own log hash.
 async fn ancestry<M: StateMachine>(
     context: &Context<M>,
     (mut index, mut hash): (u64, u64),
@@ -212,8 +215,8 @@ async fn ancestry<M: StateMachine>(
     }
 }
 
-/// Returns a start after the timeline's newest intact log object. The start has no tail if no such
-/// object is found.
+/// Determines where to resume the uploads to the timeline in `listing`: after its newest intact log
+/// object. `Start::tail` is `None` if no such object is found.
 async fn continue_timeline<M: StateMachine>(
     context: &Context<M>,
     listing: &Listing,
@@ -241,12 +244,13 @@ async fn continue_timeline<M: StateMachine>(
     Ok(start)
 }
 
-/// Returns the clock sample to continue with after the tail `name`. The sample keeps its term only
-/// if the archived log ends in a command.
+/// Returns the clock sample (a leader's reading of the cluster time and its wall clock) for dating
+/// the entries that follow the log object `name`. This is the sample stored in that object, with
+/// its term reset to 0 unless the backed-up log ends in a command.
 ///
 /// Only a command identifies the leader that took the sample. A cluster that was rolled back reuses
-/// a term, and begins it with the same no-op entry as the lost leader did. The lost leader's sample
-/// would date the new leader's entries too early.
+/// a term, and begins it with the same no-op entry as the leader before the rollback did. That
+/// earlier leader's sample would date the new leader's entries too early.
 async fn inherited_sample<M: StateMachine>(
     context: &Context<M>,
     name: &LogName,
@@ -269,8 +273,8 @@ async fn inherited_sample<M: StateMachine>(
     }
 }
 
-/// Returns the uptime of the newest base snapshot whose manifest is intact, in milliseconds, or 0
-/// if there is none.
+/// Returns the upload time (`Lifetime::uptime_ms`) of the newest base snapshot whose manifest is
+/// intact, or 0 if there is none.
 async fn uptime_of_bases<M: StateMachine>(
     context: &Context<M>,
     listing: &Listing,

@@ -77,7 +77,7 @@ impl Settings {
         (12 * self.interval).min(Duration::from_mins(1))
     }
 
-    /// The interval between listings, which find expired and missing objects.
+    /// The interval at which the leader lists the bucket, to find expired and missing objects.
     pub(super) fn list_interval(&self) -> Duration {
         let usual = (self.base_interval.min(self.retention) / 24).min(10 * self.idle_interval());
         usual.max(self.interval)

@@ -19,11 +19,13 @@ use crate::names::{BaseName, Directory, Lifetime, LogName, Name, Object};
 #[derive(Clone, Copy)]
 pub(super) struct Tail {
     pub(super) name: LogName,
-    /// The object's clock sample. See [`Log::clock`](crate::format::Log::clock).
+    /// The reading of the cluster time and the wall clock that is stored in this log object. See
+    /// [`Log::clock`](crate::format::Log::clock).
     pub(super) clock: ClockSample,
 }
 
-/// The state of a member's uploads to one timeline.
+/// The state of a member's uploads to one timeline (one history of the cluster) of the continuous
+/// backup.
 pub(super) struct Writer<'a, M: StateMachine> {
     pub(super) context: &'a Context<M>,
     pub(super) directory: Directory,
@@ -43,8 +45,8 @@ pub(super) struct Progress {
     pub(super) archived: BackupProgress,
     /// The newest log object that was uploaded and verified.
     pub(super) tail: Option<LogName>,
-    /// The index at which this writer last restarted the archived log after a gap; 0 if it never
-    /// has.
+    /// The index at which this member last restarted the backed-up log, after a gap or in a new
+    /// timeline; 0 if it never has.
     pub(super) gap_end: u64,
     /// The newest base snapshot, and its size in bytes.
     pub(super) base: Option<(BaseName, u64)>,
@@ -78,8 +80,8 @@ impl<'a, M: StateMachine> Writer<'a, M> {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The lifetime to record in an object that is created now: the current uptime and the
-    /// configured retention.
+    /// The upload time and the configured retention to record in an object that is created now.
+    /// They determine when the object expires.
     pub(super) fn lifetime(&self) -> Lifetime {
         let uptime_ms = self.uptime_at_start_ms + self.started_at.elapsed().as_millis() as u64;
         Lifetime::new(uptime_ms, self.context.settings.retention)
@@ -89,7 +91,8 @@ impl<'a, M: StateMachine> Writer<'a, M> {
         self.context.member.host().random() as u32
     }
 
-    /// Reports the backup's progress to all members, which retain the log entries after the tail.
+    /// Reports the backup's progress to all members, so that they retain the log entries that have
+    /// not been uploaded yet.
     pub(super) async fn report(&self) {
         let archived = {
             let mut progress = self.progress();

@@ -51,8 +51,9 @@ impl Database {
         Ok(Database { connection, directory: path.parent().unwrap_or(path).to_owned(), applied })
     }
 
-    /// Runs `sql` and stores `index`, in one transaction. The inner error is caused by the SQL, and
-    /// is the same on all members. The outer error is a local failure, such as a full disk.
+    /// Runs `sql` and records `index` as the applied log index, in one transaction. The inner error
+    /// is caused by the SQL, and is the same on all members. The outer error is a local failure,
+    /// such as a full disk.
     fn execute(&mut self, index: Index, sql: &str) -> rusqlite::Result<Result<(), String>> {
         let connection = &self.connection;
         connection.execute_batch("BEGIN IMMEDIATE")?;
@@ -156,8 +157,8 @@ fn stored_index(connection: &Connection) -> rusqlite::Result<Index> {
     connection.query_row("SELECT applied FROM _raft", [], |row| row.get(0).map(Index))
 }
 
-/// Denies statements that would end the transaction, modify the stored index, or create state
-/// outside the database file.
+/// SQLite's authorizer callback. Denies statements that would end the transaction, modify the table
+/// `_raft` (which stores the applied index), or create state outside the database file.
 fn authorize(context: AuthContext) -> Authorization {
     use AuthAction::{
         AlterTable, Attach, CreateIndex, CreateTrigger, Delete, DropTable, Insert, Pragma,

@@ -28,7 +28,8 @@ pub(super) struct Stamp {
     inode: u64,
 }
 
-/// Returns the stamp of each configured file, or `None` for a file that is missing.
+/// Returns the metadata (ctime, length and inode) of each configured TLS file, by which changes are
+/// detected. The element for a missing file is `None`.
 pub(super) fn stamps(settings: &TlsSettings) -> Vec<Option<Stamp>> {
     let stamp = |file: &Path| {
         let data = fs::metadata(file).ok()?;

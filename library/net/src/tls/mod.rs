@@ -38,11 +38,13 @@ pub struct Tls {
     loaded: Mutex<Loaded>,
 }
 
-/// The current TLS configuration, and the stamps of the files that it was loaded from.
+/// The current TLS configuration, and the metadata of the files that it was loaded from, which
+/// shows when it must be reloaded.
 struct Loaded {
     stamps: Vec<Option<Stamp>>,
-    /// The stamps of the files at the last failed reload. The reload is retried, because its
-    /// failure may not be due to the files, but it is logged only once for the same stamps.
+    /// The metadata that the TLS files had at the last failed reload. The reload is retried,
+    /// because its failure may not be due to the files, but the failure is logged again only if the
+    /// files have changed.
     failed: Vec<Option<Stamp>>,
     contents: Arc<Contents>,
 }

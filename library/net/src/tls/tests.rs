@@ -179,8 +179,8 @@ fn failed_reload_is_retried() {
     assert!(!Arc::ptr_eq(&before, &tls.contents()));
 }
 
-/// The client has no certificate, and trusts the CA of the server, whose certificate is for
-/// `localhost`.
+/// Tests a client that has no certificate of its own and trusts the server's CA. The server's
+/// certificate is for `localhost`.
 #[tokio::test]
 async fn a_client_without_a_certificate_verifies_the_name_and_the_crl() {
     let directory = TempDir::new().expect("a directory");

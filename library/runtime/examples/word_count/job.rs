@@ -21,7 +21,8 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The id of a job: the path of its directory, which all workers share.
 pub(crate) type JobId = PathBuf;
-/// The id of an attempt: the index of the log entry that assigned the task.
+/// The id of one attempt to run a task: the index of the log entry that assigned the task to a
+/// worker.
 pub(crate) type AttemptId = u64;
 
 /// A request to the master. Every request is safe to repeat, so a client that gets no response
@@ -46,8 +47,8 @@ pub(crate) enum Response {
     Task(Attempt, Work),
     /// The client must poll again: no task is available, or the job is still running.
     Wait,
-    /// The result of a job: for each partition, the reduce attempt that wrote its output; or the
-    /// reason why the job failed.
+    /// The job has ended. `Ok` has, for each partition, the id of the reduce attempt that wrote its
+    /// output. `Err` has the reason why the job failed.
     Finished(Result<Vec<AttemptId>, String>),
 }
 

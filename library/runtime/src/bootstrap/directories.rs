@@ -11,7 +11,8 @@ use crate::error::StartError;
 use crate::host::Host;
 use crate::options::Options;
 
-/// The paths of the directories that hold the member record, the log and the checkpoints.
+/// The paths of the directories that hold the member's metadata (`MemberRecord`), its log and its
+/// checkpoints.
 pub(crate) struct Directories {
     pub(crate) member: PathBuf,
     pub(crate) log: PathBuf,

@@ -27,10 +27,10 @@ use crate::transport::handshake::HANDSHAKE_TIMEOUT;
 
 /// The timeout for connecting to another member, and then again for its response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The base time for which this member listens for connections from members that it does not know
-/// about. A running member reconnects several times a second. It tries this member's URLs in turn,
-/// and some may be unreachable, so the time of one connection attempt is added for each URL after
-/// the first.
+/// The minimum time for which a member listens for connections before it forces a new cluster, to
+/// detect running members that it does not know about. A running member reconnects several times a
+/// second. If this member has several URLs, the wait grows by one connection attempt for each
+/// additional URL, because peers try them in turn and some may be unreachable.
 const LISTEN_TIME: Duration = Duration::from_secs(1);
 /// Maximum inbound connections that are examined per listener during the search for running
 /// members.
@@ -166,7 +166,8 @@ async fn dialing_members(
     connections.join_all().await.into_iter().flatten().collect()
 }
 
-/// Returns a description of the client of a connection, if it may be a member of the cluster.
+/// Examines an inbound connection, and describes its remote side if that may be a member of the
+/// cluster `cluster_id`.
 async fn identify(stream: Socket, tls: Option<Arc<Tls>>, cluster_id: u64) -> Option<String> {
     // The content type of a TLS handshake record (RFC 8446 §5.1).
     const TLS_HANDSHAKE: u8 = 22;

@@ -29,15 +29,17 @@ pub fn write_state<M: StateMachine>(
     Ok(inherit::write_state(Directories::new(options).checkpoint_disk()?, state)?)
 }
 
-/// Writes the inherited log, whose first entry follows `start`. `start` must be the last entry that
-/// the inherited state includes, or an earlier entry.
+/// Writes a log that was taken over from another Raft implementation. Its first entry follows
+/// `start`, which must not be later than the last entry included in the state passed to
+/// `write_state`.
 pub fn write_log(options: &Options, start: EntryId, log: &InheritedLog) -> Result<(), StartError> {
     assert!(!options.is_bootstrapped(), "the log of a member is never replaced");
     let _lock = Directories::new(options).member_disk()?;
     Ok(inherit::write_log(Directories::new(options).log_disk()?, log_options(options), start, log)?)
 }
 
-/// The identity of a member in the predecessor's cluster.
+/// The identity that a member has in a cluster of another Raft implementation, and keeps when it
+/// migrates to Tenure.
 pub struct InheritedMember {
     /// The id of the cluster.
     pub cluster_id: u64,
@@ -50,8 +52,9 @@ pub struct InheritedMember {
     pub contacts: BTreeMap<NodeId, MemberInfo>,
 }
 
-/// Writes the member record, which assigns the data directory to the member. The member is then
-/// started as usual, with a [`Predecessor`](crate::unstable::Predecessor).
+/// Assigns the data directory to a member that migrates from another Raft implementation, by
+/// writing the member's metadata file. The member is then started as usual, with a
+/// [`Predecessor`](crate::unstable::Predecessor).
 pub fn claim<M: StateMachine>(
     options: &Options,
     inherited: InheritedMember,
@@ -78,8 +81,9 @@ pub struct Stopped<M> {
     pub configuration: Configuration,
     /// The index and term of the last log entry.
     pub last: EntryId,
-    /// Whether the migration is unfinished: the last entry is still from a term of the predecessor,
-    /// or the inherited state is not yet settled.
+    /// Whether a migration from another Raft implementation is unfinished: the last entry is still
+    /// from a term of that implementation, or the state taken over from it has not been compared
+    /// with the other members' states yet.
     pub follows_predecessor: bool,
 }
 

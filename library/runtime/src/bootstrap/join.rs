@@ -20,8 +20,8 @@ use crate::host::Host;
 use crate::initial_cluster::InitialCluster;
 use crate::transport::connection::{invalid, read_frame};
 
-/// The total time for which the member list is polled. If this server was added, a member that does
-/// not list it yet soon will.
+/// The total time for which a joining server polls the cluster's member list for its own entry.
+/// Polling is needed because a member may not have applied the server's addition yet.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of one request for the member list.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -37,8 +37,9 @@ pub(super) fn check(
     Err(RecoveryError::Mismatch(why).into())
 }
 
-/// Durably records a start in the name of the marker file. Must be called before the start is saved
-/// in the member record, or a crash between the two would make the log look like an old copy.
+/// Durably marks the log directory as belonging to `identity`, by naming an empty file after the
+/// data directory's id and the number of this start. Must be called before the start is saved in
+/// the `MemberRecord`, or a crash between the two would make the log look like an old copy.
 pub(super) fn record(log: &impl Disk, identity: Identity) -> Result<(), StartError> {
     let Identity { directory_id, boot, .. } = identity;
     let name = format!("{LOG_OWNER_PREFIX}{directory_id:016x}-{boot}");

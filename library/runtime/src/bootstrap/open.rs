@@ -20,11 +20,11 @@ use crate::options::Options;
 /// A member that is ready to run.
 pub(crate) struct Opened<M: StateMachine> {
     pub(crate) started: Started<M, AnyDisk>,
-    /// The directory that holds the member record.
+    /// The directory that holds the member's metadata (`MemberRecord`).
     pub(crate) member_disk: AnyDisk,
 }
 
-/// Returns the record of a member that has never been started.
+/// Returns the persistent metadata of a member that has never been started.
 pub(super) fn new_record<M: StateMachine>(
     options: &Options,
     cluster_id: u64,
@@ -41,22 +41,23 @@ pub(super) fn new_record<M: StateMachine>(
     record
 }
 
-/// Returns the state machine name that the member record and the handshake contain. It includes the
-/// group name: all groups in a process have the same addresses, so nothing else distinguishes their
-/// data directories.
+/// Returns the state machine name that the member stores in its metadata and sends in handshakes.
+/// If the process runs several Raft groups, the name includes the member's group: all groups have
+/// the same addresses, so nothing else distinguishes their data directories.
 fn state_machine_name<M: StateMachine>(options: &Options) -> String {
     options.host.group().map_or_else(M::name, |group| format!("{} in group {group}", M::name()))
 }
 
-/// Builds the record of a founding member from the options.
+/// Builds the persistent metadata of a member that bootstraps a new cluster, from the options.
 async fn founder_record<M: StateMachine>(options: &Options) -> Result<MemberRecord, StartError> {
     let founders = options.founders()?;
     founders.check_advertised(&options.advertised_urls()?).await?;
     Ok(new_record::<M>(options, founders.cluster_id(), founders.own_id(), founders.configuration()))
 }
 
-/// Builds the record of a member that was added to an existing cluster, after requesting its id
-/// from the cluster. The record has no founders: the member learns the membership from the log.
+/// Builds the persistent metadata of a member that was added to an existing cluster, after
+/// requesting its id from the cluster. The metadata has no initial configuration: the member learns
+/// the membership from the log.
 async fn joiner_record<M: StateMachine>(
     options: &Options,
     tls: &Tls,
@@ -81,9 +82,9 @@ async fn joiner_record<M: StateMachine>(
     Ok(record)
 }
 
-/// Builds a new record for a member that was wiped, and then rejected when it started under its old
-/// identity. Returns `None` if the member was not rejected, if its directory contains a checkpoint,
-/// a vote or an entry, or if the cluster has no new member at this address.
+/// Builds the metadata with which a wiped member joins again under a new id, after its peers have
+/// rejected its old identity. Returns `None` if the member was not rejected, if its directory
+/// contains a checkpoint, a vote or an entry, or if the cluster has no new member at this address.
 async fn rejoiner_record<M: StateMachine>(
     options: &Options,
     tls: &Tls,

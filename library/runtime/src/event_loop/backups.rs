@@ -16,8 +16,8 @@ pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 pub struct CheckpointChunk {
     /// The checkpoint's metadata, including its last entry and its configuration.
     pub snapshot: Snapshot,
-    /// The position of the checkpointed state in the cluster's history; `None` if the checkpoint
-    /// was received from a leader, or was taken before the last restart.
+    /// The index, log hash and other values that identify the checkpointed state; `None` if the
+    /// checkpoint was received from a leader, or was taken before the last restart.
     pub position: Option<Position>,
     /// The data of this chunk.
     pub chunk: SnapshotChunk,
@@ -40,8 +40,8 @@ struct Taken {
 pub(crate) struct ChunkRequest {
     pub(crate) min_index: Index,
     pub(crate) offset: u64,
-    /// A weak reference to the reader's token. The checkpoint is retained until the reader drops
-    /// the token.
+    /// A weak reference that stays alive as long as the `CheckpointReader` that sent this request.
+    /// The checkpoint is retained on disk until that reader is dropped.
     pub(crate) hold: Weak<()>,
     pub(crate) reply: ChunkReply,
 }

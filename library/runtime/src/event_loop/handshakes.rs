@@ -9,8 +9,8 @@ use tokio::sync::oneshot;
 
 use crate::input::HandshakeStep;
 
-/// The outbound connections that must wait until their peer's pin (its recorded directory id and
-/// boot) is durable.
+/// The outbound connections that have passed their handshake, but must wait until this member has
+/// durably recorded the peer's data directory id and start count.
 #[derive(Default)]
 pub(super) struct Handshakes(Vec<(NodeId, oneshot::Sender<Result<(), String>>)>);
 
@@ -47,8 +47,8 @@ impl Handshakes {
         }
     }
 
-    /// Resumes the waiting connections whose peers are now pinned, and forgets those that have
-    /// timed out.
+    /// Resumes each waiting outbound connection once the identity that its peer presented is
+    /// durably recorded, and forgets the connections that have timed out.
     pub(super) fn release<M: StateMachine>(&mut self, replica: &Replica<M>) {
         for (_, done) in
             self.0.extract_if(.., |(peer, done)| done.is_closed() || replica.is_pinned(*peer))

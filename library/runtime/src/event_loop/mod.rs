@@ -48,7 +48,8 @@ use crate::view::{ClusterMember, Leadership};
 
 /// The delay, in microseconds, after which an overdue timer of the state machine is logged.
 const LATE_TIMER_US: u64 = 5_000_000;
-/// Maximum inputs from peers and workers in one batch.
+/// The maximum number of inputs from peers and worker threads that the event loop handles in one
+/// turn.
 const MAX_TURN: usize = 1024;
 /// The wake-up delay, in microseconds, above which the event loop assumes that the process was
 /// paused or the machine is overloaded. Messages that arrived during such a pause may still be in
@@ -103,7 +104,7 @@ struct EventLoop<M: StateMachine> {
     backup: Backup,
 }
 
-/// The inputs of one batch.
+/// The inputs, worker results and requests that the event loop handles in one turn.
 struct Batch<M: StateMachine> {
     inputs: Vec<Input>,
     returned: Vec<Returned<M>>,
@@ -472,8 +473,8 @@ impl<M: StateMachine> EventLoop<M> {
         }
     }
 
-    /// Saves the member record at shutdown, so that it keeps the latest known log positions of the
-    /// peers. All other pending jobs are discarded.
+    /// Saves the member's metadata at shutdown, so that it has the latest known log positions of
+    /// the peers. The replica's other pending jobs are discarded.
     fn save_record(&mut self) {
         self.replica.save_record();
         while let Some(job) = self.replica.poll_job() {

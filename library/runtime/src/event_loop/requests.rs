@@ -18,7 +18,7 @@ use super::backups::{ChunkRequest, EntriesRequest};
 use crate::error::ProposeError;
 use crate::input::MAX_WAITING;
 
-/// Maximum requests in one batch.
+/// The maximum number of requests that are forwarded to the event loop in one batch.
 const MAX_BATCH: usize = 1024;
 /// Maximum batches of requests that are queued for the event loop.
 const MAX_BATCHES: usize = 8;
@@ -29,8 +29,8 @@ pub(crate) enum Request<M: StateMachine> {
     ProposeIf(M::Command, Box<Conditions>, oneshot::Sender<Result<M::Output, ProposeError>>),
     /// A linearizable read. The query runs after a ReadIndex round.
     Read(Box<dyn Query<M>>),
-    /// A command that extends timers. The query runs once the extension is guaranteed: see
-    /// `Replica::extend_timers`.
+    /// A command that postpones timers of the state machine, without waiting for a disk write. The
+    /// query runs once the command is guaranteed to take effect: see `Replica::extend_timers`.
     ExtendTimers(M::Command, Box<dyn Query<M>>),
     /// A query of the local replica, which runs at the end of the batch.
     Inspect(Box<dyn Query<M>>),

@@ -29,8 +29,9 @@ pub(crate) const LOG_THREAD: &str = "log";
 /// The number of bytes of the next log segment that the idle log thread prepares in one step.
 const PREPARE_BYTES: u64 = 1 << 20;
 
-/// The interval at which the log and record threads retry on a full disk: there is no notification
-/// when space becomes free. The record thread also checks for a second process at this interval.
+/// The interval at which the threads that write the log and the member's metadata retry on a full
+/// disk: there is no notification when space becomes free. At the same interval, the metadata
+/// thread checks that no other process uses the data directory.
 const SPACE_RETRY: Duration = Duration::from_secs(1);
 
 /// The job queue of a worker thread. When the queue is dropped, the thread finishes the remaining
@@ -284,7 +285,7 @@ fn log_failure(done: &CheckpointDone) {
     }
 }
 
-/// A job for the thread that maintains the member record.
+/// A job for the thread that saves the member's metadata (`MemberRecord`).
 pub(crate) enum RecordJob {
     Save(Box<MemberRecord>),
     /// Checks immediately that no other process uses the data directory. The thread also does so
@@ -325,8 +326,8 @@ async fn run_record(
 /// Fails if another process has been started on this data directory.
 ///
 /// File locks keep out a second process, unless it goes through another file system with its own
-/// locks, such as a FUSE mount of the same directory. But every start increments the boot number in
-/// the member record before the member runs, so a changed record reveals the second process.
+/// locks, such as a FUSE mount of the same directory. But every start increments a counter in the
+/// stored `MemberRecord` before the member runs, so a changed counter reveals the second process.
 fn check_sole_user(disk: &impl Disk, identity: Identity) -> Result<(), String> {
     match MemberRecord::load(disk) {
         Ok(Some(found)) if found.identity != identity => Err(format!(
@@ -341,7 +342,8 @@ fn check_sole_user(disk: &impl Disk, identity: Identity) -> Result<(), String> {
     }
 }
 
-/// Runs the apply thread, which executes slow commands and commands that read from disk.
+/// Runs the thread that applies the commands which would block the event loop: slow commands, and
+/// commands that read from disk.
 async fn run_apply<M: StateMachine>(
     mut queue: UnboundedReceiver<ApplyJob<M>>,
     returns: UnboundedSender<Returned<M>>,

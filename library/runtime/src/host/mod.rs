@@ -121,8 +121,8 @@ impl Host {
         self.group.as_ref().map(|(name, _)| &**name)
     }
 
-    /// Returns the executor for a kind of work: the shared pool in a group, the caller's runtime in
-    /// a simulation, and otherwise a new thread called `name`.
+    /// Returns the executor for a kind of work: a shared thread pool if the process runs several
+    /// Raft groups, the caller's runtime in a simulation, and otherwise a new thread called `name`.
     pub(crate) fn executor(&self, work: Work, name: &str) -> io::Result<Executor> {
         match &self.group {
             Some((_, shared)) => Ok(shared.pools.get(work).clone()),
@@ -201,8 +201,8 @@ impl Host {
     }
 
     /// Runs `work` on a new thread, whose tokio runtime has timers but no I/O driver. In a
-    /// simulation or a group, `work` runs as a task instead. `on_end` receives the result, with a
-    /// panic converted to an error.
+    /// simulation, or if the member shares its threads with other Raft groups, `work` runs as a
+    /// task instead. `on_end` receives the result, with a panic converted to an error.
     #[doc(hidden)]
     pub fn spawn_thread(
         &self,
@@ -213,8 +213,8 @@ impl Host {
         self.spawn_worker(Work::Background, name, work, on_end)
     }
 
-    /// Like [`Self::spawn_thread`], but in a group `kind` selects the thread pool that runs the
-    /// work.
+    /// Like [`Self::spawn_thread`], but if the member shares its threads with other Raft groups,
+    /// `kind` selects the thread pool that runs the work.
     pub(crate) fn spawn_worker(
         &self,
         kind: Work,

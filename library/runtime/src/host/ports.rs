@@ -22,14 +22,15 @@ use super::transport::ACCEPT_RETRY;
 
 const MAGIC: &[u8; 4] = b"\0GRP";
 const PREAMBLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum connections that have not yet sent their preamble. Beyond this limit, a new connection
-/// evicts an old one.
+/// The maximum number of connections on a shared peer port that have not yet sent the name of their
+/// Raft group. Beyond this limit, a new connection evicts an old one.
 const MAX_UNROUTED: usize = 256;
 
-/// The queue of accepted connections for each group on a port, by group name.
+/// The queue of accepted connections for each Raft group that shares a port, by group name.
 type Routes = Arc<Mutex<BTreeMap<Vec<u8>, UnboundedSender<Incoming>>>>;
 
-/// The shared ports of a process, by URL. The ports stay open until this value is dropped.
+/// The peer ports that the Raft groups of a process share, by URL. The ports stay open until this
+/// value is dropped.
 #[derive(Default)]
 pub(super) struct Ports(tokio::sync::Mutex<(BTreeMap<String, Routes>, JoinSet<()>)>);
 
@@ -65,7 +66,8 @@ impl Ports {
     }
 }
 
-/// Writes the preamble of a connection for `group`. The name must be at most 255 bytes long.
+/// Writes the first bytes of a connection to a shared peer port, which name the Raft group that the
+/// connection is for. `group` must be at most 255 bytes long.
 pub(super) async fn write_preamble(socket: &mut Socket, group: &str) -> io::Result<()> {
     socket.write_all(&[MAGIC, &[group.len() as u8][..], group.as_bytes()].concat()).await
 }
@@ -77,8 +79,8 @@ async fn read_preamble(socket: &mut Socket) -> io::Result<Vec<u8>> {
     socket.read_exact(&mut group).await.map(|_| group)
 }
 
-/// Accepts connections, reads the preamble of each, and passes the connection to the listener of
-/// its group.
+/// Accepts connections on a shared peer port, reads the name of the Raft group with which each
+/// begins, and passes the connection to that group's listener.
 async fn route(listener: SocketListener, routes: Routes) {
     let mut unrouted = JoinSet::new();
     let limiter = Arc::new(ConnectionLimiter::default());

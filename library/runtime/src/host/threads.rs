@@ -47,7 +47,8 @@ pub(crate) enum Work {
     EventLoop,
     /// Sending entries and snapshots, and TLS handshakes, which take milliseconds of CPU time.
     Bulk,
-    /// Writes to the log and the member record, which commits and new connections wait for.
+    /// Writes to the log, which commits wait for, and to the member's metadata, which new
+    /// connections wait for.
     Log,
     /// Snapshots and slow commands, which may take minutes.
     Background,

@@ -18,7 +18,7 @@ pub struct ArchiveMetrics {
     /// The timestamp of the newest state that is known to be restorable: its snapshot and all later
     /// objects were read back from the bucket.
     pub verified_us: Gauge,
-    /// The time of the last successful replay of the whole backup.
+    /// The time at which the backup was last verified successfully by replaying all of it.
     pub replayed_us: Gauge,
     /// The total size of the objects that this member has uploaded.
     pub uploaded_bytes: Counter,
@@ -38,7 +38,8 @@ pub struct ArchiveMetrics {
     /// Whether listing the snapshots, or uploading a snapshot that is due, has failed (0 or 1). Set
     /// only on the leader.
     pub has_snapshot_failed: Gauge,
-    /// Whether the last replay of the whole backup has failed (0 or 1). Set only on the leader.
+    /// Whether the last verification that replayed the whole backup has failed (0 or 1). Set only
+    /// on the leader.
     pub has_replay_failed: Gauge,
 }
 
@@ -50,15 +51,15 @@ pub struct ArchiveAges {
     pub uploaded: Duration,
     /// The age of the newest state that is known to be restorable.
     pub verified: Duration,
-    /// The time since the last successful replay.
+    /// The time since the backup was last verified successfully by replaying all of it.
     pub replayed: Duration,
 }
 
 impl ArchiveMetrics {
-    /// Returns the ages of the timestamps at `unix_time`, or `None` if there is no continuous
-    /// backup. An unknown timestamp counts as the start of the backup task. For a timestamp in the
-    /// future, the age is its distance from `unix_time`, since such a timestamp means that a clock
-    /// is wrong.
+    /// Returns how old the backup's last upload, read-back and full replay are at `unix_time`, or
+    /// `None` if there is no continuous backup. An unknown time counts as the start of the backup
+    /// task. A time in the future means that a clock is wrong, so its distance from `unix_time`
+    /// counts as its age.
     pub fn ages(&self, unix_time: Duration) -> Option<ArchiveAges> {
         let known = |gauge: &Gauge| Some(gauge.get() as u64).filter(|&time_us| time_us != 0);
         let fallback_us = known(&self.started_us).or(known(&self.uploaded_us))?;

@@ -27,8 +27,8 @@ pub struct PeerMetrics {
     pub not_sent: Family<Labels, Counter>,
     /// Whether there is a connection to each peer.
     pub is_connected: Family<Labels, Gauge>,
-    /// The round-trip time to each peer, in seconds. The leader measures it from a heartbeat that
-    /// confirms reads to the response.
+    /// The round-trip time to each peer, in seconds. The leader measures it on the heartbeats that
+    /// it sends to confirm linearizable reads.
     pub round_trips: Family<Labels, Histogram>,
 }
 
@@ -97,8 +97,9 @@ impl PeerMetrics {
     }
 }
 
-/// The round-trip timer for heartbeats to one peer, which times one heartbeat at a time. A reply
-/// identifies only its round, so only the first heartbeat of a round can be timed.
+/// Measures the round-trip time of heartbeats to one peer, one heartbeat at a time. Several
+/// heartbeats can carry the same round number, and a reply contains only that number, so only the
+/// first heartbeat with each number can be timed.
 pub(crate) struct RoundTrips {
     seconds: Histogram,
     newest: Option<(Term, Round)>,

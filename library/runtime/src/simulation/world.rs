@@ -76,7 +76,8 @@ impl World {
         }
     }
 
-    /// Adds an event and the current time to the trace hash.
+    /// Adds an event and the current time to the hash that shows whether two simulation runs were
+    /// identical.
     pub(super) fn record(&self, event: impl Hash) {
         (self.started.elapsed(), event).hash(&mut self.lock().trace);
     }

@@ -27,13 +27,14 @@ const MAX_UNKNOWN_PEER_FRAME_BYTES: usize = 2 << 20;
 /// The pause before `accept` is retried after an error.
 const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 
-/// Maximum inbound connections per member and lane. The limit is above one because a member may
-/// reconnect before the loss of its previous connection is detected.
+/// The maximum number of inbound connections from one member for each class of messages (urgent or
+/// bulk). The limit is above one because a member may reconnect before the loss of its previous
+/// connection is detected.
 const MAX_MEMBER_CONNECTIONS: usize = 2;
 
-/// Accepts peer connections on one listener. Connections in the handshake, connections of unknown
-/// peers and connections of members have separate limits, and evict only their own kind. So unknown
-/// peers cannot lock out members.
+/// Accepts peer connections on one listener. Three kinds of connections have separate limits: those
+/// still in the handshake, those of non-members, and those of members. A new connection evicts only
+/// one of its own kind, so non-members cannot lock out members.
 pub(crate) async fn accept(
     Listener { socket, tls, .. }: Listener,
     (max_handshakes, max_unknown_peers): (usize, usize),
@@ -218,8 +219,9 @@ struct Connection {
 }
 
 impl Connection {
-    /// Forwards the peer's messages to the event loop until the connection ends or the peer is no
-    /// longer valid, and then reports the peer as unreachable.
+    /// Forwards the peer's messages to the event loop until the connection ends, or the log shows
+    /// that the peer was removed or has another data directory. Then reports the peer as
+    /// unreachable.
     async fn receive(mut self, transport: Arc<TransportContext>) {
         let RemotePeer { from, directory_id, .. } = self.peer;
         let messages = read_messages(&mut self.stream, &mut self.decoder, &self.peer, &transport);

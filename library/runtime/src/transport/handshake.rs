@@ -41,7 +41,7 @@ async fn ask<T>(
 }
 
 /// Connects to a peer, and runs the handshake. On success, both sides have accepted the connection,
-/// and the peer's pin is durable.
+/// and this member has durably recorded the identity that the peer presented.
 pub(crate) async fn connect(
     peer: NodeId,
     lane: Lane,
@@ -89,7 +89,8 @@ async fn exchange(
     }
 }
 
-/// The identity, lane and URLs that a connecting peer has reported in its handshake.
+/// The data that a connecting peer has reported in its handshake: its identity, its URLs, and
+/// whether the connection is for urgent or bulk messages.
 pub(crate) struct RemotePeer {
     pub(crate) from: NodeId,
     pub(crate) directory_id: u64,

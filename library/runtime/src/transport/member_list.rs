@@ -110,9 +110,9 @@ impl TransportContext {
         urls.filter_map(|url| Some(url.parse::<Url>().ok()?.host().to_owned())).collect()
     }
 
-    /// Resolves one grace period after the log shows that a connected peer is no longer valid: it
-    /// was removed, or its published directory id differs from `directory_id`. The peer learns the
-    /// reason in its next handshake.
+    /// Resolves `REMOVAL_GRACE_PERIOD` after the log shows that a connected peer is no longer
+    /// valid: the peer was removed, or the id of its data directory in the member list differs from
+    /// `directory_id`, the id from its handshake. The peer learns the reason in its next handshake.
     pub(crate) async fn outdated(&self, peer: NodeId, directory_id: u64) {
         let is_outdated = |list: &MemberList| {
             let published = list.members.get(&peer).and_then(|member| member.directory_id);

@@ -22,7 +22,8 @@ const MAX_UNKNOWN_PEERS: usize = 4;
 /// Maximum number of a peer's self-reported URLs that are used.
 const MAX_REPORTED_URLS: usize = 8;
 
-/// The outbound side of the transport: a queue and a sender task for each peer and lane.
+/// The outbound side of the transport. Each peer has two queues, one for urgent and one for bulk
+/// messages, each with its own sender task.
 pub(crate) struct Peers {
     transport: Arc<TransportContext>,
     known: BTreeMap<NodeId, Peer>,
@@ -36,8 +37,9 @@ pub(crate) struct Peers {
     unknown: VecDeque<(NodeId, Vec<Url>)>,
     /// The sender tasks, which are aborted when this value is dropped.
     tasks: JoinSet<()>,
-    /// The runtime for the senders of the bulk lanes. They do not run on the event loop's thread,
-    /// because encoding, encrypting and writing take time in proportion to the message size.
+    /// The runtime for the tasks that send bulk messages, such as entries and snapshots. They do
+    /// not run on the event loop's thread, because encoding, encrypting and writing take time in
+    /// proportion to the message size.
     bulk_executor: Handle,
     metrics: PeerMetrics,
 }
@@ -124,8 +126,9 @@ impl Peers {
         }
     }
 
-    /// Starts senders for a non-member peer whose messages the replica accepts, so that the peer
-    /// gets replies. At `MAX_UNKNOWN_PEERS`, the oldest such peer is evicted.
+    /// Starts sender tasks for a peer that is not in the member list but whose messages the replica
+    /// accepts, so that the peer gets replies. If there are already `MAX_UNKNOWN_PEERS` such peers,
+    /// the oldest is evicted.
     pub(crate) fn add_unknown(&mut self, peer: NodeId, urls: &[Url]) {
         if self.members.contains_key(&peer) {
             return self.on_advertised(peer, urls);
@@ -161,8 +164,8 @@ impl Peers {
         self.sync_senders();
     }
 
-    /// Starts and stops senders so that exactly the required peers have them, and updates their
-    /// URLs.
+    /// Starts and stops sender tasks to match the peers in `self.members` and `self.unknown`, and
+    /// updates the URLs that the tasks connect to. A peer without a URL gets no tasks.
     fn sync_senders(&mut self) {
         let mut wanted = self.members.clone();
         for (id, urls) in

@@ -7,8 +7,9 @@ use tenure_raft::Time;
 use tenure_replica::{Lane, LaneBounds, PeerMessage};
 use tokio::sync::Notify;
 
-/// The number of bytes after which the sender stops taking messages for one write. The limit
-/// matters because taken messages no longer count towards the queue's bounds.
+/// The number of bytes after which a sender task stops taking messages from its queue for one
+/// socket write. The limit matters because taken messages no longer count towards the queue's size
+/// limits.
 const MAX_TAKEN_BYTES: usize = 256 << 10;
 
 /// Creates a send queue with the given bounds, and returns its two ends.

@@ -34,7 +34,8 @@ const MAX_BACKOFF_IF_DOWN: Duration = Duration::from_millis(100);
 /// Maximum distinct errors that are logged while a peer is unreachable.
 const MAX_LOGGED_ERRORS: usize = 4;
 
-/// The state of the sender task for one lane to one peer.
+/// The state of the task that sends one class of messages (urgent or bulk) to one peer, over its
+/// own connection.
 pub(crate) struct Sender {
     pub(crate) peer: NodeId,
     pub(crate) lane: Lane,
@@ -105,8 +106,8 @@ impl Sender {
         }
     }
 
-    /// Updates the peer's connection gauge. The gauge follows only the urgent lane, which carries
-    /// the heartbeats.
+    /// Updates the metric that shows whether the peer is connected. Of the two connections to a
+    /// peer, only the one for urgent messages, such as heartbeats, sets the metric.
     fn set_connected(&self, is_connected: bool) {
         if self.lane == Lane::Urgent {
             self.link.is_connected.set(is_connected.into());

@@ -11,8 +11,9 @@ use tenure_runtime::{
 
 use crate::cluster::{eventually, in_time, propose, propose_until_compacted, read};
 
-/// Defines a module for one release of an account, given its feature level, the additional fields
-/// of its state, command and output, additional methods, and an extra step for `apply`.
+/// Defines a module with one release of the test state machine `Account`, given its feature level,
+/// the additional fields of its state, command and output, additional methods, and an extra step
+/// for `apply`.
 macro_rules! release {
     (
         $name:ident $level:literal

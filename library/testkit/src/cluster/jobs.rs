@@ -19,8 +19,9 @@ pub(super) enum Work {
     Apply,
 }
 
-/// The part of a replica's job that the cluster must carry out. Unlike `Job`, this type does not
-/// depend on the release's state machine.
+/// The action that the simulated cluster must take for a replica's `Job`, such as sending a
+/// message. Unlike `Job`, this type is not generic over the state machine, so it serves both
+/// releases of an upgrade test.
 enum Task {
     Nothing,
     Send(NodeId, PeerMessage),
@@ -115,8 +116,8 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
     }
 }
 
-/// Takes the next job of a process, and compares the process's state with the reference. Returns
-/// `None` if there is nothing to do.
+/// Takes the next job of a simulated member's process, and compares the process's state with that
+/// of the fault-free instance that `reference` selects. Returns `None` if there is nothing to do.
 fn poll<'a, M: Testable, Old: Testable, New: Testable>(
     process: &mut Process<M>,
     checker: &mut Checker<'a, Old, New>,

@@ -101,7 +101,7 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
     }
 
     /// Runs the simulation until the cluster has recovered from the faults. Returns the statistics
-    /// of the run, and the view of the final state.
+    /// of the run, and the final state in comparable form.
     pub(crate) fn run(mut self) -> Result<(Report, Box<dyn View>), Violation> {
         let boots = self.hosts.keys().copied().map(Event::Boot);
         boots

@@ -294,8 +294,9 @@ fn the_optional_methods_work_with_and_without_a_fork() {
         .expect("without");
 }
 
-/// An append-only list of numbers that is stored in files. The cursor of each file is the list
-/// position at which the file ends. The snapshot itself contains only the list's length.
+/// A state machine with an append-only list of numbers that is stored in files. Each file's
+/// `FileInfo::cursor` is the list position at which the file ends. The snapshot itself contains
+/// only the list's length.
 #[derive(Clone, Default)]
 struct Ledger {
     len: u64,

@@ -11,8 +11,8 @@ use tenure_replica::{
 };
 use tenure_testkit::{Random, Simulation, Testable};
 
-/// Defines a module for one release of an account, given its feature level, the additional fields
-/// of its state, command and output, and an extra step for `apply`.
+/// Defines a module with one release of the test state machine `Account`, given its feature level,
+/// the additional fields of its state, command and output, and an extra step for `apply`.
 macro_rules! release {
     (
         $name:ident $level:literal
