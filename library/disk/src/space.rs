@@ -5,11 +5,11 @@ use std::io;
 
 use crate::disk::{Disk, DiskFile, exists, is_full, remove_if_exists};
 
-/// The name of the file that holds the reserved space. It contains no data, and is removed to
-/// release the space.
+/// The name of a file that reserves a little disk space, so that small files can still be written
+/// on a full disk. It contains no data, and is removed to release the space.
 pub const SPACE_FILE: &str = "headroom";
-/// The amount of space to reserve: more than a new file and its directory entry take on any file
-/// system.
+/// The disk space that is reserved for writing small files on a full disk: more than a new file and
+/// its directory entry take on any file system.
 pub(crate) const SPACE_BYTES: u64 = 1 << 20;
 
 /// Reserves space for small files in [`SPACE_FILE`]: 1 MiB, or as little as 128 KiB if the disk is

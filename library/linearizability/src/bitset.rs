@@ -11,7 +11,8 @@
 pub(crate) struct BitSet {
     /// The number of leading 64-bit words that have all bits set. These words are not stored.
     full_words: usize,
-    /// The words after the full words. The first is not full, and the last is not empty.
+    /// The bits of the set, without the leading all-ones words that `full_words` counts. The first
+    /// word is never all ones, and the last is never zero.
     words: Vec<u64>,
 }
 

@@ -12,18 +12,21 @@ use crate::{HistoryOf, Model, OpId, Operation};
 pub enum Verdict {
     /// The history is linearizable.
     Linearizable {
-        /// One linearization for each partition, in key order. An operation of unknown outcome that
-        /// is in no linearization counts as never having taken effect.
+        /// One linearization for each partition (the operations on one key, or the whole history),
+        /// in key order. An operation of unknown outcome that is in no linearization counts as
+        /// never having taken effect.
         orders: Vec<Vec<OpId>>,
     },
     /// The history is not linearizable.
     Violation(Violation),
-    /// The result is unknown: no violation was found, but at least one partition exceeded the step
-    /// budget. This must not be treated as a pass.
+    /// The result is unknown: no violation was found, but the search gave up on at least one key,
+    /// or on the whole history, after `max_steps` steps. This must not be treated as a pass.
     BudgetSpent {
-        /// The number of partitions that exceeded the step budget.
+        /// The number of partitions (independently checked parts of the history) on which the
+        /// search gave up.
         partitions: usize,
-        /// The maximum number of steps for each partition.
+        /// The limit on search steps for each partition (independently checked part of the
+        /// history).
         max_steps: u64,
     },
 }
@@ -53,16 +56,18 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// The evidence that a history is not linearizable, from the first partition that fails: the
-/// longest valid order, and the operation that cannot follow it.
+/// The evidence that a history is not linearizable: the longest valid order, and the operation that
+/// cannot follow it. If keys are checked separately, it concerns the first key that fails.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// All operations of the partition, in the order recorded.
+    /// All operations of the part of the history that failed the check (one key, or the whole
+    /// history), in the order recorded.
     pub operations: Vec<OpId>,
     /// A valid order of some of the operations, with as many completed operations as possible.
     pub longest: Vec<OpId>,
-    /// The operation with the earliest response among those that are not in `longest`. The model
-    /// allows it neither next, nor after any operations that are concurrent with it.
+    /// The operation that cannot be linearized: the one with the earliest response among those that
+    /// are not in `longest`. The model rejects it directly after `longest`, and also after any
+    /// operations that are concurrent with it.
     pub stuck: OpId,
 }
 
@@ -96,9 +101,10 @@ impl Violation {
 
 /// Checks whether `history` is linearizable with respect to `model`.
 ///
-/// The search of each partition is aborted after `max_steps` steps. A step is an application of the
-/// model, or a comparison with a configuration that was visited earlier. A linearizable partition
-/// needs little more than one step per operation.
+/// The operations on each key form a partition that is searched separately, if the model allows
+/// that. The search of a partition is aborted after `max_steps` steps. A step is one call of
+/// `Model::step`, or one comparison with a point that the search has already visited. A
+/// linearizable partition needs little more than one step per operation.
 pub fn check<M: Model>(model: &M, history: &HistoryOf<M>, max_steps: u64) -> Verdict {
     let mut orders = Vec::new();
     let mut given_up = 0;

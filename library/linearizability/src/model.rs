@@ -14,8 +14,7 @@ pub type HistoryOf<M> = History<<M as Model>::Input, <M as Model>::Output>;
 /// random id, a time).
 pub trait Model {
     /// The state of the object: everything that a response can depend on. A state should be cheap
-    /// to compare and to create, because the search keeps one for each configuration that it has
-    /// visited.
+    /// to compare and to create, because the search keeps one for each point that it has visited.
     type State: Ord + Debug;
     /// A request. Equal inputs have the same effect on equal states, whichever client sends them.
     type Input: PartialEq + Debug;
@@ -24,8 +23,8 @@ pub trait Model {
     /// Identifies a part of the object, if its parts are independent of each other.
     type Key: Ord;
 
-    /// The state before the first operation. It is used both for a single key's partition and for
-    /// the whole object.
+    /// The state before the first operation. The same state is used whether the checker examines a
+    /// single key or the whole object.
     fn initial(&self) -> Self::State;
 
     /// Applies `input` to `state`. Returns the next state, or `None` if the operation cannot return

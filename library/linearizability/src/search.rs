@@ -27,16 +27,18 @@ use crate::{HistoryOf, Model, OpId, Operation};
 
 /// The result of a search.
 pub(crate) enum Outcome {
-    /// An order of all completed operations, and of the pending ones that were needed.
+    /// A valid order of all completed operations, and of those operations without a response that
+    /// are needed to explain the results.
     Found(Vec<OpId>),
-    /// No valid order exists: the partition is not linearizable.
+    /// No valid order exists: the operations are not linearizable.
     Exhausted {
         /// The valid partial order with the most completed operations.
         longest: Vec<OpId>,
-        /// The operation with the earliest response among those that are not in `longest`.
+        /// The operation that no order could accommodate: the one with the earliest response among
+        /// those that are not in `longest`, the best partial order.
         stuck: OpId,
     },
-    /// The search exceeded its step budget.
+    /// The search gave up without a result, because it reached its limit of `max_steps` steps.
     BudgetSpent,
 }
 
@@ -45,55 +47,61 @@ pub(crate) enum Outcome {
 struct Entry<'h, M: Model> {
     id: OpId,
     operation: &'h Operation<M::Input, M::Output>,
-    /// The position of the client's previous operation, if its response has the same time as this
-    /// call. That operation must be placed first, although the times do not show it.
+    /// The position in `Search::entries` of the same client's previous operation, if its response
+    /// has the same time as this operation's call. That operation must be ordered first, although
+    /// the times do not show it.
     follows: Option<usize>,
-    /// For a pending operation: the last earlier pending operation with the same input, which must
-    /// be placed first. The position counts from the first pending entry.
+    /// For an operation without a response: the last earlier such operation with the same input.
+    /// The two are interchangeable, so the search only tries the earlier one first. The position
+    /// counts from the first operation without a response in `Search::entries`.
     twin: Option<usize>,
 }
 
-/// One alternative within a `Frame`: the pending operations that are placed in addition to the
-/// frame's completed operations, and the resulting state.
+/// One alternative at a level (`Frame`) of the search: the operations without a response that are
+/// assumed to have taken effect so far, and the resulting state of the model.
 struct Choice<S> {
-    /// The placed pending operations, by their positions counted from the first pending entry.
+    /// The operations without a response that are in the order so far. Each is identified by its
+    /// position among all operations without a response.
     pending: BitSet,
-    /// The positions of the pending operations that were placed since the last completed operation,
-    /// in order.
+    /// The operations without a response that were added to the order after its last completed
+    /// operation, in sequence, as positions in `Search::entries`.
     run: Vec<usize>,
     state: Rc<S>,
 }
 
-/// One level of the depth-first search: the placed completed operations, the last of them, and the
-/// progress through the candidates for the next place in the order.
+/// One level of the depth-first search for a valid order. It holds the completed operations that
+/// are ordered so far, and tracks which candidates for the next operation have been tried.
 struct Frame<S> {
     placed: Option<usize>,
     completed: BitSet,
-    /// The time of the earliest response among the unplaced operations, and the position of that
-    /// operation. Operations that were called later cannot be next. `None` once all completed
-    /// operations are placed.
+    /// The time of the earliest response among the operations that are not ordered yet, and the
+    /// position of that operation. Operations that were called after that time cannot be next.
+    /// `None` once all completed operations are ordered.
     deadline: Option<(u64, usize)>,
-    /// The queue of alternatives to try. Trying the front choice appends choices with one more
-    /// pending operation, so choices with fewer pending operations are tried first.
+    /// The queue of alternatives to try, which differ in the operations without a response that are
+    /// assumed to have taken effect. Trying the front one queues alternatives with one more such
+    /// operation, so those with fewer are tried first.
     choices: VecDeque<Choice<S>>,
-    /// The position of the next entry to try with the front choice.
+    /// The position in `Search::entries` of the next operation to try as a continuation of the
+    /// first alternative in `choices`.
     cursor: usize,
 }
 
 pub(crate) struct Search<'h, M: Model> {
     model: &'h M,
-    /// The completed operations, sorted by call time, followed by the pending operations, sorted by
-    /// call time.
+    /// The operations to order: first the completed ones, then those without a response, each group
+    /// sorted by call time.
     entries: Vec<Entry<'h, M>>,
     completed_count: usize,
-    /// The visited configurations. Maps the placed completed operations and the state to the sets
-    /// of pending operations that were placed with them. No such set is a subset of another.
+    /// The points that the search has already visited. A key is the set of completed operations
+    /// ordered so far, and the model's state. Its value lists the sets of operations without a
+    /// response with which that point was reached; no such set is a subset of another.
     visited: BTreeMap<(BitSet, Rc<M::State>), Vec<BitSet>>,
-    /// The number of steps so far: applications of the model, and comparisons of sets, which also
-    /// take time.
+    /// The work done so far, which `max_steps` limits: one step for each call of `Model::step`, and
+    /// one for each comparison with a point that the search has already visited.
     steps: u64,
-    /// The best dead end so far: its number of completed operations, its order, and the operation
-    /// that could not be placed.
+    /// The longest partial order so far that could not be extended: its number of completed
+    /// operations, the order itself, and the operation that could not be added.
     longest: Option<(usize, Vec<OpId>, OpId)>,
 }
 
@@ -151,7 +159,7 @@ impl<'h, M: Model> Search<'h, M> {
         Frame { placed, completed, deadline, choices: VecDeque::from([choice]), cursor }
     }
 
-    /// Returns the operations that `path` has placed, in order.
+    /// Returns the order of operations that the search has built along `path`, its stack of frames.
     fn order(&self, path: &[Frame<M::State>]) -> Vec<OpId> {
         let run = |frame: &Frame<M::State>| {
             frame.choices.front().map_or(Vec::new(), |choice| choice.run.clone())
@@ -160,9 +168,9 @@ impl<'h, M: Model> Search<'h, M> {
         positions.map(|position| self.entries[position].id).collect()
     }
 
-    /// Returns the time of the earliest response among the operations that are not in `placed`, and
-    /// the position of that operation. Operations called after that time cannot have an earlier
-    /// response, so only a few entries are examined.
+    /// Returns the time of the earliest response among the operations that are not yet ordered (not
+    /// in `placed`), and the position of that operation. Operations called after that time cannot
+    /// have an earlier response, so only a few entries are examined.
     fn deadline(&self, placed: &BitSet) -> Option<(u64, usize)> {
         let mut first = None;
         let rest = placed.first_absent()..self.completed_count;
@@ -176,8 +184,8 @@ impl<'h, M: Model> Search<'h, M> {
         first
     }
 
-    /// Advances the frame's cursor to the next operation that the ordering constraints allow next,
-    /// and returns its position.
+    /// Returns the position of the next untried operation that the call and response times allow to
+    /// come next in the order, and advances `frame.cursor` past it.
     fn next_candidate(&self, frame: &mut Frame<M::State>) -> Option<usize> {
         let (deadline, _) = frame.deadline?;
         let completed = &frame.completed;
@@ -205,9 +213,10 @@ impl<'h, M: Model> Search<'h, M> {
         None
     }
 
-    /// Places the operation at `position` next, if the model allows it and the configuration is
-    /// new. For a completed operation, returns a new frame. For a pending operation, adds a choice
-    /// to `frame`.
+    /// Tries to extend the order with the operation at `position`. Does nothing if the model
+    /// rejects it or the result has been visited before. For a completed operation, returns the
+    /// next level of the search. For an operation without a response, queues an alternative in
+    /// `frame.choices`.
     fn place(&mut self, frame: &mut Frame<M::State>, position: usize) -> Option<Frame<M::State>> {
         let Choice { pending, run, state } = frame.choices.front()?;
         let operation = self.entries[position].operation;
@@ -237,8 +246,8 @@ impl<'h, M: Model> Search<'h, M> {
         None
     }
 
-    /// Records that the last frame of `path` has no more candidates. The order is copied only if it
-    /// is the longest so far.
+    /// Records that the order built along `path` cannot be extended. The order is kept, for
+    /// reporting a violation, only if it is the longest so far.
     fn note_dead_end(&mut self, path: &[Frame<M::State>]) {
         let Some(Frame { completed, deadline: Some((_, stuck)), .. }) = path.last() else { return };
         if self.longest.as_ref().is_none_or(|(longest, _, _)| *longest < completed.len()) {
@@ -246,8 +255,9 @@ impl<'h, M: Model> Search<'h, M> {
         }
     }
 
-    /// Records a configuration as visited, and returns `true`, unless a visited configuration
-    /// already allows all its continuations.
+    /// Whether the search has reached a new point, which is then recorded as visited. The point is
+    /// not new if the same `completed` operations and `state` were reached before with a subset of
+    /// `pending`, the ordered operations that have no response.
     fn is_new(&mut self, completed: &BitSet, pending: &BitSet, state: &Rc<M::State>) -> bool {
         let used = self.visited.entry((completed.clone(), Rc::clone(state))).or_default();
         self.steps += used.len() as u64;
@@ -260,8 +270,8 @@ impl<'h, M: Model> Search<'h, M> {
     }
 }
 
-/// Sets `follows` for each operation whose call has the same time as the previous response to its
-/// client.
+/// Preserves each client's own order where timestamps tie: if an operation is called at the time of
+/// its client's previous response, sets its `follows` to that previous operation.
 fn link_clients<M: Model>(entries: &mut [Entry<'_, M>]) {
     let mut recorded: Vec<usize> = (0..entries.len()).collect();
     recorded.sort_by_key(|&position| entries[position].id);
@@ -274,9 +284,9 @@ fn link_clients<M: Model>(entries: &mut [Entry<'_, M>]) {
     }
 }
 
-/// Sets `twin` for each pending operation: the last earlier pending operation with the same input.
-/// Operations with the same call time are not twins, since one of them may have to come after a
-/// response to its client.
+/// Links each operation without a response to its `twin`: the last earlier such operation with the
+/// same input, with which it is interchangeable. Operations with the same call time are not linked,
+/// since one of them may have to come after a response to its client.
 fn link_twins<M: Model>(pending: &mut [Entry<'_, M>]) {
     for position in 0..pending.len() {
         let Operation { called, ref input, .. } = *pending[position].operation;

@@ -90,9 +90,11 @@ pub struct Members {
     pub cluster_id: u64,
     /// The members of the cluster.
     pub members: Vec<MemberAddress>,
-    /// The state that the cluster was bootstrapped with.
+    /// The origin of the cluster's first state: empty, restored from a backup, or inherited from
+    /// another Raft implementation.
     pub initial_state: InitialState,
-    /// The cluster's history id, if the sender knows it yet. If not, `members` is empty.
+    /// The random id that distinguishes this cluster from others with the same `cluster_id`, if the
+    /// sender knows it yet. If not, `members` is empty.
     pub history_id: Option<HistoryId>,
 }
 
@@ -113,7 +115,8 @@ pub struct MemberAddress {
 pub struct Handshake {
     /// The sender's [`VERSIONS`].
     pub versions: Versions,
-    /// The sender's identity, and its record of the member that it wants to reach.
+    /// The sender's identity, and the information that it has stored about the member that it wants
+    /// to reach.
     pub hello: Hello,
     /// The class of messages that the connection carries.
     pub lane: Lane,
@@ -132,7 +135,7 @@ pub enum Lane {
 }
 
 impl Lane {
-    /// Returns the lane on which `message` is sent.
+    /// Returns the class of connection, urgent or bulk, on which `message` is sent.
     pub fn from_message(message: &PeerMessage) -> Self {
         if message.is_bulk() { Self::Bulk } else { Self::Urgent }
     }
@@ -143,8 +146,9 @@ impl Lane {
 pub struct HandshakeReply {
     /// The responding member's [`VERSIONS`].
     pub versions: Versions,
-    /// The responding member's identity, and its record of the connecting member. `None` if the two
-    /// have no common protocol version, or belong to different clusters.
+    /// The responding member's identity, and the information that it has stored about the
+    /// connecting member. `None` if the two have no common protocol version, or belong to different
+    /// clusters.
     pub hello: Option<Hello>,
     /// The reason for rejecting the connection, for logging. `None` if the connection is accepted.
     pub refusal: Option<String>,

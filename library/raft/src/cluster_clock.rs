@@ -15,10 +15,11 @@
 
 use crate::{ClusterTime, Term, Time};
 
-/// One server's copy of the cluster clock.
+/// One server's copy of the cluster clock: a replicated time that runs only while there is a
+/// leader, and with which the leader stamps every entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct ClusterClock {
-    /// The term of the leader from which `latest` comes.
+    /// The term of the leader whose clock produced the time in `latest`.
     term: Term,
     /// The largest known cluster time of `term`: received from its leader, restored from disk, or
     /// reached while this server led.

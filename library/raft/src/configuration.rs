@@ -279,7 +279,7 @@ impl Configuration {
     /// change, otherwise the target itself.
     ///
     /// Learners have no votes, so they are added and removed in one step. A member keeps its
-    /// context if the target has none for it.
+    /// application data (`context`) if the target has none for it.
     pub(crate) fn joint_with(&self, target: &Configuration) -> Configuration {
         let old_voters = (self.voters != target.voters).then(|| self.voters.clone());
         let mut context = self.context.clone();
@@ -292,15 +292,15 @@ impl Configuration {
         Configuration { old_voters: None, ..self.clone() }.without_context_of_non_members()
     }
 
-    /// Removes the context of servers that are not members.
+    /// Removes the application data (`context`) of servers that are not members.
     fn without_context_of_non_members(self) -> Configuration {
         let mut context = self.context.clone();
         context.retain(|&id, _| self.is_member(id));
         Configuration { context, ..self }
     }
 
-    /// Whether both configurations have the same voters, votes, quorums and learners. The context
-    /// is ignored.
+    /// Whether both configurations have the same voters, votes, quorums and learners. The members'
+    /// application data (`context`) is ignored.
     pub fn has_same_members(&self, other: &Configuration) -> bool {
         (&self.voters, &self.old_voters, &self.learners)
             == (&other.voters, &other.old_voters, &other.learners)

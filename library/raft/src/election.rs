@@ -152,7 +152,9 @@ impl Node {
         self.ask_voters(&Message::RequestVote { last, leadership_transfer });
     }
 
-    /// Sends `request` to every other voter, including the former voters of an inherited log.
+    /// Sends `request` to every other voter. If the log was inherited from another Raft
+    /// implementation in the middle of a membership change, the voters from before that change are
+    /// included.
     fn ask_voters(&mut self, request: &Message) {
         let electorate = || std::iter::once(self.configuration()).chain(self.former_voters());
         let voters: BTreeSet<NodeId> = electorate()
@@ -422,8 +424,9 @@ impl Node {
         }
     }
 
-    /// Returns the earliest of a leader's deadlines: heartbeat, check-quorum, disk stall,
-    /// leadership transfer and read round.
+    /// Returns the earliest of a leader's deadlines: the next heartbeat, the quorum check, the disk
+    /// stall timeout, the end of a leadership transfer, and the next heartbeat round for waiting
+    /// reads.
     pub(crate) fn leader_deadline(&self, leader: &Leader) -> Time {
         let transfer_deadline =
             leader.transfer.as_ref().map_or(Time::NEVER, |transfer| transfer.deadline);

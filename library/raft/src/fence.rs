@@ -19,10 +19,11 @@ impl Node {
         self.options.inherit_log && self.current_term() < Term::FENCE
     }
 
-    /// Sets whether this server may take over from the predecessor of an inherited log, by
-    /// campaigning or granting pre-votes for a term above [`Term::FENCE`]. The default is `false`.
+    /// Sets whether this server may take over from the other Raft implementation that created the
+    /// cluster, by campaigning or granting pre-votes for a term above [`Term::FENCE`]. The default
+    /// is `false`.
     ///
-    /// The setting only protects availability: the switch is safe at any time.
+    /// The setting only protects availability: the takeover is safe at any time.
     pub fn allow_switch(&mut self, now: Time, is_allowed: bool) {
         self.observe(now);
         let was_allowed = std::mem::replace(&mut self.is_switch_allowed, is_allowed);
@@ -31,13 +32,14 @@ impl Node {
         }
     }
 
-    /// Whether this server follows the predecessor and is not yet allowed to switch.
+    /// Whether the cluster is still in the terms of the other Raft implementation that created it,
+    /// and `allow_switch` has not yet allowed this server to take over.
     pub(crate) fn is_switch_held(&self) -> bool {
         self.follows_predecessor() && !self.is_switch_allowed
     }
 
-    /// Whether a message must be ignored because it would start the switch from the predecessor
-    /// before that is allowed.
+    /// Whether a message must be ignored because it would start an election that takes the cluster
+    /// over from another Raft implementation, before `allow_switch` has allowed that.
     pub(crate) fn holds_back(&self, envelope: &Envelope) -> bool {
         self.is_switch_held()
             && match envelope.message {
@@ -47,8 +49,9 @@ impl Node {
             }
     }
 
-    /// Handles an election timeout while the switch from the predecessor is not allowed: forgets
-    /// the leader and restarts the timer, without campaigning.
+    /// Handles an election timeout while this server is not yet allowed to take over from the other
+    /// Raft implementation that created the cluster: forgets the leader and restarts the timer,
+    /// without campaigning.
     pub(crate) fn await_predecessor(&mut self) {
         if self.leader_id().is_some() || !matches!(self.role, Role::Follower(_)) {
             self.become_follower(self.current_term(), None);
@@ -62,13 +65,15 @@ impl Node {
         if self.follows_predecessor() { Term(Term::FENCE.0 + next.0) } else { next }
     }
 
-    /// Returns the configuration before a membership change that the predecessor may have left
-    /// pending, if there is one. A candidate needs a majority of its voters too.
+    /// If the log was inherited from another Raft implementation in the middle of a membership
+    /// change, returns the configuration before that change. A candidate needs a majority of that
+    /// configuration's voters too.
     ///
-    /// The predecessor changes one voter at a time, and uses the former voters until it has applied
-    /// the change. The change before the pending one is committed, but another leader need not have
-    /// known that: it may have committed entries with a configuration that is two changes old. Only
-    /// a majority of the intermediate configuration is certain to intersect that leader's quorum.
+    /// The other implementation changes one voter at a time, and uses the former voters until it
+    /// has applied the change. The change before the pending one is committed, but another leader
+    /// need not have known that: it may have committed entries with a configuration that is two
+    /// changes old. Only a majority of the intermediate configuration is certain to intersect that
+    /// leader's quorum.
     pub(crate) fn former_voters(&self) -> Option<&Configuration> {
         if !self.options.inherit_log || self.log.last().term >= Term::FENCE {
             return None;

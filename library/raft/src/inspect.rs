@@ -6,11 +6,11 @@ use crate::{
     ClusterTime, Configuration, EntryId, HardState, Index, Node, NodeId, RaftLog, Term, Time,
 };
 
-/// The most by which a message from a non-member may raise the term. This is more than a day of ten
-/// elections per second.
+/// The most by which a message from a non-member may raise this server's term. Even at ten
+/// elections per second, a real term would take more than a day to grow by this much.
 const MAX_UNKNOWN_PEER_TERM_JUMP: u64 = 1 << 20;
-/// The most by which a message from a member may raise the term. This is more than the member can
-/// plausibly have accumulated from non-members.
+/// The most by which a message from a member may raise this server's term. A larger jump is
+/// implausible, even if non-members have raised that member's term many times.
 const MAX_TERM_JUMP: u64 = 1 << 48;
 
 /// The status of a server, for display.
@@ -144,8 +144,8 @@ impl Node {
 
 /// Accessors for a leader's replication progress.
 impl Node {
-    /// The lowest log index that a responsive follower still needs. The caller can delay compaction
-    /// beyond it for a while.
+    /// The lowest log index that a responsive follower still needs. The caller can use it to
+    /// postpone compacting those entries for a while.
     ///
     /// A follower that is receiving a snapshot needs the first index after that snapshot. Returns
     /// `None` if this server is not the leader, or no follower has responded within an election

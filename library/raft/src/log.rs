@@ -25,13 +25,13 @@ struct TermRun {
     term: Term,
 }
 
-/// The result of merging a leader's slice into the log.
+/// The result of merging the entries of an AppendEntries request into the log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Splice {
-    /// The slice was rejected: the log lacks the entry that precedes it, or its timestamps are
-    /// earlier than those in the log.
+    /// The leader's entries were rejected: the log lacks the entry that precedes them, or their
+    /// timestamps are earlier than those in the log.
     Missing,
-    /// The log now matches the slice up to the slice's last entry.
+    /// The leader's entries were merged: the log now matches the leader's up to the last of them.
     Done {
         /// The first index whose entry was replaced by the leader's, if any.
         truncated: Option<Index>,
@@ -71,9 +71,9 @@ pub struct RaftLog {
 impl RaftLog {
     /// Rebuilds the log after a restart, with `snapshot` applied.
     ///
-    /// The durable log begins after the entry `start`, and has two parts. The first part ends no
-    /// later than the snapshot and is not loaded: `unread` has only the id of the first entry of
-    /// each of its terms. `entries` is the second part.
+    /// The durable log begins after the entry `start`. Its oldest entries, up to the snapshot's
+    /// last entry at most, may stay on disk: `unread` has only the id of the first such entry of
+    /// each term. `entries` is the rest of the log.
     ///
     /// # Panics
     /// If the arguments are inconsistent, which means that the caller's recovery has a bug.
@@ -384,8 +384,8 @@ impl RaftLog {
     /// Clones the entries from `first` to `last`, up to `max_bytes` (the first entry may be
     /// larger). The entries must be in memory.
     fn copy_recent(&self, first: Index, last: Index, max_bytes: usize) -> Vec<Entry> {
-        /// Maximum number of entries to preallocate. Of a long backlog, only a few may fit in
-        /// `max_bytes`.
+        /// The maximum number of entries for which the result is preallocated. The requested range
+        /// may be far longer than what fits into `max_bytes`.
         const USUAL_BATCH: usize = 64;
         let position =
             |index: Index| self.recent.len() - (self.last_index.next().0 - index.0) as usize;

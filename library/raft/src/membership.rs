@@ -175,8 +175,9 @@ impl Leading<'_> {
             && self.promote_learners()
     }
 
-    /// Starts a change that promotes all joining learners that have caught up, and returns whether
-    /// it started one. A learner that was promoted earlier could delay commits (thesis §4.2.1).
+    /// Starts a membership change that promotes all `Learner::Joins` learners that have caught up,
+    /// and returns whether it started one. Promoting a learner before it has caught up could delay
+    /// commits (thesis §4.2.1).
     fn promote_learners(&mut self) -> bool {
         let mut target = self.configuration().clone();
         for (&id, &learner) in &self.configuration().learners {

@@ -167,17 +167,18 @@ pub enum SnapshotReply {
     Received {
         /// The number of bytes stored, which is the offset of the next chunk to store.
         next_offset: u64,
-        /// The base that the receiver expects: the transfer contains only the changes after this
-        /// index.
+        /// The index of the receiver's own snapshot, so that only the changes after it need to be
+        /// sent. Zero requests a full snapshot.
         above: Index,
     },
-    /// The receiver got a chunk out of sequence or for a different base. The leader should resume
-    /// at `next_offset`.
+    /// The receiver could not use a chunk: an earlier chunk is missing, or the chunk's `above` (the
+    /// index after which an incremental snapshot begins) is not the expected one. The leader should
+    /// resume at `next_offset`.
     Missing {
         /// The byte offset of the first missing chunk.
         next_offset: u64,
-        /// The base that the receiver expects: the transfer contains only the changes after this
-        /// index.
+        /// The index of the receiver's own snapshot, so that only the changes after it need to be
+        /// sent. Zero requests a full snapshot.
         above: Index,
     },
     /// The receiver has installed the snapshot, or does not need it. Its log durably matches the

@@ -38,11 +38,12 @@ pub struct Restored {
     /// The entry that precedes the first entry of the durable log. It must not be after the
     /// snapshot's last entry.
     pub log_start: EntryId,
-    /// An outline of the log's prefix that the caller has not loaded into `entries`: the id of the
-    /// first entry of each term. The prefix must not extend beyond the snapshot's last entry. It is
-    /// read from disk if a follower needs it.
+    /// The terms of the oldest log entries, which the caller has left on disk instead of loading
+    /// them into `entries`: for each term, the id of its first entry. These entries must not extend
+    /// beyond the snapshot's last entry. They are read from disk if a follower needs them.
     pub unread: Vec<EntryId>,
-    /// The entries of the durable log, apart from the prefix that `unread` describes.
+    /// The entries of the durable log. The oldest ones, up to the snapshot's last entry at most,
+    /// may be left out and summarized in `unread` instead.
     pub entries: Vec<Entry>,
 }
 
@@ -105,7 +106,7 @@ pub struct Node {
     pub(crate) random: Random,
     /// The latest local time that the caller has passed with an input.
     pub(crate) now: Time,
-    /// Whether there was an input since the effects were last gathered.
+    /// Whether the node has received an input whose effects `poll_effect` has not computed yet.
     has_input: bool,
     /// The cluster clock, which provides the timestamps of new entries.
     pub(crate) clock: ClusterClock,
@@ -118,8 +119,8 @@ pub struct Node {
     pub(crate) is_apply_paused: bool,
     /// Whether this server accepts only full snapshots. See [`Node::require_whole_snapshots`].
     pub(crate) requires_whole_snapshots: bool,
-    /// Whether this server may take over from the predecessor of an inherited log. See
-    /// [`Node::allow_switch`].
+    /// Whether this server may take part in taking over leadership from the other Raft
+    /// implementation that created the cluster. See [`Node::allow_switch`].
     pub(crate) is_switch_allowed: bool,
     /// The last time at which this server received a message from a leader or was the leader.
     /// Initially its start time.
@@ -263,8 +264,8 @@ impl Node {
         self.take_proposal(now).map(|mut leading| leading.append(Payload::Empty))
     }
 
-    /// Returns the leader's view of the node if this server can accept a proposal: it is the
-    /// leader, and is not transferring its leadership.
+    /// Checks that this server can accept a proposal: it is the leader, and is not transferring its
+    /// leadership. Returns the borrowed leader state with which to append the entry.
     fn take_proposal(&mut self, now: Time) -> Result<Leading<'_>, ProposeError> {
         self.observe(now);
         self.check_leadership();
@@ -323,8 +324,8 @@ impl Node {
     }
 
     /// Evicts applied entries from memory. Entries that a follower is known to lack are kept up to
-    /// `max_recent_bytes`, others only up to the much smaller `spare_recent_bytes`. The distinction
-    /// saves a busy member 12 MiB.
+    /// `max_recent_bytes`, others only up to the much smaller `spare_recent_bytes`. Compared with
+    /// using the larger limit for all entries, this saves a busy server 12 MiB.
     fn shrink_log(&mut self) {
         let lacked_after = match &self.role {
             Role::Leader(leader) => {
@@ -422,7 +423,8 @@ impl Node {
         self.outbox.event(event);
     }
 
-    /// Returns the leader's view of the node, or `None` if this server is not the leader.
+    /// Borrows the parts of the node that a leader works with. Returns `None` if this server is not
+    /// the leader.
     pub(crate) fn leading(&mut self) -> Option<Leading<'_>> {
         let time = self.cluster_time();
         let Role::Leader(leader) = &mut self.role else { return None };
@@ -440,15 +442,15 @@ impl Node {
         })
     }
 
-    /// Returns the view for replication to follower `id`, or `None` if this server is not the
-    /// leader or has no such follower.
+    /// Borrows the state that is needed to replicate to follower `id`. Returns `None` if this
+    /// server is not the leader or has no such follower.
     pub(crate) fn replication_to(&mut self, id: NodeId) -> Option<Replication<'_>> {
         self.leading()?.follower(id)
     }
 
     /// Accepts `leader_id` as the leader of the current term, resets the election timer, and
-    /// returns the follower's view of the node. Returns `None` if the term already has another
-    /// leader.
+    /// borrows the state that is needed to handle the leader's message. Returns `None` if the term
+    /// already has another leader.
     fn follow(&mut self, leader_id: NodeId) -> Option<Following<'_>> {
         match &mut self.role {
             Role::Follower(Follower { leader_id: Some(known), heard_at, .. })
@@ -544,7 +546,8 @@ impl Node {
         self.send(envelope.from, reply);
     }
 
-    /// Creates the effects that follow from the inputs since the last drain.
+    /// Computes the effects of all inputs since the last call: advances the commit index, and
+    /// queues the messages to send, the entries to write and the entries to apply.
     fn gather(&mut self) {
         if let Some(mut leading) = self.leading() {
             leading.advance_commit_index();

@@ -25,16 +25,17 @@ pub struct Options {
     /// The time after which a pending disk write counts as stalled. A leader with a stalled write
     /// or log read steps down, and a server with a stalled write does not campaign.
     pub disk_stall_timeout_us: u64,
-    /// The time for which new reads wait for the heartbeat round in flight, before they start an
-    /// overlapping round of their own. A lower value reduces read latency over slow links, and
-    /// costs more messages.
+    /// The time for which new linearizable reads wait for the heartbeat round in flight to finish,
+    /// before the leader starts another round to confirm them. A lower value reduces read latency
+    /// over slow links, and costs more messages.
     pub read_overlap_us: u64,
     /// The maximum total size of the entries in one AppendEntries. A single entry may exceed it.
     pub max_append_bytes: usize,
     /// The maximum number of appends or snapshot chunks in flight to one follower.
     pub max_inflight_messages: usize,
-    /// The upper limit on the bytes in flight to one follower. The actual window is measured: about
-    /// what the link to the follower carries in two round trips, or in 100 ms if that is longer.
+    /// The upper limit on the bytes in flight to one follower. Below it, the actual limit adapts to
+    /// the link: about what the link to the follower carries in two round trips, or in 100 ms if
+    /// that is longer.
     pub max_inflight_bytes: usize,
     /// The maximum total size of a leader's uncommitted entries. Proposals beyond it are rejected.
     pub max_uncommitted_bytes: usize,
@@ -46,14 +47,14 @@ pub struct Options {
     /// that lag slightly. Entries that no follower is known to need are limited to 1/32 of this.
     /// For each follower that lags further, up to about this many bytes are read ahead from disk.
     pub max_recent_bytes: usize,
-    /// The size of the entries in memory above which a follower drops appends while it has
+    /// A follower drops new appends while its entries in memory exceed this size and it still has
     /// committed entries to apply. This provides backpressure from a slow state machine.
     pub max_backlog_bytes: usize,
     /// The maximum total size of the out-of-order appends that a follower buffers.
     pub max_out_of_order_bytes: usize,
     /// The maximum size of a snapshot chunk.
     pub snapshot_chunk_bytes: usize,
-    /// The maximum number of reads that wait for confirmation.
+    /// The maximum number of linearizable reads that wait for the leader to confirm its leadership.
     pub max_waiting_reads: usize,
     /// Whether the cluster was created by another Raft implementation, which leads the terms below
     /// [`Term::FENCE`](crate::Term::FENCE). It must be the same on all servers. See
@@ -63,7 +64,8 @@ pub struct Options {
     /// sets it to continue above the terms of the lost cluster. It may differ between servers, and
     /// must be at most [`Term::MAX_START`](crate::Term::MAX_START).
     pub min_term: crate::Term,
-    /// A term up to which this server adopts terms immediately, even from an unknown leader: see
+    /// A term up to which this server adopts terms immediately, even from a leader that it does not
+    /// know as a member. Otherwise a non-member can raise the term only in bounded steps: see
     /// [`Node::believed_term`](crate::Node::believed_term). Set it on a server that joins a cluster
     /// which uses `min_term`.
     pub plausible_term: crate::Term,
@@ -124,8 +126,9 @@ impl Options {
         if bounds.contains(&0) { Err(OptionsError::ZeroBound) } else { Ok(()) }
     }
 
-    /// The bytes of applied entries that stay in memory even if no follower is known to lack them.
-    /// This server may become the leader of followers that lag slightly behind it.
+    /// The total size of the applied entries that stay in memory even if no follower is known to
+    /// lack them. They are kept in case this server becomes the leader of followers that lag
+    /// slightly behind it.
     pub(crate) fn spare_recent_bytes(&self) -> usize {
         self.max_recent_bytes / 32
     }

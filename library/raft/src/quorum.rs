@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 
 use crate::{Configuration, NodeId, Quorum, Voters};
 
-/// Returns the largest value that a quorum has reached: the voters whose `value_of` is at least
-/// that value form a quorum, in both halves if the configuration is joint. Returns `T::default()`
-/// if there are no voters.
+/// Returns the largest value, such as a match index, that a quorum has reached: the voters whose
+/// `value_of` is at least that value form a quorum, among both the old and the new voters if the
+/// configuration is joint. Returns `T::default()` if there are no voters.
 pub fn quorum_value<T: Ord + Copy + Default>(
     configuration: &Configuration,
     quorum: Quorum,
@@ -25,7 +25,8 @@ pub fn quorum_value<T: Ord + Copy + Default>(
         .unwrap_or_default()
 }
 
-/// Returns the largest value that a quorum of one set of voters has reached.
+/// Returns the largest value, such as a match index, that a quorum of one set of voters has
+/// reached. A joint configuration has two such sets.
 fn half_value<T: Ord + Copy + Default>(
     voters: &Voters,
     quorum: Quorum,
@@ -54,7 +55,8 @@ fn half_value<T: Ord + Copy + Default>(
 /// The state of an election.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum VoteResult {
-    /// A quorum of every set of voters has granted its votes.
+    /// A quorum has granted its votes: in a joint configuration, a quorum of both the old and the
+    /// new voters.
     Won,
     /// The election can no longer be won, because too many voters have refused.
     Lost,

@@ -51,8 +51,8 @@ pub(crate) struct Follower {
     /// connection to it has broken since.
     pub(crate) heard_at: Option<Time>,
     pub(crate) election_deadline: Time,
-    /// The highest commit index in any append from the leader of this term. An index from an
-    /// out-of-order append also applies to the entries that later fill the gap.
+    /// The highest commit index in any append from the leader of this term. It is remembered
+    /// because an append may arrive out of order, before the entries that its commit index covers.
     pub(crate) leader_commit: Index,
     /// Buffered appends that arrived before the entries that precede them.
     pub(crate) out_of_order: OutOfOrderAppends,
@@ -99,7 +99,8 @@ pub(crate) struct Leader {
     pub(crate) quorum_until: Time,
     /// The index of the no-op entry that began the term: reads wait until it is committed.
     pub(crate) first_index_of_term: Index,
-    /// The index of the configuration entry that `finish_change` last processed.
+    /// The index of the last committed configuration entry for which this leader has finished the
+    /// membership change (in `finish_change`), so that each change is finished only once.
     pub(crate) finished_change: Option<Index>,
     pub(crate) uncommitted_bytes: usize,
     pub(crate) reads: LeaderReads,
@@ -107,8 +108,8 @@ pub(crate) struct Leader {
 }
 
 impl Leader {
-    /// Returns the largest value that a commit quorum has reached. `own` is the value of the leader
-    /// `id`, and `of` returns the value of a follower.
+    /// Returns the largest value, such as a log index, that a commit quorum of the voters has
+    /// reached. `own` is the value of the leader `id`, and `of` returns the value of a follower.
     pub(crate) fn reached_by_quorum<T: Ord + Copy + Default>(
         &self,
         configuration: &Configuration,

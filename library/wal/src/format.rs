@@ -24,8 +24,8 @@ pub(crate) const ENTRY_HEADER_BYTES: usize = 24;
 /// offset.
 pub(crate) const ALIGNMENT_BYTES: usize = 8;
 
-/// The largest index or epoch that is accepted from the disk, so that incrementing one cannot
-/// overflow.
+/// The largest entry index or epoch (the count of times the log was opened) that is accepted from
+/// the disk, so that incrementing one cannot overflow.
 const MAX_COUNT: u64 = u64::MAX >> 1;
 
 const MAGIC: [u8; 8] = *b"TenurLog";
@@ -35,7 +35,8 @@ const _: () = assert!(BATCH_HEADER_BYTES.is_multiple_of(ALIGNMENT_BYTES));
 const _: () = assert!(SEGMENT_HEADER_BYTES.is_multiple_of(ALIGNMENT_BYTES));
 const _: () = assert!(MAX_BATCH_BYTES <= u32::MAX as u64, "a batch's length is stored in 32 bits");
 
-/// The initial value of every checksum in a log, derived from the log's salt.
+/// The initial value of every checksum in a log. It is derived from the log's random salt, so that
+/// a client cannot forge a record inside a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Seed(u32);
 
@@ -96,8 +97,8 @@ impl SegmentHeader {
         (block, checksum)
     }
 
-    /// Parses and verifies a header block. Returns the header and its checksum, to which the first
-    /// record of the segment is chained.
+    /// Parses and verifies a header block. Returns the header and its checksum. The first record of
+    /// the segment must contain that checksum.
     pub(crate) fn parse(block: &[u8; SEGMENT_HEADER_BYTES]) -> Result<(Self, u32), BadHeader> {
         let mut rest = &block[..];
         if rest.copy_to_bytes(MAGIC.len()) != MAGIC[..] {
@@ -136,7 +137,8 @@ impl SegmentHeader {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum BatchKind {
-    /// The log was opened: a new epoch begins after `position`, which is the last entry.
+    /// The log was opened, and `position` is its last entry. This record increments the epoch, a
+    /// counter in every record that tells new records from stale ones.
     Open = 1,
     /// The record's entries follow `position`, and replace all existing entries after it.
     Append = 2,
@@ -155,8 +157,9 @@ impl BatchKind {
     }
 }
 
-/// The header of a record. The header has its own checksum, so that recovery can trust its
-/// `synced_offset` even if the body is torn.
+/// The header of a record, which is one batch as written to a segment. The header has its own
+/// checksum, so that even if the body is torn, recovery can trust its `synced_offset`: how much of
+/// the segment had been synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchHeader {
     pub(crate) kind: BatchKind,
@@ -246,8 +249,8 @@ impl BatchHeader {
         Some((header, checksum))
     }
 
-    /// Whether `bytes` look like a torn record header: they contain the expected segment, offset
-    /// and epoch. The checksum is not verified.
+    /// Whether `bytes` look like a partly written record header: the fields for the segment, offset
+    /// and epoch have the given values. The checksum is not verified.
     pub(crate) fn is_trace(bytes: &[u8], segment: u64, offset: u64, epoch: u64) -> bool {
         u64_at(bytes, 16) == segment && u64_at(bytes, 24) == offset && u64_at(bytes, 32) == epoch
     }

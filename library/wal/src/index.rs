@@ -25,7 +25,8 @@ pub(crate) struct Span {
     pub(crate) location: Location,
 }
 
-/// The terms and locations of all entries in the log. The spans follow `start` without gaps.
+/// The term and disk location of every entry in the log, stored as spans of consecutive entries
+/// that share a record and a term. The spans follow `start` without gaps.
 #[derive(Clone, Debug)]
 pub(crate) struct LogIndex {
     start: Position,
@@ -60,7 +61,8 @@ impl LogIndex {
             .map(|span| span.term)
     }
 
-    /// The spans that contain `index` or come after it.
+    /// Iterates over the spans (runs of entries that share a record and a term), from the one that
+    /// contains `index` on.
     pub(crate) fn spans_from(&self, index: u64) -> impl Iterator<Item = &Span> {
         let skipped = self.spans.partition_point(|span| span.last_index < index);
         self.spans.range(skipped..)

@@ -155,18 +155,20 @@ fn classify_end<D: Disk>(
 
 /// The record headers that were found after the last valid record of a segment.
 struct Traces {
-    /// The valid header with the highest synced offset.
+    /// Of the valid record headers found, the one with the highest `synced_offset`. It proves that
+    /// the segment had been synced up to that offset.
     witness: Option<BatchHeader>,
-    /// The end offset of the torn tail: of the last record, complete or not, of the current or a
-    /// later epoch.
+    /// The offset at which the incompletely written data ends: the end of the last record found,
+    /// complete or not. Stale records, from before the log was last opened, do not count.
     end: u64,
 }
 
 impl Traces {
     /// Scans every aligned offset from `from` to the end of the segment for record headers.
     ///
-    /// A header is accepted if its checksum is valid and it names this segment and offset. Its body
-    /// may be torn, its chain broken and its epoch older. Its synced offset is still reliable,
+    /// A header is accepted if its checksum is valid and it names this segment and offset. The
+    /// record may have a torn body, may not continue the previous record, and may date from before
+    /// the log was last opened. The header's `synced_offset` still proves how much had been synced,
     /// because synced bytes are never changed.
     fn find<F: DiskFile>(
         reader: &mut SegmentReader<'_, F>,

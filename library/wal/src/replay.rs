@@ -21,20 +21,22 @@ pub(crate) struct Replay {
     epoch: u64,
     /// The checksum of the last record, or of the segment header if there is none in this segment.
     pub(crate) chain: u32,
-    /// The largest synced offset in any record of this segment.
+    /// The offset up to which the current segment is known to have been synced: the largest
+    /// `synced_offset` in its record headers so far.
     pub(crate) synced_offset: u64,
-    /// Whether a `Compact` or `Reset` record has defined where the log begins. Until then
-    /// `index.start` is only the last entry of the removed segments, and later records may truncate
-    /// the log to before that entry.
+    /// Whether a `Compact` or `Reset` record has defined where the log begins. Until then,
+    /// `index.start` is provisional: it is the last entry before the oldest remaining segment, and
+    /// later records may truncate the log to before that entry.
     start_is_known: bool,
 }
 
 /// The reason why a record is not replayed.
 pub(crate) enum Rejected {
-    /// The record has the wrong epoch or an invalid body, so the valid records end before it.
+    /// The record is stale (its epoch, the count of times the log was opened, is wrong) or has an
+    /// invalid body, so the valid records end before it.
     NotNext,
-    /// The record is intact and of the right epoch, but breaks the given rule, so the log is
-    /// corrupt.
+    /// The record is intact and not stale, but breaks the rule that the string describes, so the
+    /// log is corrupt.
     Impossible(&'static str),
 }
 

@@ -23,8 +23,9 @@ const RESERVED_PREFIX: &str = "reserved-";
 /// The granularity of segment lengths: every length is a multiple of this size.
 const BLOCK_BYTES: u64 = 4096;
 
-/// The number of full-size segments for which space is reserved while segments are still smaller.
-/// One is not enough: the newest segment cannot be retired, so a compaction would free nothing.
+/// The number of maximum-size segments for which disk space is reserved while the log still uses
+/// smaller ones, so that it can continue on a full disk. One is not enough: the newest segment
+/// cannot be removed or reused, so a compaction would free nothing.
 const RESERVED_SEGMENTS: u64 = 2;
 
 /// The largest number that is accepted in a file name, so that incrementing it cannot overflow.
@@ -36,14 +37,14 @@ pub(crate) struct Segment<F> {
     pub(crate) len_bytes: u64,
 }
 
-/// A file that may become a segment, identified by the number in its name. Spares are used in sort
-/// order.
+/// A spare: a file that is kept to become a future segment, identified by the number in its name.
+/// Spares are used in sort order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Spare {
-    /// A file that holds the disk space of a full-size segment, and stays unused while segments are
-    /// smaller.
+    /// A file that reserves the disk space for a segment of the maximum size. It stays unused as
+    /// long as the log uses smaller segments.
     Reserved(u64),
-    /// A retired segment, or a file that was created for the next segment.
+    /// An old segment that is kept for reuse, or a file that was created for the next segment.
     Plain(u64),
 }
 
@@ -65,24 +66,26 @@ impl Spare {
     }
 }
 
-/// All files of the log: the live segments and the spares.
+/// All files of the log: the segments in use, and the spares (files kept for future segments).
 pub(crate) struct Segments<D: Disk> {
     disk: D,
     live: BTreeMap<u64, Segment<D::File>>,
     spares: BTreeSet<Spare>,
-    /// The size of the next segment. It never shrinks, so that retired segments can be reused.
+    /// The size of the next segment. It never shrinks, so that the files of old segments can be
+    /// reused.
     next_bytes: u64,
-    /// The full size, at which segments stop growing.
+    /// The maximum segment size, at which segments stop growing.
     full_bytes: u64,
     max_spares: usize,
-    /// The number of reserved spares that are known to hold their disk space. Only meaningful while
-    /// segments are below the full size.
+    /// The number of `Spare::Reserved` files whose disk space is known to be reserved. Only
+    /// meaningful while segments are below their maximum size.
     reserved: u64,
-    /// Whether `prepare` has nothing to do: the spare for the next segment is ready, or there was
-    /// no space for it. Cached, because `prepare` runs whenever the disk is idle, and should not
-    /// make system calls each time.
+    /// Whether `prepare` has nothing to do: the file for the next segment is preallocated, or there
+    /// was no space for it. Cached, because `prepare` runs whenever the disk is idle, and should
+    /// not make system calls each time.
     is_prepared: bool,
-    /// Whether the last attempt to create a spare found no space.
+    /// Whether the last attempt to allocate or reserve a file for a future segment ran out of disk
+    /// space or file descriptors.
     lacks_space: bool,
 }
 
@@ -100,7 +103,8 @@ impl<D: ForkedDisk> Segments<D> {
 }
 
 impl<D: Disk> Segments<D> {
-    /// Opens the existing segments and lists the spares. Files with other names are ignored.
+    /// Opens the existing segments, and lists the files that are kept for future segments. Files
+    /// with other names are ignored.
     pub(crate) fn open(disk: D, options: &Options) -> Result<Self, WalError> {
         let full_bytes = options.segment_bytes.max(2 * BLOCK_BYTES).next_multiple_of(BLOCK_BYTES);
         let mut segments = Self {
@@ -139,8 +143,8 @@ impl<D: Disk> Segments<D> {
         Ok(names.iter().any(|name| parse_name(name, SEGMENT_PREFIX).is_some()))
     }
 
-    /// Removes all plain spares and one of the reserved spares from `disk`. Returns whether any
-    /// file was removed.
+    /// Removes the files that are kept for future segments from `disk`: all `Spare::Plain` files,
+    /// and one `Spare::Reserved` file. Returns whether any file was removed.
     pub(crate) fn remove_spares(disk: &D) -> Result<bool, WalError> {
         let io = |op, name: &str, source| WalError::Io { op, path: disk.path_of(name), source };
         let names = disk.list().map_err(|source| io("list", "", source))?;
@@ -200,8 +204,8 @@ impl<D: Disk> Segments<D> {
         self.live.len()
     }
 
-    /// The total size of the live segments and the spares. Each spare counts with the size that it
-    /// has when fully allocated.
+    /// The total size of the segments and of the files kept for future segments. Each of the latter
+    /// counts with the size that it has when fully allocated.
     pub(crate) fn size_bytes(&self) -> u64 {
         let live: u64 = self.live.values().map(|segment| segment.len_bytes).sum();
         let spare_bytes =
@@ -209,7 +213,7 @@ impl<D: Disk> Segments<D> {
         live + self.spares.iter().map(spare_bytes).sum::<u64>()
     }
 
-    /// Doubles the size of later segments, up to the full size.
+    /// Doubles the size of later segments, up to the configured maximum.
     pub(crate) fn grow(&mut self) {
         self.grow_to(2 * self.next_bytes);
     }
@@ -224,8 +228,8 @@ impl<D: Disk> Segments<D> {
         self.next_bytes < self.full_bytes
     }
 
-    /// The spares that can become the next segment, in order of preference. Reserved spares qualify
-    /// only once segments have their full size.
+    /// The spare files that can become the next segment, in order of preference. `Spare::Reserved`
+    /// files qualify only once segments have grown to their maximum size.
     fn usable_spares(&self) -> impl Iterator<Item = Spare> {
         self.spares.iter().copied().filter(|spare| !spare.is_reserved() || !self.is_growing())
     }
@@ -261,9 +265,9 @@ impl<D: Disk> Segments<D> {
         }
     }
 
-    /// Turns a spare into a new segment with room for `needed_bytes` of records, and writes
-    /// `header` to it with `len_bytes` filled in. Returns the header's checksum. The segment and
-    /// its name are durable when this returns.
+    /// Starts a new segment with room for `needed_bytes` of records, in a preallocated file if
+    /// there is one, and writes `header` to it with `len_bytes` filled in. Returns the header's
+    /// checksum. The segment and its name are durable when this returns.
     pub(crate) fn begin(
         &mut self,
         header: SegmentHeader,
@@ -290,8 +294,8 @@ impl<D: Disk> Segments<D> {
         Ok(checksum)
     }
 
-    /// Preallocates up to `max_bytes` more of the next segment. Returns whether there is nothing
-    /// left to do: the spare is ready, or there is no space for it.
+    /// Preallocates up to `max_bytes` more of the file for the next segment. Returns whether there
+    /// is nothing left to do: the file is fully allocated, or there is no space for it.
     pub(crate) fn prepare(&mut self, max_bytes: u64) -> Result<bool, WalError> {
         if self.is_prepared {
             return Ok(true);
@@ -326,8 +330,9 @@ impl<D: Disk> Segments<D> {
         }
     }
 
-    /// Removes all spares except the reserved spares and the longest plain spare, which becomes the
-    /// next segment.
+    /// Frees disk space by removing the files that are kept for future segments. The
+    /// `Spare::Reserved` files stay, and so does the longest other file, which becomes the next
+    /// segment.
     pub(crate) fn release_spares(&mut self) -> Result<(), WalError> {
         let mut ranked = Vec::new();
         for &spare in self.spares.iter().filter(|spare| !spare.is_reserved()) {
@@ -347,9 +352,9 @@ impl<D: Disk> Segments<D> {
         Ok(())
     }
 
-    /// Returns the spare for a next segment of at least `needed_bytes`, extended towards that size
-    /// by at most `max_growth_bytes`. While segments are below the full size, first tops up the
-    /// reserve.
+    /// Returns the file for a next segment of at least `needed_bytes`, extended towards that size
+    /// by at most `max_growth_bytes`. While segments are below their maximum size, first tries to
+    /// reserve disk space for `RESERVED_SEGMENTS` segments of that maximum size.
     fn next_spare(
         &mut self,
         needed_bytes: u64,
@@ -376,8 +381,8 @@ impl<D: Disk> Segments<D> {
         self.ensure_spare(needed_bytes.max(self.next_bytes), max_growth_bytes)
     }
 
-    /// Reserves the disk space of a full-size segment for `spare`, durably. Returns whether there
-    /// was enough space.
+    /// Durably reserves the disk space for a segment of the maximum size in the file `spare`.
+    /// Returns whether there was enough space.
     fn reserve(&mut self, spare: Spare) -> Result<bool, WalError> {
         let name = spare.name();
         let reserved = self.open_spare(spare, &name).and_then(|mut file| {
@@ -396,8 +401,9 @@ impl<D: Disk> Segments<D> {
         }
     }
 
-    /// Opens or creates the next usable spare, and extends it towards `len_bytes` by at most
-    /// `max_growth_bytes`. Fails with `NoSpace` if disk space or file descriptors run out.
+    /// Opens or creates the file that will become the next segment, and extends it towards
+    /// `len_bytes` by at most `max_growth_bytes`. Fails with `NoSpace` if disk space or file
+    /// descriptors run out.
     fn ensure_spare(
         &mut self,
         len_bytes: u64,
@@ -419,18 +425,18 @@ impl<D: Disk> Segments<D> {
         Err(WalError::NoSpace { path: self.disk.path_of(&name), needed_bytes: len_bytes, source })
     }
 
-    /// Removes a spare whose allocation failed on a full disk, to free what it did allocate.
+    /// Removes a file for a future segment whose allocation failed on a full disk, to free the part
+    /// that was allocated.
     ///
-    /// If the removal fails too, the file stays as a short spare, and is extended when it is
-    /// needed. If `cause` is only a lack of file descriptors, the spare is still usable and is
-    /// kept.
+    /// If the removal fails too, the short file stays, and is extended when it is needed. If
+    /// `cause` is only a lack of file descriptors, the file is still usable and is kept.
     fn abandon_spare(&mut self, spare: Spare, cause: &io::Error) {
         if is_full(cause) && self.disk.remove(&spare.name()).is_ok() {
             self.spares.remove(&spare);
         }
     }
 
-    /// Opens a spare, or creates it.
+    /// Opens a file that is kept for a future segment, or creates it.
     fn open_spare(&mut self, spare: Spare, name: &str) -> Result<D::File, Failed> {
         if self.spares.contains(&spare) {
             return self.disk.open(name).map_err(failed("open"));
@@ -463,8 +469,8 @@ impl<D: Disk> Segments<D> {
         Ok(file)
     }
 
-    /// Retires the oldest segment: keeps it as a spare if it has the current segment size and
-    /// another spare is allowed, and removes it otherwise.
+    /// Takes the oldest segment out of the log. Its file is kept for reuse if it has the current
+    /// segment size and fewer than `max_spares` usable files are kept, and is removed otherwise.
     pub(crate) fn retire_oldest(&mut self) -> Result<(), WalError> {
         let (sequence, segment) = self.live.pop_first().expect("only a live segment is retired");
         assert!(!self.live.is_empty(), "the newest segment stays");
@@ -517,7 +523,7 @@ impl<D: Disk> Segments<D> {
     }
 }
 
-/// The name of a failed operation on a spare, and its error.
+/// The name of a failed operation on a file for a future segment, and its error.
 type Failed = (&'static str, io::Error);
 
 fn failed(op: &'static str) -> impl FnOnce(io::Error) -> Failed {

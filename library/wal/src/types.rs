@@ -78,13 +78,16 @@ pub struct TornTail {
 /// Options for opening a log: segment sizes, recycling, and the checksum salt.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The size of the first segments of a new log, in bytes. Each segment that fills up quickly
-    /// doubles the size of later segments.
+    /// The size of the first segments of a new log, in bytes. The size of later segments doubles,
+    /// up to `segment_bytes`, whenever a segment fills up within a minute, or starting a segment
+    /// leaves the log with more than eight.
     pub first_segment_bytes: u64,
-    /// The full size of a segment in bytes, at which segments stop growing. The log reserves disk
-    /// space for two full-size segments from the start. A larger batch gets a segment that fits it.
+    /// The maximum size to which segment files grow, in bytes. The log reserves disk space for two
+    /// segments of this size from the start. A batch that is larger still gets a segment that fits
+    /// it.
     pub segment_bytes: u64,
-    /// The maximum number of retired segments that are kept for reuse.
+    /// The maximum number of segment files that are kept for reuse after their entries are no
+    /// longer needed.
     pub max_spares: usize,
     /// A random number that clients cannot guess, which is mixed into every checksum of a new log.
     ///
@@ -94,8 +97,8 @@ pub struct Options {
 }
 
 impl Default for Options {
-    /// Returns options with segments of 1 to 64 MiB, two spares, and salt 0. That salt is for
-    /// tests: a server should draw a random one.
+    /// Returns options with segments of 1 to 64 MiB, up to two old segment files kept for reuse,
+    /// and checksum salt 0. That salt is for tests: a server should draw a random one.
     fn default() -> Self {
         Self { first_segment_bytes: 1 << 20, segment_bytes: 64 << 20, max_spares: 2, salt: 0 }
     }

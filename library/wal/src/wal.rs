@@ -16,14 +16,15 @@ use crate::segments::Segments;
 use crate::types::{HardState, Options, Position, Record, Recovered, Run};
 use tenure_disk::{Disk, DiskFile, ForkedDisk, read_exact_at};
 
-/// The chunk size in which the possibly unsynced tail is rewritten when the log is opened.
+/// When the log is opened, the records at its end that may not be synced are rewritten in chunks of
+/// this size.
 const REWRITE_CHUNK_BYTES: u64 = 1 << 20;
 
 /// The minimum time in which a segment should fill up, in microseconds. If one fills faster, later
 /// segments are larger, because starting a segment costs several syncs.
 const MIN_SEGMENT_LIFETIME_US: u64 = 60_000_000;
-/// The number of live segments above which later segments are larger, because each segment takes a
-/// file descriptor.
+/// While the log has more segments than this, each new segment doubles the size of later ones,
+/// because each segment takes a file descriptor.
 const MAX_SMALL_SEGMENTS: usize = 8;
 
 /// A durable log of entries, and of the hard state.
@@ -56,12 +57,14 @@ struct Tail {
     offset: u64,
     /// The offset up to which this segment is synced.
     synced_offset: u64,
-    /// The `synced_offset` that the header of the last written record contains.
+    /// The offset up to which the segment was synced when the last record was written. That
+    /// record's header stores this value.
     recorded_synced_offset: u64,
-    /// The `synced_offset` that the header of the last synced record contains. Recovery detects any
-    /// corruption before this offset.
+    /// The offset up to which the segment is provably synced: the header of a durable record stores
+    /// this value. Recovery detects any corruption before this offset.
     vouched_offset: u64,
-    /// The checksum of the last record, or of the segment header.
+    /// The checksum of the last record, or of the segment header if the segment has no record yet.
+    /// The next record stores it, which chains the records together.
     chain: u32,
     /// The time of the first entry that was written to this segment since the log was opened, if
     /// that entry is in the first half of the segment. Used to estimate how fast the segment fills.
@@ -91,18 +94,21 @@ impl<D: ForkedDisk> Wal<D> {
 }
 
 impl<D: Disk> Wal<D> {
-    /// Whether there is a log on this disk. Spares alone do not count: a log always has a segment.
+    /// Whether there is a log on this disk, that is, at least one segment. Files that were only
+    /// preallocated for future segments do not count.
     pub fn exists(disk: &D) -> Result<bool, WalError> {
         Segments::any(disk)
     }
 
-    /// Frees disk space by removing the spare files of a log that is not open, including one of the
-    /// two reservations for a full-size segment. Returns whether any file was removed.
+    /// Frees disk space while the log is not open: removes the files that it keeps for reuse as
+    /// segments, and one of the two files that reserve space for a full disk. Returns whether any
+    /// file was removed.
     pub fn remove_spares(disk: &D) -> Result<bool, WalError> {
         Segments::remove_spares(disk)
     }
 
-    /// Removes a log that is not open, and its spares. Other files stay.
+    /// Removes a log that is not open: its segments, and the files that it keeps for future
+    /// segments. Other files stay.
     pub fn remove(disk: &D) -> Result<(), WalError> {
         Segments::remove_all(disk)
     }
@@ -164,13 +170,14 @@ impl<D: Disk> Wal<D> {
         Ok((wal, recovered))
     }
 
-    /// Makes all recovered data durable, and begins a new epoch.
+    /// Makes all recovered data durable, and increments the epoch (the number of times that the log
+    /// has been opened).
     ///
     /// After a crash of the process alone, the page cache still holds data that the next power
     /// failure would lose. After a failed sync even another sync would not help, because the kernel
     /// considers those pages clean. Everything that no record proves to be synced is therefore
     /// rewritten and synced before it is used. An `Open` record then proves all of it to be synced.
-    /// That record begins a new epoch, so stale records after the end of the log can never be
+    /// That record has the new epoch, so stale records after the end of the log can never be
     /// replayed.
     fn make_recovered_durable(&mut self) -> Result<(), WalError> {
         self.segments.sync_directory()?;
@@ -389,8 +396,8 @@ impl<D: Disk> Wal<D> {
         self.segments.try_again();
     }
 
-    /// Frees disk space by removing the spare files that the log needs neither for its next segment
-    /// nor as its reserve.
+    /// Frees disk space by removing the files that the log keeps for reuse as segments. The file
+    /// for the next segment and the log's space reservations stay.
     pub fn release_spares(&mut self) -> Result<(), WalError> {
         self.guarded(|wal| wal.segments.release_spares())
     }
@@ -446,7 +453,8 @@ impl<D: Disk> Wal<D> {
         self.hard_state
     }
 
-    /// The size of the log on the disk in bytes, including spare files.
+    /// The size of the log on the disk in bytes, including the files that it keeps for future
+    /// segments.
     pub fn size_bytes(&self) -> u64 {
         self.segments.size_bytes()
     }
@@ -461,8 +469,9 @@ impl<D: Disk> Wal<D> {
         self.synced_bytes
     }
 
-    /// The length of the prefix of the newest segment that a durable record proves to be synced.
-    /// Any loss or corruption within this prefix is detected when the log is opened.
+    /// The number of bytes at the start of the newest segment that are provably synced, because the
+    /// header of a durable record says so. Any loss or corruption of these bytes is detected when
+    /// the log is opened.
     pub fn vouched_bytes(&self) -> u64 {
         self.tail.vouched_offset
     }
@@ -584,7 +593,8 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Retires the segments before the first one that holds an entry of the log.
+    /// Removes or recycles the oldest segments, up to the first one that still holds an entry of
+    /// the log.
     fn retire_unneeded(&mut self) -> Result<(), WalError> {
         let first_needed = self.index.oldest_segment().unwrap_or(self.tail.segment);
         while self.segments.oldest().is_some_and(|oldest| oldest < first_needed) {
@@ -596,8 +606,9 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Runs `change`, and poisons the log if an error leaves the disk in an unknown state. A failed
-    /// sync is never retried: the retry would report success without having written the lost data.
+    /// Runs `change`. If an error leaves the disk in an unknown state, poisons the log, so that
+    /// later calls fail. A failed sync is never retried: the retry would report success without
+    /// having written the lost data.
     fn guarded<T>(
         &mut self,
         change: impl FnOnce(&mut Self) -> Result<T, WalError>,

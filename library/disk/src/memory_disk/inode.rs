@@ -20,8 +20,8 @@ pub(super) struct Inode {
 #[derive(Clone, Debug)]
 struct OldSector {
     bytes: [u8; SECTOR_BYTES],
-    /// Whether a sync failed after this version was overwritten. The simulated kernel then
-    /// considers the sector clean, and later syncs skip it until it is written again.
+    /// Whether a sync failed after this old content of the sector was overwritten. The simulated
+    /// kernel then considers the sector clean, and later syncs skip it until it is written again.
     is_marked_clean: bool,
 }
 

@@ -14,8 +14,8 @@ fn set(numbers: &[usize]) -> BitSet {
     set
 }
 
-/// A strategy for sets like those of the search: all numbers below some bound except a few, plus a
-/// few arbitrary numbers.
+/// A proptest strategy for sets like those that the linearizability search builds: all numbers
+/// below some bound except a few, plus a few arbitrary numbers.
 fn filling() -> impl Strategy<Value = Vec<usize>> {
     let few = || proptest::collection::btree_set(0_usize..200, 0..4);
     (0_usize..200, few(), few()).prop_map(|(bound, without, with)| {

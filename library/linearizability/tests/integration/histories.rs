@@ -13,8 +13,8 @@ fn right(drawing: &str) {
     }
 }
 
-/// Asserts that the drawn history is not linearizable, and that the search is stuck at the
-/// operation with the text `stuck`.
+/// Asserts that the history in the ASCII diagram `drawing` is not linearizable, and that the
+/// checker blames the operation written as `stuck`.
 fn wrong(stuck: &str, drawing: &str) {
     let (history, words) = draw(drawing);
     for partitioned in [true, false] {
@@ -367,8 +367,9 @@ E        [rk4]
     );
 }
 
-/// The write of 0 could be placed first, where it changes nothing. It explains the read only if it
-/// is placed after the other write.
+/// A write of 0 to a key that is already 0 must not be ordered first just because it changes
+/// nothing there. Here the final read of 0 is valid only if that write is ordered after a
+/// concurrent write of 1.
 #[test]
 fn write_of_the_current_value_may_linearize_later() {
     right(
@@ -417,8 +418,8 @@ fn client_order_holds_across_operations_without_a_response() {
     assert!(!verdict_of(&NUMBERS, &history).is_linearizable());
 }
 
-/// Two writes of unknown outcome have the same value and call time. The reader's own write comes
-/// after its read, so only the other client's write can explain the read.
+/// Two clients each have a write of unknown outcome, with the same value and call time. One of them
+/// read that value before its own write, so only the other client's write can explain the read.
 #[test]
 fn identical_unknown_writes_of_different_clients_are_distinguished() {
     use crate::common::{Input, Output};

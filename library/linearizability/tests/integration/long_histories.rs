@@ -117,8 +117,9 @@ fn exhausted_step_budget_is_not_a_pass() {
     assert!(check(&NUMBERS, &history, 2).is_linearizable());
 }
 
-/// The key `j` has twenty concurrent operations that are possible in any order, and a read that no
-/// order explains, so its partition exhausts the budget. The violation on `k` is still reported.
+/// A violation on key `k` is reported even though the search gives up on key `j`. That key reaches
+/// the step limit: it has twenty concurrent operations that are possible in any order, and a read
+/// that no order explains.
 #[test]
 fn violation_is_found_even_if_another_partition_exhausts_the_budget() {
     let mut history = History::new();
@@ -169,9 +170,9 @@ fn a_verdict_does_not_depend_on_how_the_history_was_recorded() {
     }
 }
 
-/// Comparing sets of pending operations takes time too, so it counts against the budget. Here
-/// twelve operations of unknown outcome set overlapping bits in any order, which reaches few states
-/// in many ways.
+/// The step limit counts not only calls of the model, but also the search's comparisons with points
+/// that it has already visited. Here twelve operations of unknown outcome set overlapping bits in
+/// any order, which reaches few states in many ways.
 #[test]
 fn step_budget_also_counts_work_outside_the_model() {
     use std::cell::Cell;

@@ -216,9 +216,9 @@ proptest! {
     }
 }
 
-/// Returns the sketches with the outputs of a correct register, in which each operation takes
-/// effect at a moment between its call and its response. About half of the pending operations take
-/// effect, at some time after their call.
+/// Returns the generated operations `sketches` with the outputs that a correct register would give,
+/// in which each operation takes effect at a moment between its call and its response. About half
+/// of the operations without a response take effect, at some time after their call.
 fn answered_by_a_register(model: &Numbers, sketches: &[Sketch], moments: &[u64]) -> Vec<Sketch> {
     let mut sketches = sketches.to_vec();
     let plain = history_of(&sketches);

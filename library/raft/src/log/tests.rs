@@ -139,14 +139,14 @@ fn server(id: u64) -> NodeId {
 
 #[derive(Clone, Debug)]
 enum Action {
-    /// Splices a leader's slice after the entry that is `back` entries from the end of the log.
-    /// Each of `steps` adds one entry, and gives the increase of its term.
+    /// Merges a leader's entries into the log, after the entry that is `back` entries from its end.
+    /// `steps` has one number per new entry: how much its term exceeds the previous entry's.
     Splice {
         back: u64,
         steps: Vec<u64>,
         wrong_prev_term: bool,
     },
-    /// Splices a slice that the log already contains, like a stale or duplicated message.
+    /// Merges entries that the log already contains, as from a stale or duplicated AppendEntries.
     Repeat {
         first: u64,
         count: u64,

@@ -61,8 +61,8 @@ impl Writes {
         durable
     }
 
-    /// Records a truncation of the log after `last_index`. The writes in flight no longer vouch for
-    /// any higher index.
+    /// Records a truncation of the log after `last_index`. When a write that is already in flight
+    /// completes, it then no longer makes any higher index count as durable.
     pub(crate) fn on_truncated(&mut self, last_index: Index) {
         for write in &mut self.pending {
             write.claim = write.claim.min(last_index);

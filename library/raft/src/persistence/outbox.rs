@@ -115,8 +115,9 @@ impl Outbox {
         }
     }
 
-    /// Sends the held-back messages whose state has become durable. Most such messages are attached
-    /// to a `Write`; these were queued while the write was already in flight.
+    /// Sends the messages that were held back until the term, vote or entries on which they depend
+    /// were durable. Most such messages travel with a `Write` instead; this handles those that were
+    /// queued while the write was already in flight.
     pub(crate) fn send_held_messages(&mut self, log: &RaftLog) {
         if self.after_disk.is_empty() {
             return;
@@ -149,8 +150,9 @@ impl Outbox {
 
     // ---- The disk -------------------------------------------------------------------------------
 
-    /// Emits `Effect::Persist` if the hard state has changed or the log has unwritten entries. The
-    /// held-back messages are attached to the write.
+    /// Emits `Effect::Persist` if the hard state has changed or the log has unwritten entries.
+    /// Messages that must wait for the disk are attached to the write, to be sent once it is
+    /// durable.
     #[inline]
     pub(crate) fn persist(&mut self, now: Time, log: &mut RaftLog) {
         let hard_state = (self.submitted_hard_state != self.hard_state).then_some(self.hard_state);
@@ -172,8 +174,8 @@ impl Outbox {
         Some(durable.last_index)
     }
 
-    /// Records a truncation of the log after `last_index`. The writes in flight no longer vouch for
-    /// any higher index.
+    /// Records a truncation of the log after `last_index`. When a write that is already in flight
+    /// completes, it then no longer makes any higher index count as durable.
     pub(crate) fn on_truncated(&mut self, last_index: Index) {
         self.writes.on_truncated(last_index);
     }

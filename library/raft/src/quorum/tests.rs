@@ -103,8 +103,8 @@ fn wins(configuration: &Configuration, set: &BTreeSet<NodeId>) -> bool {
     vote_result(configuration, &votes) == VoteResult::Won
 }
 
-/// `vote_result` matches the model for every combination of granted, refused and missing votes in
-/// every small configuration.
+/// `vote_result` matches a naive reference implementation for every combination of granted, refused
+/// and missing votes in every small configuration.
 #[test]
 fn vote_result_matches_the_reference() {
     for configuration in configurations() {
@@ -134,9 +134,9 @@ fn vote_result_matches_the_reference() {
     }
 }
 
-/// `quorum_value` matches the model for every small configuration. The entries up to the commit
-/// index are therefore on a majority, and the winner of any later election has the vote of one of
-/// those servers (paper §5.4.3).
+/// `quorum_value`, which computes the commit index, matches a naive reference implementation for
+/// every small configuration. The entries up to the commit index are therefore on a majority, and
+/// the winner of any later election has the vote of one of those servers (paper §5.4.3).
 #[test]
 fn quorum_value_matches_the_reference() {
     for configuration in configurations() {
@@ -172,7 +172,8 @@ fn without_voters_nothing_is_decided() {
 }
 
 proptest! {
-    /// `quorum_value` matches the model for larger configurations with random weights and values.
+    /// `quorum_value` matches a naive reference implementation for larger configurations with
+    /// random weights and values.
     #[test]
     fn quorum_value_matches_the_reference_for_any_weights(
         new in proptest::collection::btree_map(1_u64..10, 0_u32..=u32::MAX, 0..8),

@@ -12,7 +12,7 @@ const MAX_ROUNDS_IN_FLIGHT: usize = 8;
 /// A pending read, and the server that requested it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Reader {
-    /// The requesting follower, or none for this server.
+    /// The follower that requested the read index, or `None` if the leader itself did.
     pub(crate) follower: Option<NodeId>,
     pub(crate) read: ReadId,
 }
@@ -24,41 +24,43 @@ pub(crate) struct Batch {
     /// The read index of these reads: the commit index when the round began.
     pub(crate) index: Index,
     pub(crate) readers: Vec<Reader>,
-    /// The time from which the next round may begin even if this one is still in flight.
+    /// The time from which the next heartbeat round may begin, even if this batch's round has not
+    /// been acknowledged yet.
     overlap_at: Time,
 }
 
 /// A leader's unconfirmed reads, batched by heartbeat round.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct LeaderReads {
-    /// The most recently started round. It never decreases within a term, so that a response to an
-    /// old round cannot confirm a new batch.
+    /// The most recently started heartbeat round. It never decreases within a term, so that a
+    /// response to an old round cannot confirm newer reads.
     round: Round,
-    /// The batches whose rounds are in flight, oldest first.
+    /// The reads whose heartbeat round has begun but is not yet acknowledged by a quorum: one batch
+    /// per round, oldest first.
     confirming: VecDeque<Batch>,
-    /// Reads that arrived after the latest round began.
+    /// Reads that arrived after the latest heartbeat round began, and must wait for the next one.
     waiting: Vec<Reader>,
 }
 
 impl LeaderReads {
-    /// The most recently started round, which heartbeats carry.
+    /// The number of the most recently started heartbeat round. Every heartbeat carries it.
     pub(crate) fn round(&self) -> Round {
         self.round
     }
 
-    /// The number of unconfirmed reads, including those whose round is in flight.
+    /// The number of unconfirmed reads, whether or not their heartbeat round has begun.
     pub(crate) fn len(&self) -> usize {
         self.waiting.len() + self.confirming.iter().map(|batch| batch.readers.len()).sum::<usize>()
     }
 
-    /// Adds a read that the next round will confirm.
+    /// Adds a read, which the next heartbeat round will confirm.
     pub(crate) fn push(&mut self, reader: Reader) {
         self.waiting.push(reader);
     }
 
-    /// The time at which a round begins for the waiting reads although earlier rounds are still in
-    /// flight. `Time::NEVER` if no read waits, or if no round or the maximum number of rounds is in
-    /// flight.
+    /// The time at which the waiting reads get a new heartbeat round without waiting any longer for
+    /// earlier rounds to finish. `Time::NEVER` if no read waits, if no round is in flight, or if
+    /// `MAX_ROUNDS_IN_FLIGHT` are.
     pub(crate) fn overlap_deadline(&self) -> Time {
         let may_overlap = !self.waiting.is_empty() && self.confirming.len() < MAX_ROUNDS_IN_FLIGHT;
         match self.confirming.back() {
@@ -67,8 +69,8 @@ impl LeaderReads {
         }
     }
 
-    /// Begins a round for the waiting reads if one is due, and returns whether it did. `index` is
-    /// the current commit index.
+    /// Begins a heartbeat round to confirm the waiting reads if one is due, and returns whether it
+    /// did. `index` is the current commit index.
     pub(crate) fn begin_round(&mut self, now: Time, index: Index, overlap_us: u64) -> bool {
         if self.waiting.is_empty() || !self.confirming.is_empty() && now < self.overlap_deadline() {
             return false;
@@ -84,13 +86,13 @@ impl LeaderReads {
         true
     }
 
-    /// The oldest round in flight.
+    /// The oldest heartbeat round whose reads are still unconfirmed.
     pub(crate) fn confirming(&self) -> Option<Round> {
         self.confirming.front().map(|batch| batch.round)
     }
 
-    /// Removes and returns the batch of the oldest round in flight. Call this once a quorum has
-    /// acknowledged that round.
+    /// Removes and returns the reads of the oldest heartbeat round in flight. Call this once a
+    /// quorum has acknowledged that round.
     pub(crate) fn take_confirmed(&mut self) -> Option<Batch> {
         self.confirming.pop_front()
     }

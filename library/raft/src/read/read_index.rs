@@ -106,8 +106,8 @@ impl Node {
 }
 
 impl Leading<'_> {
-    /// Completes the reads of the rounds that a quorum has acknowledged, and begins the next round
-    /// if it is due.
+    /// Completes the linearizable reads whose heartbeat round a quorum has acknowledged, and begins
+    /// the next round if it is due.
     pub(crate) fn confirm_reads(&mut self) {
         while let Some(Batch { index, readers, .. }) = self.take_confirmed_batch() {
             for reader in readers {

@@ -12,7 +12,7 @@ use crate::{
     Time,
 };
 
-/// A borrowed view of the leader's state for replication to one follower.
+/// The parts of a leader's `Node` that are needed to replicate to one follower, borrowed together.
 pub(crate) struct Replication<'a> {
     pub(crate) to: NodeId,
     pub(crate) now: Time,
@@ -29,7 +29,8 @@ impl Replication<'_> {
 
     // ---- Sending --------------------------------------------------------------------------------
 
-    /// Sends as many appends as the follower's window allows, or continues its snapshot transfer.
+    /// Sends the follower as many appends as flow control allows, or continues its snapshot
+    /// transfer.
     pub(crate) fn replicate(&mut self) {
         while self.send_next() {}
         if let ProgressState::Snapshot(_) = self.progress.state {
@@ -37,8 +38,8 @@ impl Replication<'_> {
         }
     }
 
-    /// Sends the next append or commit notice, if there is one and the window has space. Returns
-    /// whether a message was sent.
+    /// Sends the follower the next append or `CommitNotice`, if there is one and flow control
+    /// allows it. Returns whether a message was sent.
     fn send_next(&mut self) -> bool {
         let Options { max_inflight_messages, max_inflight_bytes, max_append_bytes, .. } =
             *self.options;
@@ -105,8 +106,8 @@ impl Replication<'_> {
     }
 
     /// Requests a disk read of the follower's next entries, unless they are in memory or a read is
-    /// in progress. The read covers one append of `append_bytes`, plus twice the bytes that the
-    /// leader is currently writing.
+    /// in progress. So that the follower gains on a busy leader, the read covers one append of
+    /// `append_bytes` plus up to twice the bytes that the leader is currently writing.
     fn read_ahead(&mut self, append_bytes: usize) {
         if let ProgressState::Replicate { read_ahead, .. } = &self.progress.state
             && let Some(first) = read_ahead.next_read(self.progress.next_index)
@@ -134,8 +135,9 @@ impl Replication<'_> {
         }
     }
 
-    /// Handles the entries that [`Effect::LoadEntries`] requested: buffers them for the stream, or
-    /// sends them to fill a gap. Drops them if the follower needs other entries by now.
+    /// Handles the entries that [`Effect::LoadEntries`] requested. Buffers them for the next
+    /// appends, or retransmits them at once if the follower has reported them as missing. Drops
+    /// them if the follower needs other entries by now.
     pub(crate) fn on_entries_loaded(&mut self, entries: Vec<Entry>) {
         self.progress.loading = None;
         let next_index = self.progress.next_index;
@@ -189,10 +191,12 @@ impl Replication<'_> {
         }
     }
 
-    /// Handles the rejection of an append whose preceding entry `prev` the follower lacks.
+    /// Handles the rejection of an append whose preceding entry `prev` the follower lacks. `hint`
+    /// is the follower's last entry that could match the leader's log.
     ///
-    /// While probing, the leader goes back to where the logs can match. While streaming, an earlier
-    /// append may merely have been lost or reordered.
+    /// If the latest append was rejected, the leader goes back to where the logs can match. If
+    /// later appends are in flight, an earlier one may merely have been lost or reordered, so only
+    /// the missing entries are retransmitted.
     fn on_rejected(&mut self, prev: EntryId, hint: EntryId) {
         self.progress.release();
         // The follower rejects an entry that it is known to have. Probe again after a heartbeat,
@@ -231,9 +235,9 @@ impl Replication<'_> {
         }
     }
 
-    /// Starts to retransmit the entries between `have`, the follower's last matching entry, and
-    /// `kept`, the `prev` of an out-of-order append that the follower has buffered. Streaming of
-    /// new entries continues meanwhile.
+    /// Starts to retransmit the entries that the follower is missing: those after `have`, its last
+    /// matching entry, up to `kept`, the entry that precedes an append which reached it out of
+    /// order. New entries continue to be sent meanwhile.
     fn on_gap(&mut self, have: EntryId, kept: EntryId) {
         let next_index = self.progress.next_index;
         let ProgressState::Replicate { gap, .. } = &mut self.progress.state else { return };
@@ -249,7 +253,8 @@ impl Replication<'_> {
         }
     }
 
-    /// Retransmits the next part of a gap, once the follower has acknowledged the previous part.
+    /// Retransmits the next batch of the entries that the follower has reported as missing, once it
+    /// has acknowledged the previous batch.
     fn continue_gap(&mut self) {
         if let Some(end) = self.progress.rest_of_gap()
             && let Some(have) = self.log.find(self.progress.match_index)
@@ -258,11 +263,12 @@ impl Replication<'_> {
         }
     }
 
-    /// Retransmits one append's worth of the entries after `have`, up to index `end`. Reads them
-    /// from disk first if necessary, while streaming continues.
+    /// Retransmits one append's worth of the entries that the follower is missing: those after
+    /// `have`, up to index `end`. Reads them from disk first if necessary. New entries continue to
+    /// be sent meanwhile.
     ///
-    /// Restarting the stream instead would duplicate the appends in flight, and each append of the
-    /// old stream would then cause another gap in the new one.
+    /// Resending everything after `have` instead would duplicate the appends in flight, and each of
+    /// the old appends would then be reported as another gap.
     fn fill_gap(&mut self, have: EntryId, end: Index) {
         let first = have.index.next();
         let max_bytes = self.options.max_append_bytes;

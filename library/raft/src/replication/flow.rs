@@ -11,35 +11,43 @@
 
 use crate::Time;
 
-/// The minimum duration of traffic that the window covers, in microseconds. A follower acknowledges
+/// A follower may have at least this many microseconds' worth of data in flight, at its measured
+/// delivery rate (up to `Options::max_inflight_bytes`). It needs that much because it acknowledges
 /// only after an fsync, and then several appends at once.
 const QUEUE_US: u64 = 100_000;
-/// The duration of traffic that the window covers for a follower that is far behind, in
-/// microseconds. If all disks are equally fast and saturated, such a follower catches up only by
-/// writing more per fsync than the other servers.
+/// A follower that is far behind may have this many microseconds' worth of data in flight: its
+/// measured delivery rate times this value, up to `MAX_CATCH_UP_BYTES`.
+///
+/// This is more than an up-to-date follower usually gets. If all disks are equally fast and
+/// saturated, a lagging follower catches up only by writing more per fsync than the up-to-date
+/// servers do.
 const CATCH_UP_QUEUE_US: u64 = 300_000;
-/// The limit up to which the window is enlarged for a follower that is far behind. Larger writes
-/// would not increase throughput.
+/// The limit on the bytes in flight is raised for a follower that is far behind, but not beyond
+/// this size. Larger writes would not increase throughput.
 const MAX_CATCH_UP_BYTES: u64 = 32 << 20;
-/// The window size until the delivery rate has been measured.
+/// The limit on the bytes in flight to a follower until its delivery rate has been measured.
 const INITIAL_WINDOW_BYTES: usize = 64 << 20;
-/// The lower limit of the measured window.
+/// The bytes that may be in flight to a follower however low its measured delivery rate is, unless
+/// `Options::max_inflight_bytes` is lower.
 const MIN_WINDOW_BYTES: usize = 1 << 20;
-/// The minimum number of appends into which a window is split, subject to `MIN_APPEND_BYTES`.
+/// The size limit of one append is the limit on the bytes in flight to the follower divided by this
+/// number, but at least `MIN_APPEND_BYTES`.
 const APPENDS_PER_WINDOW: usize = 8;
-/// The lower bound of the append size limit that is derived from the window.
+/// Appends to a slow follower are made smaller, but their size limit is not reduced below this many
+/// bytes.
 const MIN_APPEND_BYTES: usize = 64 << 10;
-/// The minimum number of responses in one measurement period of the delivery rate. A sample is
-/// remembered for one to two periods.
+/// The minimum number of responses in one period over which a follower's highest delivery rate is
+/// measured. A measured rate is remembered for one to two periods.
 const PERIOD_RESPONSES: u32 = 16;
-/// The minimum length of one measurement period of the delivery rate, in microseconds.
+/// The minimum length of one period over which a follower's highest delivery rate is measured, in
+/// microseconds.
 const PERIOD_US: u64 = 1_000_000;
-/// The length of one measurement period of the round-trip time, in microseconds. A sample is
-/// remembered for one to two periods.
+/// The length of one period over which the shortest round-trip time to a follower is measured, in
+/// microseconds. A measured time is remembered for one to two periods.
 const ROUND_TRIP_PERIOD_US: u64 = 30_000_000;
 
-/// The delivery state at the time an append was sent. Its acknowledgement turns this into a sample
-/// of the rate and the round-trip time.
+/// The send time of an append, and how much the follower had acknowledged by then. When the append
+/// is acknowledged, the delivery rate and the round-trip time are computed from these values.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Sample {
     sent_at: Time,
@@ -56,7 +64,8 @@ impl Sample {
     }
 }
 
-/// The maximum or minimum of a measurement, for the current period and for the previous one.
+/// The maximum or minimum of a measured value, kept for the current period of time and for the
+/// previous one, so that old measurements expire.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 struct WindowedExtreme {
     before: Option<u64>,
@@ -71,8 +80,8 @@ impl WindowedExtreme {
     }
 }
 
-/// Estimates of the delivery rate and round-trip time of the link to one follower, which determine
-/// its window.
+/// Estimates of the delivery rate and round-trip time of the link to one follower. They determine
+/// the flow control window: the number of bytes that may be in flight to that follower.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Flow {
     delivered_bytes: u64,
@@ -80,13 +89,13 @@ pub(crate) struct Flow {
     /// The highest recent delivery rate, in bytes per second.
     rate: WindowedExtreme,
     round_trip_us: WindowedExtreme,
-    /// Whether sending is limited by the window, rather than by a lack of entries.
+    /// Whether sending is held up by the limit on data in flight, rather than by a lack of entries.
     is_limited: bool,
 }
 
 impl Flow {
-    /// Records that an append is being sent, and returns the sample to pass to `delivered`.
-    /// `is_first` means that no other append is in flight.
+    /// Records that an append is being sent. Returns a `Sample`, to pass to `delivered` when the
+    /// append is acknowledged. `is_first` means that no other append is in flight.
     pub(crate) fn sent(&mut self, now: Time, is_first: bool) -> Sample {
         if is_first {
             // Idle time must not lower the measured rate.
@@ -99,13 +108,14 @@ impl Flow {
         }
     }
 
-    /// Records whether sending is currently limited by the window.
+    /// Records whether sending is currently held up by the limit on data in flight.
     pub(crate) fn limited(&mut self, is_limited: bool) {
         self.is_limited = is_limited;
     }
 
-    /// Updates the estimates when appends of `bytes` bytes in total are acknowledged. `newest` is
-    /// the sample of the last of these appends.
+    /// Updates the estimates of delivery rate and round-trip time when appends of `bytes` bytes in
+    /// total are acknowledged. `newest` is the value that `sent` returned for the last of these
+    /// appends.
     pub(crate) fn delivered(&mut self, now: Time, bytes: usize, newest: Sample) {
         self.delivered_bytes += bytes as u64;
         self.delivered_at = now;
@@ -143,8 +153,9 @@ impl Flow {
         known.now = Some(known.now.map_or(sample, |known| known.max(sample)));
     }
 
-    /// Whether the window allows another append while `bytes` bytes are in flight. `max_bytes` caps
-    /// the window.
+    /// Whether another append may be sent while `bytes` bytes are in flight. The limit is derived
+    /// from the measured delivery rate, may be higher for a follower that is far behind, and is at
+    /// most `max_bytes`.
     #[inline]
     pub(crate) fn has_space(&self, bytes: usize, max_bytes: usize, is_far_behind: bool) -> bool {
         // This runs after every input. The first condition usually avoids computing the window.
@@ -168,15 +179,16 @@ impl Flow {
         usize::try_from(bytes).unwrap_or(usize::MAX).max(MIN_WINDOW_BYTES).min(max_bytes)
     }
 
-    /// The size in bytes of the larger window for a follower that is far behind.
+    /// The number of bytes that may be in flight to a follower that is far behind: at least the
+    /// normal limit, `window_bytes`, and at most `max_bytes`.
     fn catch_up_window_bytes(&self, max_bytes: usize) -> usize {
         let rate = self.rate.before.max(self.rate.now).unwrap_or(0);
         let bytes = (rate.saturating_mul(CATCH_UP_QUEUE_US) / 1_000_000).min(MAX_CATCH_UP_BYTES);
         (bytes as usize).clamp(self.window_bytes(max_bytes), max_bytes)
     }
 
-    /// The size limit for one append, in bytes. Several appends fit into a window, so that
-    /// acknowledgements arrive steadily.
+    /// The size limit for one append, in bytes: a fraction of the bytes that may be in flight, so
+    /// that several appends are in flight and acknowledgements arrive steadily.
     pub(crate) fn append_bytes(&self, max_window_bytes: usize, max_append_bytes: usize) -> usize {
         let share = self.window_bytes(max_window_bytes) / APPENDS_PER_WINDOW;
         share.max(MIN_APPEND_BYTES).min(max_append_bytes)

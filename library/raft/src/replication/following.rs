@@ -90,9 +90,9 @@ impl Following<'_> {
         Some(last)
     }
 
-    /// Appends the buffered out-of-order slices that now connect to the log, and returns the new
-    /// last verified index. Each slice is validated like any other append, and ignored if it
-    /// contradicts the committed log.
+    /// Appends the buffered out-of-order appends that now connect to the log. `verified` is the
+    /// last index known to match the leader's log, and its new value is returned. Each append is
+    /// validated as usual, and ignored if it contradicts the committed log.
     fn splice_out_of_order(&mut self, mut verified: Index) -> Index {
         while let Some(slice) = self.follower.out_of_order.take_up_to(verified) {
             let committed = self.log.id_at(self.log.commit_index);

@@ -13,7 +13,8 @@ use crate::{
     Round, Time,
 };
 
-/// A borrowed view of a node that is the leader.
+/// The parts of a `Node` that a leader works with, borrowed together. Exists only while the node is
+/// the leader.
 pub(crate) struct Leading<'a> {
     pub(crate) id: NodeId,
     pub(crate) now: Time,
@@ -26,8 +27,8 @@ pub(crate) struct Leading<'a> {
 }
 
 impl<'a> Leading<'a> {
-    /// Narrows the view to the replication to follower `id`. Returns `None` if there is no such
-    /// follower.
+    /// Returns the state that is needed to replicate to follower `id`, or `None` if there is no
+    /// such follower.
     pub(crate) fn follower(self, id: NodeId) -> Option<Replication<'a>> {
         let Leading { now, options, log, outbox, leader, .. } = self;
         let progress = leader.progress.get_mut(&id)?;
@@ -92,7 +93,7 @@ impl Leading<'_> {
         }
     }
 
-    /// Sends every follower as many entries as its window allows.
+    /// Sends every follower as many entries as flow control allows.
     pub(crate) fn replicate(&mut self) {
         for (&to, progress) in &mut self.leader.progress {
             let now = self.now;

@@ -29,7 +29,8 @@ impl OutOfOrderAppends {
         self.slices.values().map(LogSlice::size_bytes).sum()
     }
 
-    /// Buffers a slice, unless it is empty or the buffer would exceed `max_bytes`.
+    /// Buffers the entries of an append that arrived out of order, unless there are none or the
+    /// buffer would exceed `max_bytes`.
     pub(crate) fn keep(&mut self, slice: LogSlice, max_bytes: usize) {
         let bytes = slice.size_bytes();
         if slice.is_empty() || self.bytes + bytes > max_bytes {
@@ -41,8 +42,8 @@ impl OutOfOrderAppends {
         self.bytes += bytes;
     }
 
-    /// Removes and returns the lowest buffered slice, if its preceding entry is at or below
-    /// `last_index`.
+    /// Removes and returns the buffered append with the lowest index, if the entry that precedes it
+    /// is at or below `last_index`.
     pub(crate) fn take_up_to(&mut self, last_index: Index) -> Option<LogSlice> {
         let (&prev, _) = self.slices.first_key_value()?;
         if prev > last_index {

@@ -48,7 +48,8 @@ impl Inflights {
     }
 
     /// Removes the appends up to `index`, which have been acknowledged. Returns their total size
-    /// and the sample of the newest one, or `None` if there were none.
+    /// and the flow control `Sample` taken when the newest one was sent, or `None` if there were
+    /// none.
     fn free_through(&mut self, index: Index) -> Option<(usize, Sample)> {
         let mut freed = None;
         while let Some(append) = self.appends.pop_front_if(|append| append.last <= index) {
@@ -71,15 +72,16 @@ impl Inflights {
     }
 }
 
-/// The entries that a follower lacks before an out-of-order append.
+/// A range of entries that a follower is missing although a later append has reached it. The leader
+/// retransmits this range.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Gap {
     /// The index of the last missing entry.
     pub(crate) end: Index,
     /// The index up to which the missing entries have been retransmitted.
     pub(crate) filled: Index,
-    /// The time at which the follower reported the gap. Further reports of it are ignored for one
-    /// heartbeat interval.
+    /// The time at which the follower reported the missing entries. Further reports of the same
+    /// entries are ignored for one heartbeat interval.
     pub(crate) since: Time,
 }
 
@@ -95,7 +97,8 @@ pub(crate) enum ProgressState {
     /// The leader pipelines appends, without waiting for each acknowledgement.
     Replicate {
         inflights: Inflights,
-        /// The most recent gap in the follower's log for which entries are being retransmitted.
+        /// The range of entries that the follower most recently reported as missing, and how far
+        /// their retransmission has got.
         gap: Option<Gap>,
         /// The time of the last empty append that probed the follower's progress, or of entering
         /// this state.
@@ -111,8 +114,8 @@ pub(crate) enum ProgressState {
 pub(crate) enum Loading {
     /// A read of log entries, requested at the time `since`.
     Entries { since: Time },
-    /// A read of a snapshot chunk. It has no start time because a slow read does not prove a
-    /// stalled disk: another snapshot may be being written.
+    /// A read of a snapshot chunk. Unlike a read of log entries, it is not timed to detect a
+    /// stalled disk: it may be slow only because another snapshot is being written.
     Chunk,
 }
 
@@ -134,7 +137,8 @@ pub(crate) struct Progress {
     pub(crate) acked_round: Round,
     /// The disk read that is in progress for the follower, if any.
     pub(crate) loading: Option<Loading>,
-    /// The link estimates that determine the follower's window.
+    /// The estimated delivery rate and round-trip time, which determine how many bytes may be in
+    /// flight to the follower.
     pub(crate) flow: Flow,
     /// The time at which the follower last acknowledged an append or a snapshot chunk. The
     /// retransmission timeout counts from here at the earliest.
@@ -145,15 +149,15 @@ pub(crate) struct Progress {
     /// The highest index that this leader has sent to the follower. Initially the index before
     /// `next_index`.
     sent_index: Index,
-    /// Whether sending is paused until the follower's next response, because the caller's queue to
-    /// it is full or a snapshot chunk could not be read.
+    /// Whether sending is paused until the follower's next response, because the transport's queue
+    /// to the follower is full or a snapshot chunk could not be read.
     is_held: bool,
     /// The end of the current catch-up round (thesis §4.2.1): the leader's last index when the
     /// round began.
     round_end: Index,
     round_began: Time,
-    /// Whether the last catch-up round took at most an election timeout, or ended with the follower
-    /// fully up to date.
+    /// Whether the follower finished its last catch-up round (thesis §4.2.1) within an election
+    /// timeout, or was fully up to date at the end of that round.
     was_in_time: bool,
 }
 
@@ -180,9 +184,9 @@ impl Progress {
         }
     }
 
-    /// Updates the catch-up rounds (thesis §4.2.1) after a response. If the follower has reached
-    /// the end of its round, records whether that took at most `limit_us`, and starts the next
-    /// round.
+    /// Tracks whether the follower is catching up, in rounds (thesis §4.2.1). A round ends when the
+    /// follower has all entries that the leader had when the round began. If the current round has
+    /// ended, records whether it took at most `limit_us`, and starts the next one.
     pub(crate) fn count_round(&mut self, now: Time, last_index: Index, limit_us: u64) {
         if self.match_index >= self.round_end {
             let has_everything = self.match_index >= last_index;
@@ -263,9 +267,9 @@ impl Progress {
         self.answered(now);
     }
 
-    /// Records that the caller dropped the appends after `index`, and rewinds `next_index`. Sending
-    /// is paused until the follower's next response, which suggests that the caller's queue is
-    /// draining.
+    /// Records that the transport dropped the appends after `index` because its queue was full, and
+    /// rewinds `next_index`. Sending is paused until the follower's next response, which suggests
+    /// that the queue is draining.
     pub(crate) fn not_sent_after(&mut self, index: Index) {
         self.is_held = true;
         if let ProgressState::Replicate { inflights, .. } = &mut self.state {
@@ -279,7 +283,8 @@ impl Progress {
         self.is_held = true;
     }
 
-    /// Resumes sending after a response from the follower: the caller's queue may have space again.
+    /// Ends a pause in sending, after a response from the follower: the transport's queue to the
+    /// follower may have space again.
     pub(crate) fn release(&mut self) {
         self.is_held = false;
     }
@@ -335,7 +340,8 @@ impl Progress {
     }
 
     /// Records that the follower lacks the snapshot data from byte `offset` on, and rewinds the
-    /// transfer if the report is new.
+    /// transfer to there. Ignores a report that is stale, or repeats one from the last
+    /// `timeout_us`.
     pub(crate) fn chunks_missing(&mut self, now: Time, offset: u64, above: Index, timeout_us: u64) {
         self.is_held = false;
         let ProgressState::Snapshot(stream) = &mut self.state else { return };
@@ -355,12 +361,13 @@ impl Progress {
         }
     }
 
-    /// Returns the index up to which retransmission must continue, once the follower has
-    /// acknowledged exactly the entries retransmitted so far. Otherwise returns `None`.
+    /// Returns the last index that still has to be retransmitted to a follower that is missing
+    /// entries. Returns `None` if nothing is left, or if the follower has not acknowledged exactly
+    /// the entries retransmitted so far.
     ///
-    /// A gap may need several appends. If the gap is filled but the follower acknowledges nothing
-    /// beyond it, the follower did not buffer the out-of-order appends, and they must be
-    /// retransmitted too.
+    /// The missing entries may need several appends. If the follower acknowledges them all but
+    /// nothing beyond them, it did not buffer the later appends that arrived out of order, so those
+    /// must be retransmitted too.
     pub(crate) fn rest_of_gap(&self) -> Option<Index> {
         let ProgressState::Replicate { gap: Some(gap), .. } = self.state else { return None };
         let last_sent = self.next_index.previous();
@@ -393,7 +400,8 @@ impl Progress {
         max_window_bytes: usize,
         max_append_bytes: usize,
     ) -> Option<usize> {
-        /// The maximum size of a probe's entries: enough for the first entries of a new leader.
+        /// The maximum size of the entries in an append that probes where the follower's log
+        /// matches: enough for the first entries of a new leader.
         const MAX_PROBE_BYTES: usize = 16 << 10;
         match &self.state {
             ProgressState::Probe { .. } if self.next_index > self.sent_index => {

@@ -22,8 +22,8 @@ pub(crate) struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// Buffers the result of a read if it begins where `next_read` expects, and drops it otherwise.
-    /// `next_index` is the follower's next index.
+    /// Buffers the entries that a disk read returned, if they begin at the index that `next_read`
+    /// returns, and drops them otherwise. `next_index` is the follower's next index.
     pub(crate) fn extend(&mut self, next_index: Index, entries: Vec<Entry>) {
         if entries.first().map(|entry| entry.id.index) == self.next_read(next_index) {
             self.last_read_len = entries.len();
@@ -31,8 +31,8 @@ impl ReadAhead {
         }
     }
 
-    /// Returns the index at which the next read must begin, or `None` while the buffer still has
-    /// entries from two reads.
+    /// Returns the index at which the next disk read for the follower must begin. Returns `None` if
+    /// no read is due, because the buffer still holds entries from two earlier reads.
     pub(crate) fn next_read(&self, next_index: Index) -> Option<Index> {
         let first = self.entries.back().map_or(next_index, |entry| entry.id.index.next());
         (self.entries.len() <= self.last_read_len).then_some(first)

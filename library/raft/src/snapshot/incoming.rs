@@ -56,8 +56,9 @@ pub(crate) struct IncomingSnapshot {
     stored_offset: u64,
     /// The end offset of each chunk that the caller is still storing, in order.
     storing: VecDeque<u64>,
-    /// The number of chunks of an abandoned transfer that the caller is still storing. Their
-    /// completions arrive before those of `storing`, and are ignored.
+    /// The number of chunks that the caller is still storing from before the transfer was
+    /// restarted. The caller reports them as stored before any chunk in `storing`, and those
+    /// reports are ignored.
     abandoned_chunks: usize,
     /// Whether the last chunk has arrived.
     is_whole: bool,
@@ -90,7 +91,8 @@ impl IncomingSnapshot {
         matches!(self.step, Step::Complete | Step::Installing)
     }
 
-    /// Whether the chunks that wait to be stored amount to a full window, in messages or in bytes.
+    /// Whether the chunks that wait to be stored have reached `max_inflight_messages` or
+    /// `max_inflight_bytes`.
     fn is_full(&self, options: &Options) -> bool {
         let waiting_bytes = self.received_offset - self.stored_offset;
         self.storing.len() >= options.max_inflight_messages
@@ -137,8 +139,8 @@ impl IncomingSnapshot {
         }
     }
 
-    /// Consumes one completion of a chunk from an abandoned transfer. Returns whether one was
-    /// outstanding.
+    /// Whether the caller's report on a chunk must be ignored, because that chunk is from before
+    /// the transfer was restarted. If so, counts the chunk as reported.
     fn skip_abandoned_chunk(&mut self) -> bool {
         let is_abandoned = self.abandoned_chunks > 0;
         self.abandoned_chunks = self.abandoned_chunks.saturating_sub(1);
@@ -167,7 +169,8 @@ impl IncomingSnapshot {
     }
 
     /// Restarts the transfer, because the received data is corrupt or a chunk could not be stored.
-    /// Does nothing and returns `false` if the report concerns an abandoned transfer.
+    /// Does not restart it, and returns `false`, if the failed chunk is from before an earlier
+    /// restart.
     pub(crate) fn on_damaged(&mut self) -> bool {
         if self.skip_abandoned_chunk() {
             return false;

@@ -29,9 +29,11 @@ struct Chunk {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Phase {
-    /// The leader must send a probe to learn the follower's offset.
+    /// The leader must send a probe (an empty chunk) to learn how much of the snapshot the follower
+    /// has.
     NeedsProbe,
-    /// A probe is in flight. No data is sent before the follower replies.
+    /// A probe (an empty chunk that asks how much the follower has) is in flight. No data is sent
+    /// before the follower replies.
     Probing,
     Streaming,
 }
@@ -93,7 +95,8 @@ impl SnapshotStream {
         self.phase == Phase::Streaming && !self.is_complete
     }
 
-    /// Whether a probe for the follower's offset must be sent.
+    /// Whether the leader must send a probe (an empty chunk) to learn how much of the snapshot the
+    /// follower has.
     pub(crate) fn needs_probe(&self) -> bool {
         self.phase == Phase::NeedsProbe
     }
@@ -105,8 +108,8 @@ impl SnapshotStream {
         }
     }
 
-    /// Whether `chunk` of `snapshot` is the next one to send. The stream may have moved while the
-    /// chunk was being read.
+    /// Whether `chunk` of `snapshot` is the next one to send. The transfer may have been rewound or
+    /// restarted while the chunk was being read from disk.
     pub(crate) fn is_next(&self, snapshot: &Snapshot, chunk: &SnapshotChunk) -> bool {
         self.has_more()
             && self.snapshot.last_included == snapshot.last_included
@@ -132,8 +135,9 @@ impl SnapshotStream {
         }
     }
 
-    /// Records that the follower has stored the data up to `offset`. Returns the total size of the
-    /// newly acknowledged chunks and the sample of the newest one, or `None` if there are none.
+    /// Records that the follower has stored the snapshot data up to `offset`. Returns the total
+    /// size of the newly acknowledged chunks and the flow control `Sample` taken when the newest
+    /// one was sent, or `None` if there are none.
     pub(crate) fn received(&mut self, offset: u64, above: Index) -> Option<(usize, Sample)> {
         if self.phase != Phase::Streaming || above != self.above {
             self.begin_at(offset, above);
@@ -178,8 +182,9 @@ impl SnapshotStream {
         true
     }
 
-    /// Restarts streaming at the offset and base that the follower reported. The offset may be
-    /// lower than one it acknowledged: the follower may have restarted and lost its chunks.
+    /// Restarts the transfer at the byte `offset` that the follower reported, with only the changes
+    /// after index `above`. The offset may be lower than one that the follower acknowledged: it may
+    /// have restarted and lost its chunks.
     fn begin_at(&mut self, offset: u64, above: Index) {
         self.phase = Phase::Streaming;
         self.above = above;

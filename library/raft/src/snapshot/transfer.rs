@@ -56,8 +56,9 @@ impl Node {
 
 /// The leader's side of a snapshot transfer.
 impl Replication<'_> {
-    /// Continues the snapshot transfer to the follower: sends a probe if its offset is unknown, and
-    /// otherwise requests the next chunk from the caller if the window allows.
+    /// Continues the snapshot transfer to the follower. If it is unknown how much the follower has,
+    /// sends an empty chunk to ask. Otherwise requests the next chunk from the caller, if flow
+    /// control allows.
     pub(crate) fn continue_snapshot(&mut self) {
         let Options { max_inflight_messages, max_inflight_bytes, snapshot_chunk_bytes, .. } =
             *self.options;
@@ -343,8 +344,9 @@ fn arriving(
     incoming.as_mut().filter(|incoming| incoming.snapshot.last_included == last_included)
 }
 
-/// Returns the transfer to which a chunk belongs, and starts a new one if the snapshot or the
-/// leader differs. Snapshots of the same state on two servers may differ in their bytes.
+/// Returns the state of the incoming snapshot transfer to which a chunk belongs. Starts a new
+/// transfer if the snapshot or the leader has changed: two servers' snapshots of the same state may
+/// differ in their bytes.
 ///
 /// Returns `None` if a new transfer cannot start yet, because the previous one is being installed,
 /// or has chunks that are still being stored and must not be counted for the new one. The leader

@@ -74,8 +74,8 @@ fn ten_committed_entries_cost_at_most_42_messages() {
     }
 }
 
-/// Ten entries that are proposed one at a time stay within the same message limit as a batch of
-/// ten.
+/// Committing ten entries that are proposed one at a time takes at most 42 requests between three
+/// servers, the same limit as for a batch of ten.
 #[test]
 fn ten_entries_one_after_the_other_cost_at_most_42_messages() {
     let mut cluster = Cluster::new(3, 1);

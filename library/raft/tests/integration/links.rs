@@ -446,8 +446,8 @@ fn follower_catches_up_1_gib_over_a_fast_high_latency_link() {
     check(Row { mib_per_s: 1_000, behind_mib: 1024, load_percent: 80, round_trip_ms: 20 });
 }
 
-/// A follower catches up even if each read for it waits for one of the leader's writes, which are
-/// much larger than an append.
+/// A follower catches up even if the leader's disk is busy, so that each read of entries for the
+/// follower waits behind a write that is much larger than an append.
 #[test]
 fn a_follower_catches_up_with_a_leader_whose_disk_is_busy() {
     for (period_ms, load_mib_per_s) in [(10, 200), (40, 100), (80, 50)] {
@@ -464,8 +464,9 @@ fn a_follower_catches_up_with_a_leader_whose_disk_is_busy() {
     }
 }
 
-/// The leader does not read ahead while commits wait for the lagging follower. On a slow disk, long
-/// reads would count as stalls, and repeatedly depose the only server that can lead.
+/// While commits must wait for a lagging follower, the leader reads only one append's worth of
+/// entries from disk at a time. On a slow disk, longer reads would count as a disk stall, and
+/// repeatedly depose the only server that can lead.
 #[test]
 fn leader_reads_one_append_at_a_time_if_commits_need_the_lagging_follower() {
     let mut rig = Rig::new([Link::new(10_000, 50); 3]);

@@ -42,8 +42,9 @@ proptest! {
         }
     }
 
-    /// `LogSlice::parse` accepts generated valid slices, and rejects them after one defect. Purely
-    /// random lists, as in the test above, are rarely valid.
+    /// `LogSlice::parse` accepts generated valid slices, and rejects them once one index or term is
+    /// made wrong. The slices are built to be valid, because purely random lists of entries rarely
+    /// are.
     #[test]
     fn log_slice_accepts_all_contiguous_entries(
         prev in (0_u64..4, 0_u64..4),

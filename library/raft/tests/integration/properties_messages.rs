@@ -289,7 +289,8 @@ proptest! {
     }
 }
 
-/// The scripted election succeeds, which shows that the random test covers leaders too.
+/// The messages from `election` make the node the leader, which shows that the test with arbitrary
+/// messages also exercises leaders.
 #[test]
 fn arbitrary_messages_also_reach_leaders() {
     assert!(run(vec![Action::DiskDone; 3], &[0]));

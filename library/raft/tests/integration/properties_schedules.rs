@@ -186,7 +186,8 @@ impl Schedule {
     }
 }
 
-/// Runs the whole schedule of one seed, and returns the final cluster.
+/// Runs a cluster through 150 random actions drawn from `seed`, then stops all faults and checks
+/// the results. Returns the final cluster.
 fn run(seed: u64) -> Cluster {
     let mut schedule = Schedule::new(seed);
     for _ in 0..150 {

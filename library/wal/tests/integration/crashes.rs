@@ -97,7 +97,8 @@ fn the_power_may_fail_during_any_change() {
     assert!(interrupted > 60, "the workload changes the disk often, not only {interrupted} times");
 }
 
-/// Runs on an unlimited disk, and on a disk with space only for the first segment and the reserve.
+/// The log recovers from a power failure at any point while its segments grow. Runs on an unlimited
+/// disk, and on one with space only for the first segment and two segments of the maximum size.
 #[test]
 fn the_power_may_fail_while_segments_grow() {
     let tight = GROWING.first_segment_bytes + 2 * GROWING.segment_bytes;
@@ -176,8 +177,9 @@ fn the_power_may_fail_during_any_change_of_a_recovery() {
     }
 }
 
-/// An enumerator of all sequences of choices. It counts like a mixed-radix number, whose bases are
-/// discovered during each run.
+/// An enumerator of all sequences of results that `choose` can return, so that a test can try every
+/// outcome of a simulated crash. It counts like a mixed-radix number, whose bases are the bounds
+/// passed to `choose`.
 #[derive(Default)]
 struct AllChoices {
     digits: Vec<(u64, u64)>,

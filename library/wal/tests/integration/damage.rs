@@ -402,8 +402,8 @@ fn segment_from_a_diverged_copy_of_the_log_is_detected() {
     assert!(text.contains("its header does not continue the segment before it"), "{text}");
 }
 
-/// Durably overwrites a range of a segment with `noise`, and opens the log. The log must be
-/// rejected or complete, unless the range includes the last record: then nothing proves that the
+/// Durably overwrites a range of a segment with `noise`, and opens the log. Opening must fail or
+/// recover every entry, unless the range includes the last record: then nothing proves that the
 /// earlier records were synced.
 fn scribble(which: usize, offset: usize, noise: &[u8]) -> Result<(), TestCaseError> {
     let (disk, state) = small_log();

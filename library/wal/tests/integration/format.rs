@@ -30,8 +30,8 @@ fn fields(mut bytes: &[u8], sizes: &[usize]) -> Vec<u64> {
 struct ReadRecord {
     chain: u64,
     kind: u64,
-    /// The remaining header fields: hard state flag, segment, offset, epoch, synced offset, current
-    /// term, vote, position index, position term, and entry count.
+    /// The record header's fields, in order: hard state flag, segment, offset, epoch, synced
+    /// offset, current term, vote, position index, position term, and entry count.
     fields: Vec<u64>,
     checksum: u64,
     body: Vec<u8>,

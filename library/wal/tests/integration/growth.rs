@@ -11,7 +11,8 @@ const SECOND_US: u64 = 1_000_000;
 const OPTIONS: Options =
     Options { first_segment_bytes: 16 * KIB, segment_bytes: 256 * KIB, max_spares: 2, salt: 1 };
 
-/// A log that is used as a member uses it: the next segment is prepared between appends.
+/// A log on a simulated disk that preallocates its next segment between appends, as a cluster
+/// member does.
 struct Log {
     disk: MemoryDisk,
     wal: Wal<MemoryDisk>,
@@ -134,8 +135,9 @@ fn segments_keep_their_size_across_a_restart() {
     assert_eq!(log.segments_kib(), [16, 16, 32, 64, 64]);
 }
 
-/// The remaining space is for the writes in flight, and for the deletes and compactions that free
-/// disk space (ADR 12).
+/// When the log first reports a lack of disk space, it still has room for a segment of the maximum
+/// size. That room is for the writes in flight, and for the deletes and compactions that free disk
+/// space (ADR 12).
 #[test]
 fn a_full_size_segment_is_left_when_the_lack_of_space_is_reported() {
     for appends_before in [0, 20, 50, 100, 200, 300] {

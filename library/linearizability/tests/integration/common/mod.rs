@@ -109,8 +109,8 @@ fn apply(state: &BTreeMap<char, u32>, input: &Input) -> (Output, BTreeMap<char, 
 
 pub(crate) type Numbered = History<Input, Output>;
 
-/// Parses `drawing`. Returns the history, and the text and id of each operation, in the order of
-/// the lines.
+/// Parses `drawing`, an ASCII diagram with one line per client and time running to the right.
+/// Returns the history, and the text and id of each operation, in the order of the lines.
 pub(crate) fn draw(drawing: &str) -> (Numbered, Vec<(String, OpId)>) {
     let mut history = History::new();
     let mut words = Vec::new();
@@ -158,8 +158,8 @@ fn parse(text: &str) -> (Input, Output) {
     }
 }
 
-/// A step budget that is enough for every history in these tests, except those that test the
-/// budget.
+/// A limit on the checker's search steps that is enough for every history in these tests, except
+/// those that test the limit itself.
 pub(crate) const STEPS: u64 = 1_000_000;
 
 /// Checks `history` and returns the verdict. If it is linearizable, also verifies the returned

@@ -95,7 +95,7 @@ proptest! {
     }
 }
 
-/// Window space is freed only by fully acknowledged appends, oldest first.
+/// An append counts against the limits on data in flight until all its entries are acknowledged.
 #[test]
 fn the_window_closes_and_opens() {
     let mut progress = Progress::new(Time(0), Index(1));
@@ -146,8 +146,8 @@ fn retransmission_timeout_counts_from_the_last_response() {
     assert!(progress.is_overdue(Time(581), TIME_LIMIT_US), "a response ends the back-off");
 }
 
-/// Appends that the caller dropped leave the window and are sent again. Earlier appends stay in
-/// flight.
+/// Appends that the transport dropped no longer count as in flight, and are sent again. Earlier
+/// appends stay in flight.
 #[test]
 fn only_unsent_appends_are_resent() {
     let mut progress = Progress::new(Time(0), Index(1));
@@ -169,7 +169,7 @@ fn only_unsent_appends_are_resent() {
     );
 }
 
-/// A retransmission that fills a gap does not count against the window a second time.
+/// Entries that are retransmitted to a follower are not counted as in flight a second time.
 #[test]
 fn a_retransmission_is_counted_once() {
     let mut progress = Progress::new(Time(0), Index(1));

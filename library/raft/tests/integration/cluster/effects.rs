@@ -330,8 +330,8 @@ impl Cluster {
         *self.seen.entry(name).or_default() += 1;
     }
 
-    /// Marks the unanswered operations of a server that has stepped down with `leadership_lost`.
-    /// Their outcome is still open.
+    /// Sets `leadership_lost` on every unanswered client operation at server `id`, which has
+    /// stepped down. The operations may still commit.
     fn tell_waiting_clients(&mut self, id: NodeId) {
         let waits =
             |operation: &&mut Operation| operation.server == id && operation.answered.is_none();

@@ -295,7 +295,8 @@ impl Cluster {
         Ok(all[0])
     }
 
-    /// Proposes several commands as one batch: the node is drained only after the last one.
+    /// Proposes several commands as one batch: the node's effects are executed only after the last
+    /// one.
     pub(crate) fn propose_all(&mut self, server: NodeId, commands: &[&str]) -> Vec<OperationId> {
         self.try_propose_all(server, commands).expect("the server takes proposals")
     }

@@ -206,8 +206,8 @@ fn l3_no_read_before_the_no_op_entry_of_the_term() {
     assert_eq!(cluster.await_response(read), ClientResponse::Done("1".to_owned()));
 }
 
-/// L3: concurrent reads share a round, and a follower serves reads from its own state once it has
-/// applied the read index (thesis §6.4).
+/// L3: concurrent reads share one round of heartbeats, and a follower serves reads from its own
+/// state once it has applied the read index (thesis §6.4).
 #[test]
 fn l3_reads_share_rounds_and_followers_serve_them() {
     let mut cluster = Cluster::new(3, 1);
@@ -279,8 +279,8 @@ fn l4_a_failed_transfer_is_aborted() {
     assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
 }
 
-/// A leader whose own disk has stalled steps down, even though its followers respond (in addition
-/// to E9).
+/// A leader whose own disk has stalled steps down, even though its followers respond. (Behaviour E9
+/// covers a leader that gets no responses.)
 #[test]
 fn l4_a_leader_whose_disk_stalls_steps_down() {
     let mut leader = Single::new(3, &[1]);

@@ -214,8 +214,9 @@ fn p2_a_snapshot_waits_for_the_entries_being_applied() {
     assert_eq!(follower.node.log().last_applied(), Index(9));
 }
 
-/// P2: the snapshot chunks that wait for a stalled disk are limited to one leader's window. That
-/// also holds if the same server becomes leader again, and no longer knows what it sent before.
+/// P2: a follower with a stalled disk queues no more snapshot chunks than one leader may have in
+/// flight. That also holds if the same server becomes leader again, and no longer knows what it
+/// sent before.
 #[test]
 fn p2_at_most_one_window_of_snapshot_chunks_waits_for_the_disk() {
     const CHUNK_BYTES: usize = 1_000;

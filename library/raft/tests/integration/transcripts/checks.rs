@@ -34,9 +34,9 @@ impl History {
         }
     }
 
-    /// Records the entries up to `commit`, and checks that no committed entry has changed. For a
-    /// leader, `counted` is its configuration, a quorum of which must have the entry at `commit` on
-    /// disk.
+    /// Records the entries up to index `commit` as committed, and checks that no committed entry
+    /// has changed. If the server is the leader, `counted` is its configuration, and the entry at
+    /// `commit` must be on the disks of a quorum of it.
     pub(crate) fn on_commit(
         &mut self,
         log: &Disk,

@@ -16,15 +16,16 @@ pub(crate) enum Command {
     Campaign(u64),
     /// Fires a server's election timeout and delivers all messages; the server must win: `elect 1`.
     Elect(u64),
-    /// Elects a server like `elect`, but delivers only the election's messages, so that its first
-    /// appends stay on the wire: `win 1`.
+    /// Makes a server win an election, but delivers only the election's messages, so that its first
+    /// appends stay undelivered: `win 1`.
     Win(u64),
     /// Advances the clock to a leader's next deadline, usually that of a heartbeat: `heartbeat 1`.
     Heartbeat(u64),
     /// Advances the clock and fires all deadlines on the way, without delivering messages:
     /// `time 250`.
     Time(u64),
-    /// Advances the clock like `time`, but delivers every message immediately: `run 250`.
+    /// Advances the clock by the given milliseconds, fires all deadlines on the way, and delivers
+    /// every message immediately: `run 250`.
     Run(u64),
     /// Advances the clock without firing any deadline, as if all servers were paused: `pause 250`.
     Pause(u64),
@@ -43,18 +44,20 @@ pub(crate) enum Command {
 
     /// Prints the undelivered messages: `wire`.
     Wire,
-    /// Delivers the selected messages that are on the wire now, in order: `deliver` (all),
+    /// Delivers the selected messages among those sent so far, in order: `deliver` (all),
     /// `deliver 1 2` (from 1 to 2), or `deliver to=2 kind=Heartbeat first=1`.
     Deliver(#[arg(optional)] Vec<u64>, #[arg(key, many, optional)] Vec<(String, String)>),
-    /// Drops messages from the wire. They are selected as for `deliver`.
+    /// Drops undelivered messages. The arguments select them as in the `deliver` command.
     Drop(#[arg(optional)] Vec<u64>, #[arg(key, many, optional)] Vec<(String, String)>),
-    /// Appends copies of messages to the end of the wire. They are selected as for `deliver`.
+    /// Adds copies of undelivered messages to the end of the delivery queue. The arguments select
+    /// them as in the `deliver` command.
     Duplicate(#[arg(optional)] Vec<u64>, #[arg(key, many, optional)] Vec<(String, String)>),
-    /// Moves messages to the end of the wire, in reverse order. They are selected as for `deliver`.
+    /// Moves undelivered messages to the end of the delivery queue, in reverse order. The arguments
+    /// select them as in the `deliver` command.
     Reorder(#[arg(optional)] Vec<u64>, #[arg(key, many, optional)] Vec<(String, String)>),
     /// Delivers a handwritten message: `receive "n1@1 → n2 AppendEntries 0@0 [1@1] commit 0"`.
     Receive(String),
-    /// Delivers messages until the wire is empty: `stabilize`.
+    /// Delivers messages, including the resulting ones, until none is left: `stabilize`.
     Stabilize,
     /// Cuts all links between the given servers and the others: `partition 1 2`.
     Partition(Vec<u64>),
@@ -67,25 +70,26 @@ pub(crate) enum Command {
     Crash(u64),
     /// Starts a crashed server from its disk: `restart 1`.
     Restart(u64),
-    /// Holds a server's writes until `persist`, and the reads of its log until `release-disk`:
-    /// `hold-disk 1`.
+    /// Suspends a server's disk: `hold-disk 1`. Its writes then wait for the `persist` command, and
+    /// the reads of its log for `release-disk`.
     #[command(name = "hold-disk")]
     HoldDisk(u64),
     /// Sets the latency of a server's writes, which then complete during `time` and `run`:
     /// `slow-disk 1 300`.
     #[command(name = "slow-disk")]
     SlowDisk(u64, u64),
-    /// Makes a server's oldest held write durable and sends its messages: `flush 1`. Only `persist`
-    /// reports the write to the node.
+    /// Makes the oldest write that waits on a server's suspended disk (see `hold-disk`) durable,
+    /// and sends its messages: `flush 1`. Only the `persist` command reports the write to the node.
     Flush(u64),
-    /// Completes a server's oldest held write, or a given number of them, and reports the last
-    /// one's token: `persist 1`, or `persist 1 2`.
+    /// Completes the oldest write that waits on a server's suspended disk (see `hold-disk`), or a
+    /// given number of writes, and reports the last one to the node: `persist 1`, or `persist 1 2`.
     Persist(u64, Option<usize>),
-    /// Merges a server's held writes into one: `merge-writes 1`.
+    /// Merges the writes that wait on a server's suspended disk (see `hold-disk`) into one:
+    /// `merge-writes 1`.
     #[command(name = "merge-writes")]
     MergeWrites(u64),
-    /// Completes a server's held writes one by one, and its held reads, and stops holding them:
-    /// `release-disk 1`.
+    /// Resumes a disk that `hold-disk` suspended, and completes its waiting writes one by one, then
+    /// its waiting reads: `release-disk 1`.
     #[command(name = "release-disk")]
     ReleaseDisk(u64),
     /// Takes a snapshot of a server's applied state: `snapshot 1`.
@@ -93,17 +97,19 @@ pub(crate) enum Command {
     /// Compacts a server's log up to its snapshot, or up to a given index: `compact 1`, or
     /// `compact 1 5`.
     Compact(u64, Option<u64>),
-    /// Holds a leader's reads of snapshot chunks until `load`: `hold-chunks 1`.
+    /// Makes each of a leader's reads of snapshot chunks wait for a `load` command:
+    /// `hold-chunks 1`.
     #[command(name = "hold-chunks")]
     HoldChunks(u64),
-    /// Completes a leader's oldest held read of a snapshot chunk, so that the chunk is sent:
-    /// `load 1`.
+    /// Completes a leader's oldest read of a snapshot chunk that `hold-chunks` has delayed, so that
+    /// the chunk is sent: `load 1`.
     Load(u64),
-    /// Holds the storing of received snapshot chunks, and the installation of the snapshot, until
-    /// `store`: `hold-snapshots 3`.
+    /// Makes a server wait for a `store` command before it stores each received snapshot chunk, and
+    /// before it installs the snapshot: `hold-snapshots 3`.
     #[command(name = "hold-snapshots")]
     HoldSnapshots(u64),
-    /// Stores a server's next held snapshot chunk, or installs its held snapshot: `store 3`.
+    /// Performs a server's next step that `hold-snapshots` has delayed, which stores a snapshot
+    /// chunk or installs the snapshot: `store 3`.
     Store(u64),
     /// Reports that the complete snapshot which waits for installation is corrupt: `damage 3`.
     Damage(u64),

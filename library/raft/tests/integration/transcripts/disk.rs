@@ -119,15 +119,16 @@ impl Machine {
         }
     }
 
-    /// Serializes the state as a snapshot, with each command tagged with `maker`.
+    /// Serializes the state as a snapshot. Each command is tagged with `maker`, the server that
+    /// takes the snapshot, so that a mix of chunks from different servers is detected.
     pub(crate) fn to_snapshot(&self, maker: NodeId) -> Bytes {
         let parts: Vec<String> =
             self.commands.iter().map(|command| format!("{command}/{maker}")).collect();
         parts.join(" ").into()
     }
 
-    /// Restores the state from a snapshot. Panics if its commands come from different servers'
-    /// snapshots.
+    /// Restores the state from a snapshot, in which each command is tagged with the server that
+    /// took the snapshot. Panics if the tags differ, which means that two snapshots were mixed.
     pub(crate) fn from_snapshot(data: &Bytes) -> Machine {
         let text = String::from_utf8(data.to_vec()).expect("a snapshot is text");
         let parts: Vec<(&str, &str)> = text

@@ -18,19 +18,20 @@ use tenure_raft::{
 use super::checks::{History, check_log_matching};
 use super::disk::{Disk, HeldWrite, Machine};
 
-/// One server: its node, disk and state machine, and its held effects.
+/// One server: its node, disk and state machine, and the disk operations that the test script is
+/// delaying.
 #[derive(Default)]
 pub(crate) struct Server {
     /// The server's node, or `None` while the server is down.
     pub(crate) node: Option<Node>,
     pub(crate) disk: Disk,
     pub(crate) machine: Machine,
-    /// Whether writes and log reads are held until the script completes them.
+    /// Whether writes and log reads wait until the test script completes them.
     pub(crate) disk_held: bool,
     pub(crate) writes: VecDeque<HeldWrite>,
-    /// The `LoadEntries` effects that wait while the disk is held.
+    /// The `LoadEntries` effects that wait while the test script has suspended the disk.
     pub(crate) reads: VecDeque<Effect>,
-    /// The latency of a write while the disk is not held, in microseconds.
+    /// The latency of a write in microseconds, unless the test script has suspended the disk.
     pub(crate) disk_us: u64,
     /// Whether the storing of received snapshot chunks, and the installation, wait for the script.
     pub(crate) snapshots_held: bool,
@@ -289,7 +290,8 @@ impl Rig {
         }
     }
 
-    /// Stops holding a server's disk: completes the held writes one by one, then the held reads.
+    /// Resumes a server's disk that the test script had suspended: completes the waiting writes one
+    /// by one, then the waiting reads.
     pub(crate) fn release_disk(&mut self, id: NodeId) {
         while !self.server(id).writes.is_empty() {
             self.persist(id, 1);
@@ -328,7 +330,7 @@ impl Rig {
         }
     }
 
-    /// Merges a server's held writes into one, with `Write::merge`.
+    /// Merges a server's pending writes into one, with `Write::merge`.
     pub(crate) fn merge_writes(&mut self, id: NodeId) {
         let held = std::mem::take(&mut self.server(id).writes);
         assert!(held.iter().all(|held| !held.done), "only writes that wait are merged");
@@ -340,8 +342,8 @@ impl Rig {
         }
     }
 
-    /// Completes the oldest `count` held writes, reports them to the node, and executes the
-    /// resulting effects.
+    /// Completes the oldest `count` pending writes of a server, reports them to the node, and
+    /// executes the resulting effects.
     pub(crate) fn persist(&mut self, id: NodeId, count: usize) {
         if let Some(last) = self.server(id).writes.iter().take(count).next_back() {
             let token = last.write.token;
@@ -392,7 +394,8 @@ impl Rig {
         }
     }
 
-    /// Completes up to `count` held reads of snapshot chunks, and executes the resulting effects.
+    /// Completes up to `count` reads of snapshot chunks that the test script has delayed, and
+    /// executes the resulting effects.
     pub(crate) fn load(&mut self, id: NodeId, count: usize) {
         self.load_chunks(id, count);
         self.drain(id);
@@ -454,7 +457,8 @@ impl Rig {
         self.call(id, |node, now| node.on_snapshot_installed(now, last_included));
     }
 
-    /// Executes up to `count` held effects that store a snapshot chunk or install a snapshot.
+    /// Executes up to `count` effects that the test script has delayed, each of which stores a
+    /// snapshot chunk or installs a snapshot.
     pub(crate) fn store(&mut self, id: NodeId, count: usize) {
         self.finish_arriving(id, count);
         self.drain(id);

@@ -255,7 +255,7 @@ impl Runner {
         Ok(())
     }
 
-    /// Removes and returns the selected messages from the wire.
+    /// Removes and returns the undelivered messages that a command's arguments select.
     fn take(
         &mut self,
         link: &[u64],
@@ -392,7 +392,7 @@ impl Runner {
     }
 }
 
-/// A filter for the messages on the wire: by sender, receiver and kind, and at most the `first`
+/// A filter for undelivered messages, by sender, receiver and kind. `first` limits the number of
 /// matches.
 struct Selection {
     from: Option<NodeId>,

@@ -10,7 +10,7 @@ use tenure_wal::{HardState, Options, Position, Record, Recovered, Wal, WalError}
 /// Options with the smallest possible segments: a header and 4096 bytes of records.
 pub(crate) const SMALL: Options =
     Options { first_segment_bytes: 8192, segment_bytes: 8192, max_spares: 1, salt: 0x5eed };
-/// Options with segments that start at the size of `SMALL`, and double twice.
+/// Options with segments that start at 8 KiB, and can double twice, to 32 KiB.
 pub(crate) const GROWING: Options = Options { segment_bytes: 32768, ..SMALL };
 
 /// The contents of a log.
@@ -96,7 +96,8 @@ impl Model {
         self.states.drain(..self.states.len() - 1);
     }
 
-    /// Asserts that the recovered contents are an allowed state, and makes that the only state.
+    /// Asserts that the recovered contents are one of the states that the model allows after a
+    /// crash, and discards the model's other states.
     pub(crate) fn recovered(&mut self, recovered: Recovered) {
         let state = Contents::from(recovered);
         assert!(
@@ -157,7 +158,7 @@ pub(crate) enum Op {
     },
 }
 
-/// The log and its model.
+/// A log under test, and the reference model with which it is compared.
 pub(crate) struct Pair<D: Disk> {
     pub(crate) wal: Wal<D>,
     pub(crate) model: Model,
