@@ -194,8 +194,8 @@ fn rewrite_serve(
     serve::arguments::rewrite(serve, flags, std::env::vars_os(), is_elsewhere)
 }
 
-/// Returns the exit code for a clap error. Client commands use etcdctl's codes; the commands in
-/// `OTHERS` use the conventional code 2, as etcd does.
+/// Returns the exit code for a clap error. Client commands use etcdctl's codes. Commands such as
+/// `serve` and `backup` use the conventional code 2, as etcd does.
 fn exit_code(error: &clap::Error, words: &[OsString]) -> u8 {
     const OTHERS: [&str; 10] =
         ["serve", "backup", "salvage", "zk", "dev", "bench", "sim", "lab", "completions", "man"];

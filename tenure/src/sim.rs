@@ -113,10 +113,10 @@ impl Changes {
         plan
     }
 
-    /// Returns instructions for reproducing the run of `seed`.
+    /// Returns instructions for reproducing the simulation run of `seed`.
     ///
-    /// They include a link to the laboratory only if nothing is overridden, because the laboratory
-    /// derives the plan from the seed alone.
+    /// They include a link to the run in `tenure lab` only if no flag overrides the run's
+    /// parameters, because that link carries only the seed.
     fn how_to_see(&self, seed: u64) -> String {
         let Changes { mix, members, seconds, settings } = self;
         let is_plain =

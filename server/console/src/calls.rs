@@ -18,7 +18,7 @@ pub(super) struct Call {
     pub(super) kind: Kind,
 }
 
-/// The call that authenticates a user. Only the console's server makes it, never the page.
+/// The API call that authenticates a user. Only the console's server makes it, never its web page.
 pub(super) const AUTHENTICATE: Call = Call { path: "/v3/auth/authenticate", kind: Kind::Probe };
 /// The path of the member list call, from whose response the console learns the members' client
 /// URLs.
@@ -45,7 +45,8 @@ const CALLS: [(&str, Kind); 18] = [
     ("/v3/maintenance/transfer-leadership", Kind::Write),
 ];
 
-/// Returns the call with this path, or `None` if the page may not make it.
+/// Returns the API call with this path, or `None` if the console's web page is not allowed to make
+/// it.
 pub(super) fn find(path: &str) -> Option<Call> {
     CALLS.into_iter().find(|(known, _)| *known == path).map(|(path, kind)| Call { path, kind })
 }

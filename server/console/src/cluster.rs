@@ -13,14 +13,14 @@ use tenure_ctl::options::Options;
 use super::calls::{AUTHENTICATE, Call, Kind, MEMBER_LIST};
 use super::connections::Connections;
 
-/// The size limit for responses that the console buffers in order to parse them. Other responses
-/// are streamed to the page.
+/// The size limit for member responses that the console buffers in order to parse them. Other
+/// responses are streamed to the browser.
 const MAX_READ_BYTES: usize = 4 << 20;
-/// The only request header that is forwarded from the page. It names the voter that a promoted
-/// learner replaces. etcd ignores it.
+/// The only request header that is forwarded from the browser to a member. When a learner is
+/// promoted, it names the voter that the learner replaces. etcd ignores it.
 const REPLACES_HEADER: &str = "grpc-metadata-tenure-replaces";
 
-/// A response to the page.
+/// The HTTP response that the console sends to the browser for a forwarded API call.
 pub(super) struct GatewayResponse {
     pub(super) status: StatusCode,
     pub(super) body: Body,
@@ -42,7 +42,7 @@ impl From<String> for Refusal {
     }
 }
 
-/// The authentication state.
+/// The state of the console's login to the cluster.
 enum AuthState {
     NotYet,
     /// The user is logged in with this token, which is `None` if authentication is disabled.
@@ -81,7 +81,7 @@ impl Cluster {
         }
     }
 
-    /// The page's initial configuration: the endpoints and the user.
+    /// Returns the initial configuration for the console's web page: the endpoints and the user.
     pub(super) fn describe(&self) -> Value {
         let user = self.options.credentials().map(|(name, _)| name);
         json!({ "endpoints": self.endpoints, "user": user })

@@ -106,12 +106,12 @@ impl Console {
         Ok(Console { listener, port, secret, cluster: Cluster::new(options, endpoints) })
     }
 
-    /// The URL to open, including the secret.
+    /// The URL to open in a browser. It includes the secret that authorizes the browser's requests.
     pub fn address(&self) -> String {
         format!("http://{}:{}/#key={}", Ipv4Addr::LOCALHOST, self.port, self.secret)
     }
 
-    /// Serves the page and its calls until the process exits.
+    /// Serves the console's web page and the API calls that it makes, until the process exits.
     pub async fn serve(self, znodes: ReadZnode) -> anyhow::Result<()> {
         let Console { listener, port, secret, cluster } = self;
         server::run(listener, port, &secret, cluster, znodes).await.context("the server failed")

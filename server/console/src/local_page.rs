@@ -44,7 +44,7 @@ impl LocalHosts {
     }
 }
 
-/// Returns the 403 response for a request that is not admitted.
+/// Returns the 403 response for a request that does not come from this server's own web page.
 pub fn refused() -> Response {
     respond(StatusCode::FORBIDDEN, TEXT, "only this server's own page may send requests")
 }

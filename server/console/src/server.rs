@@ -30,14 +30,14 @@ pub type ReadZnode =
 
 struct Server {
     names: LocalHosts,
-    /// The SHA-256 of the secret. Comparing hashes keeps the timing of a comparison from revealing
-    /// the secret.
+    /// The SHA-256 of the secret that the browser must send as its bearer token. Comparing hashes
+    /// keeps the timing of a comparison from revealing the secret.
     secret: Digest,
     cluster: Cluster,
     znodes: ReadZnode,
 }
 
-/// Serves the page and its calls until the process exits.
+/// Serves the console's web page and the API calls that it makes, until the process exits.
 pub(super) async fn run(
     listener: TcpListener,
     port: u16,

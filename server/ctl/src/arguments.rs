@@ -50,8 +50,9 @@ pub(crate) fn plain_options(
     plain
 }
 
-/// Consumes `words` up to the innermost subcommand, and returns that subcommand. Moves the names of
-/// the commands to `rewritten`, and the options that precede them to `early`.
+/// Consumes `words` up to the innermost subcommand, such as `add` in `member add`, and returns that
+/// subcommand. Appends the command names to `rewritten`, and any options found before or between
+/// them to `early`.
 fn walk_to_command<'a>(
     definition: &'a Command,
     words: &mut vec::IntoIter<OsString>,

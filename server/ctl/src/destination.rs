@@ -33,8 +33,8 @@ pub(crate) struct DestinationOptions {
 }
 
 impl DestinationOptions {
-    /// Builds the options for requests to the destination at the comma-separated `endpoints`. The
-    /// timeouts and size limits are copied from `source`.
+    /// Builds the client options for the cluster that `make-mirror` copies to, at the
+    /// comma-separated `endpoints`. The timeouts and size limits are copied from `source`.
     pub(crate) fn options(self, endpoints: &str, source: &Options) -> Options {
         Options {
             endpoints: endpoints.split(',').map(str::to_owned).collect(),

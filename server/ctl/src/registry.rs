@@ -15,9 +15,10 @@ use crate::connection::{self, Kind};
 use crate::options::Options;
 use crate::tls::TlsOptions;
 
-/// The interval at which the list of registered members is polled until it is complete.
+/// The interval at which the discovery service is polled until all members of the new cluster have
+/// registered.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The maximum delay before a failed read of the registry is retried.
+/// The maximum delay before a failed read from the discovery service is retried.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The settings with which a starting server connects to a cluster as a client: to the discovery
@@ -141,8 +142,9 @@ impl ClientSettings {
     }
 }
 
-/// Reads the registry. Returns the unparsed size of the cluster, if it is set, and the registered
-/// members in the order of their registration.
+/// Reads a new cluster's keys under `prefix` from the discovery service. Returns the expected
+/// number of members as unparsed text, if it is set, and the registered members in the order of
+/// their registration.
 async fn read(options: &Options, prefix: &str) -> Result<(Option<String>, Vec<KeyValue>), String> {
     let size = range(options, format!("{prefix}/_config/size"), String::new()).await?;
     let size = size.first().map(|pair| String::from_utf8_lossy(&pair.value).into_owned());

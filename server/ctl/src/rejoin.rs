@@ -25,9 +25,9 @@ pub struct Joiner<'a> {
     /// Whether the server bootstraps a new cluster if no existing cluster responds. Otherwise it
     /// waits for a response.
     pub may_bootstrap: bool,
-    /// Whether the member that has the server's peer URLs is known to have lost its data. If so,
-    /// that member is replaced even if it has no client URLs, which otherwise means that it has
-    /// never started.
+    /// Whether this server is known to have been a member and to have lost its data. If so, the
+    /// listed member with the same peer URLs is always replaced. If not, that member is reused if
+    /// it has no client URLs, which indicates that it has never started.
     pub has_lost_data: bool,
 }
 

@@ -11,8 +11,8 @@ pub use members::initial_cluster;
 use resolver::Record;
 pub use resolver::Resolver;
 
-/// The two kinds of address, with and without TLS: the suffix of the service name, and the URL
-/// scheme.
+/// The two kinds of SRV record, for addresses with and without TLS. Each is a pair of the suffix of
+/// the service name and the URL scheme.
 const KINDS: [(&str, &str); 2] = [("-ssl", "https"), ("", "http")];
 
 /// The domain to look up.
@@ -33,9 +33,9 @@ impl Domain<'_> {
         format!("_{of}{kind}{dash}{service}._tcp.{name}")
     }
 
-    /// Looks up the SRV records of the service `of`, with and without TLS, and returns each with
-    /// its URL scheme. Fails only if neither lookup finds a record, since most domains have only
-    /// one kind.
+    /// Looks up the SRV records of the service named `of`, both for addresses with TLS and for
+    /// those without. Returns each record with its URL scheme. Fails only if neither lookup finds a
+    /// record, since most domains have only one kind.
     pub(crate) fn look_up(
         &self,
         resolver: &Resolver,

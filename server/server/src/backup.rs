@@ -13,7 +13,8 @@ use tenure_replica::{Replay, Restore};
 use tenure_runtime::StartError;
 use tenure_store::{Cursor, Snapshot};
 
-/// The size of the values in memory at which a replay moves them to files.
+/// While a backup is replayed, large values are moved from memory to files whenever they add up to
+/// this many bytes.
 const MAX_UNSAVED_BYTES: u64 = 128 << 20;
 
 /// The configuration of a cluster's continuous backup.
@@ -43,8 +44,8 @@ pub struct Recovered {
 }
 
 impl Recovered {
-    /// Recovers a state by executing a restore plan, with temporary files in `work_dir`. This
-    /// blocks the thread.
+    /// Recovers a state by replaying the snapshot and the log entries that `plan` selects from
+    /// `archive`, with temporary files in `work_dir`. This blocks the thread.
     ///
     /// # Errors
     ///

@@ -18,8 +18,9 @@ use tenure_zookeeper::Address;
 
 use crate::flag_names::{FLAG_NAMES, TLS_FLAG_NAMES};
 
-/// Maximum size of a command, which exceeds the command for the largest request of either protocol.
-/// It is not configurable, because the leader must accept every command that any member accepts.
+/// Maximum size of a command in the Raft log. It is enough for the largest etcd or ZooKeeper
+/// request. It is not configurable, because the leader must accept every command that any member
+/// accepts.
 const MAX_COMMAND_BYTES: usize = 48 << 20;
 
 /// The settings of a member.
@@ -61,7 +62,8 @@ pub struct Config {
     /// Whether to restart as a one-member cluster after a permanent loss of quorum. Takes effect
     /// only once.
     pub force_new_cluster: bool,
-    /// Whether existing leases can still be renewed after a forced new cluster.
+    /// Whether clients can still renew their existing leases after a restart with
+    /// `force_new_cluster`.
     pub keep_leases: bool,
     /// The maximum number of learners awaiting manual promotion.
     pub max_learners: usize,
@@ -243,12 +245,12 @@ pub enum ConfigError {
 /// etcd's default peer URL.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 const MAX_ELECTION_TIMEOUT_MS: u64 = 50_000;
-/// The largest allowed value of `--max-request-bytes`. The command for a request of this size still
-/// fits into a peer frame, including its encoding overhead.
+/// The largest allowed value of `--max-request-bytes`. A request of this size, encoded as a log
+/// entry, still fits into one message between members.
 const MAX_REQUEST_BYTES: usize = 32 << 20;
 
-/// The names of the client flags for the checks that [`TlsSettings::requirements`] lists, in the
-/// same order.
+/// The names of the flags that enable checks of client certificates, in the order in which
+/// [`TlsSettings::requirements`] lists those checks.
 const CLIENT_REQUIREMENTS: [&str; 4] = [
     "client-cert-auth",
     "client-cert-allowed-hostname",
@@ -370,8 +372,9 @@ impl Config {
         self.layout().belongs_to_tenure() || self.layout().belongs_to_etcd()
     }
 
-    /// Whether the member was bootstrapped by mistake after it had lost its data. A peer knows the
-    /// member by an earlier data directory, so it cannot start again from this one.
+    /// Whether the data directory records that this member lost its earlier data and then
+    /// bootstrapped a new cluster by mistake. The member cannot start from such a directory,
+    /// because a peer remembers its earlier one.
     pub fn has_lost_data(&self) -> bool {
         let file =
             std::fs::read(self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE)).unwrap_or_default();
@@ -431,7 +434,8 @@ impl Config {
         options.founder_id().expect("its URLs are known").as_u64()
     }
 
-    /// Returns the options for the service.
+    /// Returns the options for `tenure_service`, the key-value service behind both client
+    /// protocols.
     pub(crate) fn service_options(
         &self,
         jwt: Option<Jwt>,
@@ -501,7 +505,7 @@ impl Config {
         protocol
     }
 
-    /// Returns the options for the runtime.
+    /// Returns the options for `tenure_runtime`, which runs this member's Raft replica.
     pub(crate) fn member_options(&self) -> Options {
         // The default URL applies only at the first start. Later, an omitted flag must not look
         // like a change of the URLs.
@@ -555,8 +559,9 @@ fn pretended_level() -> Option<u8> {
     Some(level.parse().expect("a test names a level"))
 }
 
-/// Rejects certificate requirements without a CA, which would let every client in. On a port
-/// without TLS the requirements have no effect, as in etcd.
+/// Fails if `tls` requires checks of remote certificates but has no CA to verify them, which would
+/// let every client in. On a port without TLS the checks have no effect, as in etcd, and are not an
+/// error.
 fn check_authorities(
     tls: &TlsSettings,
     authorities: &'static str,

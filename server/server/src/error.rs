@@ -44,7 +44,7 @@ pub enum ServeError {
     /// The member was running, and stopped because of an error.
     #[error(transparent)]
     Stopped(#[from] StopError),
-    /// The runtime could not start the member.
+    /// `tenure_runtime`, which runs the Raft replica, could not start the member.
     #[error(transparent)]
     Start(StartError),
 }

@@ -3,7 +3,8 @@
 use tenure_net::tls::TlsOptionNames;
 use tenure_runtime::OptionNames;
 
-/// The server's flag for each option that the runtime's messages mention.
+/// The command-line flag for each option of `tenure_runtime`, so that the library's errors and log
+/// lines name the flag that the user has to change.
 pub const FLAG_NAMES: OptionNames = OptionNames {
     name: "--name",
     data_dir: "--data-dir",
@@ -16,7 +17,7 @@ pub const FLAG_NAMES: OptionNames = OptionNames {
     force_new_cluster: "--force-new-cluster",
 };
 
-/// The server's flag for each TLS setting that messages mention.
+/// The command-line flag for each TLS setting that errors and log lines refer to.
 pub(crate) const TLS_FLAG_NAMES: TlsOptionNames = TlsOptionNames {
     cipher_suites: "--cipher-suites",
     skip_address_check: "--peer-skip-client-san-verification",

@@ -26,7 +26,8 @@ use crate::listeners;
 
 /// The time that requests in flight are given to finish when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time for sending error responses to the remaining requests when the event loop stops.
+/// How long a stopping member waits for its error responses to reach the clients whose requests
+/// were still unfinished.
 const CLIENTS_GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// The timeout for the last upload to the continuous backup, during a clean stop.
 const LAST_UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -67,7 +68,8 @@ async fn run(
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AfterStop {
     Exit,
-    /// Start the member again, because a snapshot replaces the state that it inherited from etcd.
+    /// Start the member again. While migrating from etcd it has received a snapshot, which must
+    /// replace the state that it inherited.
     Restart,
 }
 
@@ -215,7 +217,8 @@ enum Cause {
     Restart,
 }
 
-/// Waits for `step` to finish. Returns the cause as an error if the member has to stop first.
+/// Waits for the future `step` while the member runs, and returns its result. If the member has to
+/// stop first, because of a shutdown, a fault or a restart, returns that reason as the error.
 async fn supervise<T>(
     running: &mut Running,
     migration: &Migration,

@@ -12,7 +12,8 @@ use crate::stdout;
 /// Maximum changes printed for one revision. Further changes are only counted.
 const MAX_LINES: usize = 10;
 
-/// A replay observer that prints the changes to keys with a given prefix, from a given time on.
+/// An observer for the replay of a backup. It prints the changes to keys with a given prefix, from
+/// a given time on.
 pub(super) struct ChangeLog<'a> {
     prefix: &'a [u8],
     from: Timestamp,

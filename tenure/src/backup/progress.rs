@@ -7,8 +7,9 @@ use tenure_kv::Kv;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// A replay observer that prints the progress at most once per `INTERVAL`, so a short replay prints
-/// nothing. The field is the time of the last line, or of the start.
+/// An observer that prints the progress of a backup's replay at most once per `INTERVAL`, so a
+/// short replay prints nothing. The field is the time at which it last printed, or at which it was
+/// created.
 pub(super) struct Progress(Instant);
 
 impl Progress {

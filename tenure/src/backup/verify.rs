@@ -33,8 +33,9 @@ pub(super) async fn verify(source: &Source, record: bool) -> Result<(), String> 
     }
 }
 
-/// Replays a branch from each of its base snapshots, and returns the number of replays that failed.
-/// An error means that the verification itself could not run.
+/// Verifies one linear history in the backup: from each of its snapshots, replays the log up to the
+/// next snapshot or to the end. Returns the number of replays that failed. An error means that the
+/// verification itself could not run.
 async fn verify_branch(
     source: &Source,
     archive: &Archive,
@@ -80,8 +81,8 @@ async fn verify_branch(
     Ok(failures)
 }
 
-/// Reads every value of the replayed state to detect corruption, and returns the moment that the
-/// replay reached.
+/// Reads every value of a state recovered from the backup, to detect corruption. Returns that
+/// state's position and time in the backup.
 ///
 /// The state hash covers only the checksums of the values, and a value is compared with its
 /// checksum only when it is read.
@@ -90,8 +91,9 @@ fn read_values(recovered: &Recovered) -> Result<Moment, String> {
     unreadable.map_or(Ok(recovered.moment), |error| Err(format!("a value cannot be read: {error}")))
 }
 
-/// Whether the leader has deleted the base snapshot `base` since the catalog was read, so that the
-/// timeline now begins after it.
+/// Whether the snapshot `base` has expired from the backup while the verification was running.
+/// Lists the backup again, and checks whether the oldest snapshot of the same cluster history is
+/// now a later one.
 async fn has_expired(archive: &Archive, base: Moment) -> Result<bool, String> {
     let catalog = archive.catalog().await.map_err(explain)?;
     let oldest =

@@ -26,7 +26,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 /// Interval between status updates, and between restarts of dead members, while there is a leader.
 const TICK: Duration = Duration::from_secs(1);
-/// The shorter interval that replaces `TICK` while there is no leader.
+/// Interval between status updates, and between restarts of dead members, while there is no leader.
 const FIRST_TICK: Duration = Duration::from_millis(100);
 
 /// The arguments of `tenure dev`.

@@ -15,8 +15,8 @@ use super::plan::Plan;
 
 /// Timeout for a status request. A member that exceeds it is shown as unresponsive.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The minimum interval between lines if the output is not a terminal and only numbers have
-/// changed.
+/// The minimum interval between status lines that differ only in the revision, if the output is not
+/// a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Polls the members' status.
@@ -143,7 +143,9 @@ impl StatusPrinter {
         StatusPrinter { is_terminal: io::stdout().is_terminal(), shown: None }
     }
 
-    /// Prints the status. If the output is not a terminal, does so only after a significant change.
+    /// Prints the cluster's status. If the output is not a terminal, does so only if the leader,
+    /// the term or the set of unresponsive members has changed, or at most every `LINE_INTERVAL`
+    /// for a new revision.
     pub(crate) fn show(&mut self, seen: &ClusterStatus) {
         if self.is_terminal {
             write(&format!("\r\x1b[K{seen}"));

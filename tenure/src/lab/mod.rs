@@ -19,7 +19,7 @@ use crate::stdout::{print_line, write};
 
 const DEFAULT_PORT: u16 = 22333;
 
-/// Returns the URL of the laboratory's page on the default port.
+/// Returns the URL at which `tenure lab` serves its web page by default.
 pub(crate) fn default_url() -> String {
     format!("http://{}:{DEFAULT_PORT}/", Ipv4Addr::LOCALHOST)
 }
@@ -90,8 +90,8 @@ pub(crate) fn main(arguments: &LabArguments) -> ExitCode {
 }
 
 impl LabArguments {
-    /// Builds the description of the run to play from `run`, which is a scene name or a seed, and
-    /// from `--do` and `--set`.
+    /// Builds the specification of a simulation run from the flags `--do` and `--set`, and from
+    /// `run`, which is a seed or the name of a predefined scenario.
     fn order(&self, run: &str) -> Result<RunSpec, RunSpecError> {
         let source = if run.bytes().all(|byte| byte.is_ascii_digit()) { "seed" } else { "scene" };
         RunSpec::parse([(source, run), ("do", &self.added), ("set", &self.set)])
@@ -113,8 +113,9 @@ fn tell_run(order: &RunSpec) -> anyhow::Result<()> {
     write(text).context("cannot print")
 }
 
-/// Implements `--decide`: branches a failing run at many points in time, and prints for each point
-/// the percentage of branches that fail. The curve shows when the failure became inevitable.
+/// Implements `--decide`, which shows when the failure of a simulation run became inevitable.
+/// Continues the run from many points in time with different random numbers, and prints for each
+/// point the percentage of continuations that fail.
 fn print_curve(order: &RunSpec) -> anyhow::Result<()> {
     const ROUNDS: u64 = 20;
     let mut shares: BTreeMap<u64, (usize, usize)> = BTreeMap::new();

@@ -33,7 +33,8 @@ pub(crate) struct Rewritten {
 
 /// The prefixes of the environment variables, in order of precedence.
 const PREFIXES: [&str; 2] = ["TENURE_", "ETCD_"];
-/// A variable that is ignored without a warning. It allows etcd to run on untested platforms.
+/// An environment variable that Tenure ignores without a warning. In etcd it allows the server to
+/// run on untested platforms.
 const IGNORED_VARIABLE: &str = "ETCD_UNSUPPORTED_ARCH";
 
 /// A flag's classification by which of the two servers, Tenure and etcd, defines it.

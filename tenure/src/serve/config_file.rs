@@ -67,8 +67,8 @@ const ONLY_FLAGS: [&str; 6] = [
     "version",
 ];
 
-/// The separator that precedes each name when a file's list of allowed certificate names becomes a
-/// flag value.
+/// The separator for lists of allowed certificate names from a configuration file. Such a list is
+/// joined into one flag value, with this character before each name.
 ///
 /// A comma would not do, because a name may be empty or contain one. NUL cannot occur on a command
 /// line.
@@ -146,8 +146,8 @@ impl Settings {
     }
 }
 
-/// Returns the name of the flag that the key at `path` would set, or `None` if etcd does not read
-/// that flag from this key. The flag need not exist.
+/// Returns the name of the flag that the configuration key with the dotted `path` would set, or
+/// `None` if etcd does not read that flag from this key. Does not check that such a flag exists.
 fn flag_of(path: &str) -> Option<&str> {
     if let Some((_, flag)) = NESTED.iter().find(|(nested, _)| *nested == path) {
         return Some(flag);
@@ -159,7 +159,8 @@ fn flag_of(path: &str) -> Option<&str> {
     (!is_elsewhere && !is_obsolete).then_some(path)
 }
 
-/// Whether a value leaves the flag's default in force.
+/// Whether `value`, given for `flag` in a configuration file, means "use the default", as an empty
+/// string usually does.
 fn is_default(flag: &str, value: &str) -> bool {
     match flag {
         "auth-token" => false,

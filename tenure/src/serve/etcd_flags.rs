@@ -22,7 +22,7 @@ pub(crate) struct EtcdFlag {
 pub(crate) enum Kind {
     /// A boolean. The value is optional, and must be attached with `=`.
     Bool,
-    /// Like `Bool`, but any value is accepted. Used for the flags that etcd itself ignores.
+    /// A switch that accepts any value, or none. Used for the flags that etcd itself ignores.
     Anything,
     Text,
     Unsigned {
@@ -264,8 +264,8 @@ pub(crate) fn current_name(name: &str) -> &str {
 const V2_STAGES: &[&str] =
     &["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
 
-/// The feature gates of etcd 3.7. Only `LOCAL_ADDRESS` has a visible effect; the other gates choose
-/// between equivalent implementations, or enable checks that Tenure always makes.
+/// The names of etcd 3.7's feature gates. Only `SetMemberLocalAddr` has a visible effect; the other
+/// gates choose between equivalent implementations, or enable checks that Tenure always makes.
 const FEATURES: [&str; 11] = [
     "AllAlpha",
     "AllBeta",

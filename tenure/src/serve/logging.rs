@@ -52,7 +52,8 @@ impl Log {
 /// is nowhere to report it, and the other outputs still get the line.
 struct Outputs {
     writers: Vec<Box<dyn Write + Send>>,
-    /// The queue's counter of dropped lines. It is set once the queue has been created.
+    /// The counter of log lines that were dropped because the queue to the logging thread was full.
+    /// It is set once that queue has been created.
     dropped: Arc<OnceLock<ErrorCounter>>,
     reported_lines: usize,
 }

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use tenure_server::{OnPhase, Phase};
 
 const VARIABLE: &str = "NOTIFY_SOCKET";
-/// The extension of systemd's start timeout, in microseconds, that each progress report of a member
-/// that is catching up requests. It exceeds the interval between reports.
+/// The extra start-up time, in microseconds, that a member requests from systemd with each progress
+/// report while it catches up. It exceeds the interval between reports.
 const EXTENSION_US: u64 = 60_000_000;
 
 /// Returns a callback that reports the member's phase to systemd. It does nothing unless

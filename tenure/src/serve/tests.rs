@@ -9,7 +9,8 @@ use super::{ServeArguments, arguments};
 
 const TABLE: &str = include_str!("../../tests/etcd_3_7_3_flags.tsv");
 
-/// The flags that are added to each command line of the table, unless it sets them itself.
+/// The flags that are added to each test command line from `etcd_3_7_3_flags.tsv`, unless that line
+/// sets them itself.
 const BASE: [&str; 7] = [
     "--name=n",
     "--data-dir=d",
@@ -20,8 +21,8 @@ const BASE: [&str; 7] = [
     "--initial-advertise-peer-urls=http://127.0.0.1:2",
 ];
 
-/// Parses and validates a command line of the table, as for a new member. Words like `NAME=value`
-/// are environment variables.
+/// Parses and validates a test command line from `etcd_3_7_3_flags.tsv`, as for a new member. Words
+/// like `NAME=value` are environment variables.
 fn read(words: &str) -> Result<(), String> {
     let words = words.replace("{c}", "1").replace("{p}", "2");
     let words =

@@ -26,8 +26,8 @@ const MAX_DURATION: Duration = Duration::from_mins(5);
 /// The election timeout that test clusters use by default. It is longer than a busy machine stalls
 /// a member, so that there are no spurious elections.
 const LONG_TIMEOUT: &str = "--election-timeout=5000";
-/// The production election timeout, as a flag for tests of elections and timeouts. Such a test must
-/// pass even if there are more elections than it causes.
+/// The flag for the production election timeout, used by tests of elections and timeouts. With it a
+/// busy machine can cause spurious elections, which such a test must tolerate.
 pub(crate) const DEFAULT_TIMEOUT: &str = "--election-timeout=1000";
 
 /// A member of a test cluster: its ports and data directory, and its process or task while it runs.
@@ -59,7 +59,8 @@ impl Cluster {
         Cluster::with_flags(3, &[]).await
     }
 
-    /// Starts three members with [`DEFAULT_TIMEOUT`], and waits until they are ready.
+    /// Starts three members with the production election timeout, [`DEFAULT_TIMEOUT`], and waits
+    /// until they are ready.
     pub(crate) async fn with_default_timeout() -> Cluster {
         Cluster::with_flags(3, &[DEFAULT_TIMEOUT]).await
     }

@@ -140,8 +140,8 @@ async fn read_frame(connection: &mut TcpStream) -> (u8, u8, u32) {
     (kind, flags, u32::from_be_bytes(stream))
 }
 
-/// The remaining data of rejected uploads arrives after the server has forgotten their streams.
-/// That must not close the connection.
+/// When the server rejects a request early, the rest of its body may arrive after the server has
+/// forgotten the HTTP/2 stream. Such late frames must not close the connection.
 #[tokio::test]
 async fn late_frames_of_one_request_do_not_affect_others() {
     const DATA: u8 = 0;

@@ -34,7 +34,8 @@ async fn prepare(at: &str) -> String {
     lease
 }
 
-/// Starts a lost member, and asserts that it learns of its removal and exits cleanly.
+/// Starts a member that `--force-new-cluster` has dropped from the cluster, and asserts that it
+/// learns of its removal and exits cleanly.
 async fn assert_turned_away(cluster: &mut Cluster, position: usize) {
     cluster.launch(position);
     let member = &mut cluster.members[position];
@@ -42,7 +43,8 @@ async fn assert_turned_away(cluster: &mut Cluster, position: usize) {
     assert!(member.log().contains(REMOVED), "{}", member.log());
 }
 
-/// Adds a lost member again, with an empty disk.
+/// Wipes a member that `--force-new-cluster` has dropped, adds it to the cluster again through the
+/// endpoint `at`, and waits until it is a voter.
 async fn add_again(cluster: &mut Cluster, at: &str, position: usize) {
     let member = &cluster.members[position];
     fs::remove_dir_all(&member.data_dir).expect("its data");

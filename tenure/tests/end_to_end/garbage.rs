@@ -197,7 +197,8 @@ async fn a_silent_connection_is_closed() {
 
 #[tokio::test]
 async fn silent_unknown_peers_do_not_block_members() {
-    /// The number of silent connections: more than twice the limit on concurrent handshakes.
+    /// The number of connections to the peer port that send nothing. It is more than twice a
+    /// member's limit on concurrent handshakes.
     const UNKNOWN_PEERS: usize = 600;
     let cluster = Cluster::start_three().await;
     let term = term(&cluster).await;

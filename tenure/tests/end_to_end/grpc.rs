@@ -110,8 +110,8 @@ async fn an_unknown_method_or_service_is_named_in_the_error() {
     }
 }
 
-/// Any web page can make a browser send such requests, authenticated with its user's client
-/// certificate.
+/// A gRPC call must be rejected if it uses HTTP/1.1 or another content type. Any web page can make
+/// a browser send such requests, authenticated with its user's client certificate.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn grpc_requires_its_content_type_and_http2() {
     let cluster = Cluster::in_process(1, |_| ()).await;

@@ -21,8 +21,8 @@ use tonic::transport::{Channel, Endpoint};
 use tracing::subscriber::DefaultGuard;
 
 const FIRST_REAL_PORT: u16 = 1024;
-/// The size of a simulated machine's port range: the ports of the machine 10.0.0.n begin at n times
-/// this number.
+/// The number of ports of each simulated machine. The ports of the machine 10.0.0.n begin at
+/// `n * PORTS_PER_MACHINE`, so a port number identifies its machine.
 const PORTS_PER_MACHINE: u16 = 10;
 
 /// The simulated network of one test.
@@ -51,7 +51,8 @@ fn with_world<T>(work: impl FnOnce(&World) -> T) -> T {
     WORLD.with(|world| work(world.get_or_init(new)))
 }
 
-/// Returns the URL of a real or a simulated port.
+/// Returns the `http://` URL for `port`. Ports below 1024 belong to simulated machines, and all
+/// others to localhost.
 pub(crate) fn url(port: u16) -> String {
     format!("http://{}:{port}", address(port))
 }
@@ -64,7 +65,8 @@ fn address(port: u16) -> Ipv4Addr {
     }
 }
 
-/// Connects to a real or a simulated port.
+/// Connects to `port`, which is on a simulated machine if it is below 1024, and otherwise on
+/// localhost.
 pub(crate) async fn dial(port: u16) -> io::Result<Socket> {
     let host = if port < FIRST_REAL_PORT {
         with_world(|world| world.clients.clone())
@@ -74,7 +76,8 @@ pub(crate) async fn dial(port: u16) -> io::Result<Socket> {
     host.connect(&url(port).parse().expect("a URL")).await
 }
 
-/// Returns a gRPC channel to a real or a simulated port. It connects on demand.
+/// Returns a gRPC channel that connects on demand to `port`, on a simulated machine or on
+/// localhost.
 pub(crate) fn channel(endpoint: &Endpoint, port: u16) -> Channel {
     if port >= FIRST_REAL_PORT {
         return endpoint.connect_lazy();

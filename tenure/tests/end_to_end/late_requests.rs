@@ -76,7 +76,8 @@ async fn begin(
     Unfinished { method, request, response }
 }
 
-/// Begins a call for each of the `requests`, and waits until the member has seen their headers.
+/// Begins a call for each request that `requests()` returns, without finishing it, and waits until
+/// the member has seen all their headers.
 async fn begin_all(port: u16, token: &str) -> Vec<Unfinished> {
     let connection = connect(port).await;
     let mut calls = Vec::new();

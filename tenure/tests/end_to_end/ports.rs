@@ -9,16 +9,17 @@ use std::ops::Range;
 use std::process;
 use std::sync::Mutex;
 
-/// The first port of the first block. All blocks are below the ephemeral range, from which the
-/// system could take a port between its allocation here and its use.
+/// The lowest of the ports that are reserved for tests. All of them are below the ephemeral range,
+/// from which the system could take a port between its allocation here and its use.
 const FIRST_PORT: u16 = 20_000;
 const BLOCK_PORTS: u16 = 100;
 const BLOCKS: u16 = 120;
 
 struct Allocator {
-    /// The listener of each block that this allocator owns.
+    /// One listener for each block of ports that this allocator has reserved. Listening on a
+    /// block's first port keeps other test processes from using the block.
     blocks: Vec<TcpListener>,
-    /// The unallocated ports of the most recently claimed block.
+    /// The ports that this allocator has reserved and can hand out next.
     left: Range<u16>,
 }
 
@@ -29,8 +30,9 @@ fn listen(port: u16) -> Option<TcpListener> {
 impl Allocator {
     const NEW: Allocator = Allocator { blocks: Vec::new(), left: 0..0 };
 
-    /// Allocates `count` consecutive free ports, and returns the first. If a new block is needed,
-    /// the search begins at `first_block` and wraps around.
+    /// Allocates `count` consecutive free ports, and returns the first. Ports are reserved in
+    /// blocks of `BLOCK_PORTS`. If a new block is needed, the search begins at block number
+    /// `first_block` and wraps around.
     fn take(&mut self, count: u16, first_block: u16) -> u16 {
         assert!(count < BLOCK_PORTS, "the ports fit into a block");
         loop {

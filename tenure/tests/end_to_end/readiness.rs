@@ -10,12 +10,12 @@ use crate::eventually;
 use crate::http::get;
 use crate::process::tenure;
 
-/// Waits for the next notification on `socket`.
+/// Waits for the next systemd notification that a member sends to `socket`.
 async fn next(socket: &UnixDatagram) -> String {
     eventually("a notification", async || take(socket)).await
 }
 
-/// Returns the next notification on `socket`, if one has already arrived.
+/// Returns the next systemd notification on `socket`, if one has already arrived.
 fn take(socket: &UnixDatagram) -> Option<String> {
     let mut buffer = [0; 1024];
     let count = socket.recv(&mut buffer).ok()?;

@@ -280,8 +280,8 @@ async fn under_compactions<T>(cluster: &Cluster, work: impl Future<Output = T>) 
     work.await
 }
 
-/// A waiting recipe reads first, and then watches from the revision of that read, which may be
-/// compacted by then.
+/// `Queue::pop` and `Chain::changed` wait by reading first, and then watching from the revision of
+/// that read. That revision may have been compacted before the watch starts.
 #[tokio::test]
 async fn waiting_for_a_value_or_a_chain_survives_a_compaction() {
     let cluster = Cluster::with_flags(1, &[]).await;

@@ -55,8 +55,8 @@ async fn put_back(cluster: &mut Cluster, position: usize, older: &Path) -> Strin
     said
 }
 
-/// A start from the copy has a boot number that the member has already used since the copy was
-/// made.
+/// A member counts its starts in its data directory. When the directory is replaced by an older
+/// copy, the member reuses a start number, which reveals the rollback.
 #[tokio::test]
 async fn rolled_back_data_directory_is_refused_with_advice() {
     let mut cluster = Cluster::start_three().await;
@@ -79,8 +79,9 @@ async fn rolled_back_data_directory_is_refused_with_advice() {
     eventually("the others serve", async || client.put("k", "v").await.ok()).await;
 }
 
-/// The copy is made while the member runs, so a start from it has a new boot number. The rollback
-/// is detected because the leader knows which entries the member had acknowledged.
+/// The data directory is copied while the member runs and put back before its next start, so the
+/// member's count of its starts looks normal. The rollback is still detected, because the leader
+/// knows which entries the member had acknowledged.
 #[tokio::test]
 async fn a_member_rolled_back_to_a_live_disk_snapshot_is_refused() {
     let mut cluster = Cluster::start_three().await;
@@ -104,8 +105,9 @@ async fn a_member_rolled_back_to_a_live_disk_snapshot_is_refused() {
     }
 }
 
-/// The only member that still has the last write is down. The remaining intact member lacks that
-/// write, and must not form a quorum with the rolled-back member.
+/// One of three members is rolled back to an older copy of its data directory, and so loses the
+/// last write. The only other member with that write is down. The third member lacks the write, and
+/// must not form a quorum with the rolled-back member.
 #[tokio::test]
 async fn a_copy_stays_refused_however_often_it_is_started() {
     let mut cluster = Cluster::start_three().await;

@@ -362,8 +362,11 @@ async fn one_port_serves_with_and_without_tls_and_may_be_shared_with_another_pro
     assert_eq!(run(port, &["get", "k"], &any).await.as_deref(), Ok("k\nv\n"));
 }
 
-/// Starts two members with peer TLS, using `peer_files`, `flags` and the system root CAs in
-/// `roots`. Waits until the first logs `line` or, if that is `None`, until it serves requests.
+/// Starts two members with peer TLS, and waits until the first logs `line` or, if that is `None`,
+/// until it serves requests.
+///
+/// Both get `flags`, and a flag for each pair of flag name and file in `peer_files`. The file
+/// `roots` replaces the system's root CAs. All files are in `directory`.
 async fn pair(
     directory: &Path,
     peer_files: &[(&str, &str)],

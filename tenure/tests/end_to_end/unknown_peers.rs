@@ -20,8 +20,8 @@ pub(crate) fn node(id: u64) -> NodeId {
     NodeId::new(id).expect("not zero")
 }
 
-/// Returns the handshake that a new process with the id `from` would send to the member that
-/// produced `header`.
+/// Returns the peer handshake that a new process with the node id `from` would send to a member.
+/// The member and its cluster are identified by `header`, taken from one of its responses.
 pub(crate) fn handshake(header: &ResponseHeader, from: NodeId, lane: Lane) -> Handshake {
     let hello = Hello {
         cluster_id: header.cluster_id,
@@ -39,8 +39,8 @@ pub(crate) fn handshake(header: &ResponseHeader, from: NodeId, lane: Lane) -> Ha
     Handshake { versions: VERSIONS, hello, lane, peer_urls: vec!["http://127.0.0.1:1".to_owned()] }
 }
 
-/// Connects to a peer port as the unknown peer `from`, and returns the connection once the
-/// handshake is accepted.
+/// Connects to a member's peer port under the node id `from`, which is not in the cluster. Returns
+/// the connection once the handshake is accepted.
 pub(crate) async fn introduce(
     port: u16,
     header: &ResponseHeader,

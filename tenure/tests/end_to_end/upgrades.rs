@@ -15,7 +15,8 @@ use crate::eventually;
 use crate::leases::grant;
 use crate::ports::free_ports;
 
-/// The feature level that precedes leases.
+/// The value of `TENURE_TEST_FEATURE_LEVEL` that makes a member behave like an older version, which
+/// has no leases.
 const OLDER: &str = "1";
 
 fn launch_older(cluster: &mut Cluster, position: usize) {

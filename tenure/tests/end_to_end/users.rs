@@ -222,7 +222,8 @@ async fn our_client_authenticates_automatically() {
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn no_call_is_answered_without_a_token() {
     const OPEN: [&str; 2] = ["/etcdserverpb.Auth/AuthStatus", "/etcdserverpb.Auth/Authenticate"];
-    /// The streaming methods that are rejected only once a request is sent on the stream.
+    /// The streaming methods, which this test skips: a call without a token is rejected only once a
+    /// request is sent on the stream.
     const STREAMS: [&str; 2] = ["/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive"];
     let cluster = Cluster::in_process(1, |_| ()).await;
     let port = cluster.members[0].client_port;
@@ -304,8 +305,8 @@ async fn an_unused_token_expires() {
     assert_eq!(refused(kv.range(read(&ann)).await), ApiError::InvalidAuthToken);
 }
 
-/// A member that has just started does not know yet that authentication is enabled: that entry is
-/// unapplied in its log, or only on other members.
+/// A member that has just started does not know yet that authentication is enabled: the log entry
+/// that enables it is not applied yet, or is only on other members.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn a_starting_member_admits_no_client_before_it_knows_its_users() {
     let mut cluster = Cluster::in_process(3, |_| ()).await;

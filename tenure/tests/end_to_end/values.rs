@@ -21,8 +21,8 @@ use crate::eventually;
 use crate::members::{add, await_voter};
 use crate::watches::{Watcher, prefix};
 
-/// The flag for the smallest memory budget, with which a checkpoint is due after 512 KiB of large
-/// values.
+/// The flag for the smallest allowed memory budget. With it, a member takes a checkpoint, which
+/// moves large values from memory to files, after 512 KiB of such values.
 pub(crate) const SMALL_BUDGET: &[&str] = &["--memory-budget-bytes=16777216"];
 pub(crate) const KEYS: u64 = 60;
 const VALUE_BYTES: usize = 32 << 10;
@@ -104,8 +104,8 @@ pub(crate) async fn swap(client: &Client, expected: String) -> bool {
         .succeeded
 }
 
-/// The file's values are intact, so they must not be reported as lost: that would advise the
-/// operator to overwrite them.
+/// A file with large values that the member may not open is still intact. Its values must not be
+/// reported as lost, because that report advises the operator to overwrite them.
 #[tokio::test]
 async fn a_value_file_without_read_permission_stops_the_start() {
     let mut cluster = Cluster::with_flags(1, SMALL_BUDGET).await;

@@ -65,11 +65,11 @@ fn revision(response: &WatchResponse) -> i64 {
 /// A changed key, and the revision of the change.
 type Change = (String, i64);
 
-/// The key that is written last, which signals the end of the load to the watchers.
+/// The key that the test writes after all other keys, to tell its watchers to stop.
 const LAST: &str = "load/last";
 
-/// Watches the keys of the load until `LAST` is written, and returns the changes. Whenever the
-/// stream breaks, resumes on the next member, after the last revision received.
+/// Watches the keys under `load/` until the final key, `LAST`, is written, and returns the changes.
+/// Whenever the stream breaks, resumes on the next member, after the last revision received.
 async fn follow(ports: Vec<u16>, first: usize) -> Vec<Change> {
     let mut seen: Vec<Change> = Vec::new();
     let mut next = 1;

@@ -65,7 +65,8 @@ async fn a_wiped_member_that_claims_to_join_stops_too() {
     assert_stops(&mut cluster.members[1]).await;
 }
 
-/// This is the situation with kubeadm, whose first member lists only itself in `--initial-cluster`.
+/// The member that bootstrapped the cluster alone loses its data and starts again. This can happen
+/// with kubeadm, whose first member lists only itself in `--initial-cluster`.
 #[tokio::test]
 async fn a_wiped_sole_founder_is_stopped_by_a_member_that_was_added_later() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
@@ -83,8 +84,9 @@ async fn a_wiped_sole_founder_is_stopped_by_a_member_that_was_added_later() {
     assert_stops(&mut cluster.members[0]).await;
 }
 
-/// Returns a cluster that was formed by its first and third founders, without the second. Only the
-/// third is running, after a restart.
+/// Returns a cluster with three members in `--initial-cluster`, of which the second has never
+/// started. The other two have committed a write and were killed. Only the third has been
+/// restarted.
 async fn with_one_of_two_founders() -> Cluster {
     let mut cluster = Cluster::new_in_process(3, |_| ());
     for position in [0, 2] {
@@ -99,8 +101,9 @@ async fn with_one_of_two_founders() -> Cluster {
     cluster
 }
 
-/// The running founder has never been connected to the empty member, so it cannot know what that
-/// member has acknowledged to the founder that is down.
+/// Of the three initial members, one is running, one is down, and one starts with no data. The
+/// running member has never been connected to the empty one, so it cannot know whether that member
+/// once acknowledged writes to the one that is down.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn an_empty_member_does_not_elect_a_founder_that_may_be_stale() {
     let mut cluster = with_one_of_two_founders().await;
@@ -113,7 +116,8 @@ async fn an_empty_member_does_not_elect_a_founder_that_may_be_stale() {
     assert_eq!(cluster.members[1].client().get("k").await.expect("a read").as_deref(), Some("v"));
 }
 
-/// Like the previous test, but the empty member starts with `--initial-cluster-state=existing`.
+/// A member with no data starts with `--initial-cluster-state=existing` while only one of the other
+/// two members is running. The two must not elect a leader, since the running member may be stale.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn a_member_that_joins_does_not_vote_before_it_has_an_entry() {
     let mut cluster = with_one_of_two_founders().await;

@@ -57,11 +57,12 @@ fn the_texts_of_the_troubleshooting_page_are_in_the_source() {
     assert!(!texts.is_empty() && missing.is_empty(), "{missing:?}");
 }
 
-/// A message must take the name of an option from `OptionNames` or `TlsOptionNames`. If it spelled
-/// out the field, the server's users would see that field instead of their flag.
+/// An error or log message that mentions a library option must take its name from `OptionNames` or
+/// `TlsOptionNames`. If the message hard-coded the Rust field name, the server's users would see
+/// that name instead of their command-line flag.
 #[test]
 fn no_message_spells_out_the_field_of_an_option() {
-    /// The files that define the default names.
+    /// The files that define the default name of each option, and so may spell out its field.
     const DEFAULTS: [&str; 2] =
         ["library/replica/src/options/names.rs", "library/net/src/tls_settings.rs"];
     // A path that a parenthesis follows is a function, which is called or passed as an argument.

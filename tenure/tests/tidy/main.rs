@@ -12,9 +12,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The directories of the products. Each product may depend only on the ones listed before it.
+/// The top-level directories that group the workspace's crates into products. A crate may depend
+/// only on crates in its own directory and in those listed before it.
 const PRODUCTS: [&str; 3] = ["library", "server", "lab"];
-/// The crate that combines all products.
+/// The name of the crate that builds the `tenure` executable.
 const BINARY: &str = "tenure";
 /// Crates that must always give the same result from the same inputs.
 const DETERMINISTIC: [&str; 11] = [
@@ -73,14 +74,15 @@ const WITH_CLOCK: [&str; 16] = [
     "service",
     "tenure",
 ];
-/// The module that implements the real disk, and is therefore exempt from `BANNED`.
+/// The module that does real file I/O, and is therefore exempt from the check that its crate is
+/// deterministic.
 const REAL_DISK: &str = "library/disk/src/real_disk";
-/// The files that are exempt from `BANNED` because they need the speed of hash tables. They never
-/// iterate over the tables, and their hashers have no random seed.
+/// The files of deterministic crates that may use hash tables, because they need the speed. They
+/// never iterate over the tables, and their hashers have no random seed.
 const LOOKUP_TABLES: [&str; 2] =
     ["lab/sim/src/exhaustive/search.rs", "server/kv/src/values/cache.rs"];
-/// The file that is exempt from `BANNED` because it sleeps between two runs, to detect state
-/// machines that read a clock.
+/// A file that is exempt from the check that its crate is deterministic. It sleeps between two runs
+/// of a simulation, to detect state machines that read a clock.
 const CLOCK_PROBE: &str = "library/testkit/src/simulation.rs";
 /// The maximum number of lines in a Rust file. A longer file should be split.
 const MAX_LINES: usize = 700;
@@ -89,7 +91,8 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().expect("the workspace is there")
 }
 
-/// Returns the names of a product's crates, without the prefix `tenure-`, in alphabetical order.
+/// Returns the names of the crates in the top-level directory `product`, without the prefix
+/// `tenure-`, in alphabetical order.
 fn crates_of(product: &str) -> Vec<String> {
     let entries = fs::read_dir(root().join(product)).expect("a product has a directory");
     let mut names: Vec<String> = entries
@@ -101,7 +104,7 @@ fn crates_of(product: &str) -> Vec<String> {
     names
 }
 
-/// Returns the names of all crates: the products' crates, and the binary.
+/// Returns the names of all crates in `library`, `server` and `lab`, and of the binary's crate.
 fn crates() -> Vec<String> {
     PRODUCTS.into_iter().flat_map(crates_of).chain([BINARY.to_owned()]).collect()
 }
@@ -343,8 +346,8 @@ fn comments_and_documents_are_in_plain_english() {
     assert!(found.is_empty(), "hard to read:\n{}", found.join("\n"));
 }
 
-/// The behaviours that this version promises, as the letters and number ranges of
-/// docs/internals/behaviours.md.
+/// The ids of the behaviours that docs/internals/behaviours.md promises for this version. Each
+/// entry is a letter and a range of numbers: `("m", 1..=9)` stands for M1 to M9.
 const BEHAVIOURS: [(&str, std::ops::RangeInclusive<u32>); 11] = [
     ("m", 1..=9),
     ("q", 1..=5),
@@ -385,7 +388,8 @@ fn every_promised_behaviour_has_a_test_named_for_it() {
     assert!(missing.is_empty(), "no test is named for {}", missing.join(", "));
 }
 
-/// `.ci/run` and `.ci/nightly` select the ignored end-to-end tests by their module.
+/// Every test in the module `overload`, and no other test, must have `#[ignore = "overload"]`,
+/// because `.ci/run` and `.ci/nightly` select the ignored end-to-end tests by their module.
 #[test]
 fn overload_tests_are_ignored_and_no_others_for_that_reason() {
     for (file, source) in rust_files_below(&root().join("tenure/tests/end_to_end")) {

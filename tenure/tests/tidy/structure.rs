@@ -9,7 +9,8 @@ use crate::{
 };
 
 const MAX_FILES: usize = 21;
-/// The directories that are exempt from `MAX_FILES`, because they are flat lists of similar files.
+/// The directories that may have more than `MAX_FILES` Rust files, because they are flat lists of
+/// similar files.
 const LISTS: [&str; 1] = ["lab/lab/src/scenes"];
 
 /// The path of a module or an item within its crate.
@@ -30,7 +31,8 @@ fn dependencies(name: &str) -> BTreeSet<String> {
     direct.flat_map(with_theirs).collect()
 }
 
-/// Development dependencies count too, since each product must be testable alone.
+/// The crates in `library` must not depend on those in `server` or `lab`, nor those in `server` on
+/// those in `lab`. Development dependencies count too, since each directory must be testable alone.
 #[test]
 fn no_product_depends_on_a_later_one() {
     let mut allowed = Vec::new();

@@ -249,8 +249,9 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Puts a value that is too large for a conditional transaction. The inner error is a rejection
-    /// that concerns only this key.
+    /// Restores a key whose value is too large for a conditional transaction: checks that the key
+    /// is unchanged with a read, and then sends a plain put. An `Ok(Err(_))` is a rejection that
+    /// concerns only this key.
     async fn put_large(
         &mut self,
         action: Action,
@@ -295,7 +296,7 @@ impl Writer<'_> {
     }
 
     /// Applies `batch` in one transaction, in which each change is conditional on its key's mod
-    /// revision. The inner error is the rejection of the transaction.
+    /// revision. Returns `Ok(Err(_))` if the transaction is rejected.
     async fn write(&mut self, batch: &[Change]) -> Result<Result<(), Status>, Failure> {
         let op = |request| RequestOp { request: Some(request) };
         let conditional = |(_, present, old): &Change| {

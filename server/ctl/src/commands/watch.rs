@@ -84,8 +84,8 @@ impl WatchArguments {
     }
 }
 
-/// Runs `tenure watch`: prints the events until the server cancels the watch. Each change of
-/// `progress` requests a progress notification.
+/// Runs `tenure watch`: prints the events until the server cancels the watch. Whenever the channel
+/// `progress` is signalled, asks the server for a progress notification.
 pub(crate) async fn watch(
     options: &Options,
     arguments: WatchArguments,
@@ -207,7 +207,7 @@ fn reason(response: &WatchResponse) -> String {
     }
 }
 
-/// Prints a response, and runs the command for each of its events.
+/// Prints a watch response, and runs the user's `command`, if there is one, for each of its events.
 fn tell(
     response: &WatchResponse,
     printer: WatchPrinter,

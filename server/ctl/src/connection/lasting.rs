@@ -32,7 +32,8 @@ impl RetryingConnection<'_> {
         self.respond(call).await?.map_err(|status| failure(&status))
     }
 
-    /// Like [`Self::request`], but returns the status of a rejected request as the inner error.
+    /// Sends an idempotent request with retries and failover, like [`Self::request`]. If the server
+    /// rejects the request, returns its status as `Ok(Err(status))`.
     pub(crate) async fn respond<T>(
         &mut self,
         call: impl AsyncFn(Connection) -> Result<T, Status>,

@@ -14,13 +14,13 @@ use tokio_util::either::Either;
 
 use crate::dial::Stream;
 
-/// The error message for a connection that is closed before the preface arrives.
+/// The error message for a connection that the server closes before it has sent its HTTP/2 preface.
 pub(super) const CLOSED: &str = "the server has closed the connection";
 /// The content type of a TLS record with an alert.
 const TLS_ALERT: u8 = 21;
 
-/// The channel that reports the result of the first read: success, or the reason why the server
-/// cannot be used.
+/// The channel that reports whether the first bytes from a server look like HTTP/2: success, or the
+/// reason why the server cannot be used.
 type Sender = oneshot::Sender<Result<(), String>>;
 
 /// A stream that reports through `sender` whether its first read looks like an HTTP/2 preface.
@@ -57,8 +57,9 @@ impl AsyncRead for Observed {
 }
 
 impl Observed {
-    /// Replaces a write error with `success` until the first read has completed. That read then
-    /// fails too, but with the real reason.
+    /// Returns `written`, the result of a write, but hides an error by returning `success` if
+    /// nothing has been read from the server yet. The first read then fails too, and gives the real
+    /// reason.
     ///
     /// In TLS 1.3 a server rejects a client certificate only after the client has finished its
     /// handshake and begun to write. The write fails, but the server's alert can still be read.

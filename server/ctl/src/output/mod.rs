@@ -228,7 +228,7 @@ impl MembersPrinter {
     }
 }
 
-/// The output formats of the commands that change the cluster's configuration.
+/// The output formats of the commands for membership changes, leadership transfers and downgrades.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChangeFormat {
     Simple,

@@ -117,8 +117,8 @@ async fn one_host_cannot_monopolize_connections() {
     first.put("k", "v").await.expect("who was there first stays");
 }
 
-/// The client port and the probe port are flooded with connections that send no request, and that
-/// are reopened whenever the member closes them.
+/// The client port and the port for metrics and health probes are flooded with connections that
+/// send no request. Each is reopened whenever the member closes it.
 #[tokio::test]
 #[ignore = "overload"]
 async fn silent_connections_make_space_for_clients_and_probes() {
@@ -173,7 +173,8 @@ async fn an_unread_log_delays_neither_requests_nor_the_exit() {
     assert!(status.success());
 }
 
-/// Holds a connection to a peer port as an unknown peer, and reconnects whenever it is closed.
+/// Keeps a connection open to a member's peer port, under a node id that is not in the cluster.
+/// Reconnects whenever the connection is closed.
 async fn besiege(port: u16, header: ResponseHeader, number: u64) {
     loop {
         if let Ok(mut stream) =
@@ -188,8 +189,8 @@ async fn besiege(port: u16, header: ResponseHeader, number: u64) {
 #[tokio::test]
 #[ignore = "overload"]
 async fn reconnecting_unknown_peers_do_not_block_members() {
-    /// The number of unknown peers per member: more than the connection limits for members and
-    /// unknown peers together.
+    /// The number of non-members that connect to each member's peer port. It exceeds the sum of
+    /// that port's connection limits for members and for non-members.
     const UNKNOWN_PEERS: u64 = 300;
     let mut cluster = Cluster::start_three().await;
     let leader = cluster.leader().await;

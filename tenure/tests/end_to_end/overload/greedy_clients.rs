@@ -26,11 +26,13 @@ use crate::users::{enable, sign_in};
 /// The timeout for a request of a well-behaved client. It is generous, because the machine may be
 /// busy.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The limit on a member's peak memory: the budget for clients (512 MiB) plus its burst (64 MiB),
-/// doubled for memory that the allocator retains and for the member itself.
+/// The most memory that a member may use in these tests. A member allows its clients 512 MiB, plus
+/// 64 MiB temporarily. The sum is doubled to cover the member's own needs and memory that the
+/// allocator retains.
 const MAX_MEMBER_BYTES: u64 = 2 * (576 << 20);
 
-/// The requests that a greedy client sends on each of its connections.
+/// A client that tries to exhaust a member's resources. The fields describe the requests that it
+/// sends on each of its connections.
 #[derive(Clone)]
 struct GreedyClient {
     path: &'static str,
@@ -234,8 +236,8 @@ async fn long_lists_of_one_client_do_not_starve_other_clients() {
     assert_eq!(list.expect("a list").get_ref().keys.len(), 1000 * KEYS_OF_TXN);
 }
 
-/// Each stream is blocked because its responses are never read, so its further requests stay in the
-/// member's memory.
+/// A client sends many lease renewals on each stream and never reads the responses. The streams
+/// block, so the remaining renewals stay in the member's memory.
 #[tokio::test]
 #[ignore = "overload"]
 async fn requests_behind_unread_responses_do_not_starve_other_clients() {

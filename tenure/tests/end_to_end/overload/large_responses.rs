@@ -57,8 +57,8 @@ async fn ask(port: u16) -> RecvStream {
     response.await.expect("a response").into_body()
 }
 
-/// Reads a response, passes each chunk to `take`, and sleeps for `pause` after each tenth. Returns
-/// the response's length in bytes.
+/// Reads a response with all keys, and passes each chunk to `take`. Sleeps for `pause` after each
+/// tenth of the expected size. Returns the response's length in bytes.
 async fn read(mut response: RecvStream, pause: Duration, mut take: impl FnMut(&[u8])) -> usize {
     let mut bytes = 0;
     let mut next_pause = RESPONSE_BYTES / 10;

@@ -19,7 +19,7 @@ use crate::{Failure, exit};
 
 const SHOW_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The parameters of a load.
+/// The parameters of the put workload that `tenure check` sends to a cluster.
 pub(super) struct Load {
     pub(super) prefix: Bytes,
     /// The length of each key in bytes, excluding the prefix.
@@ -150,7 +150,7 @@ impl Load {
     }
 }
 
-/// The state that the clients share.
+/// The state that the concurrent clients of a running `tenure check` workload share.
 struct Running {
     load: Load,
     options: Options,
