@@ -17,10 +17,10 @@ mod examining;
 mod extension;
 mod files;
 mod halt;
+mod inputs;
 mod levels;
 mod log_check;
 mod members;
-mod messages;
 mod peers;
 mod proposals;
 mod reads;
@@ -29,13 +29,14 @@ mod settling;
 mod start;
 mod status;
 mod timers;
+mod work;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::marker::PhantomData;
 
 use tenure_raft::{
-    ChangeError, ClusterTime, Configuration, Effect, EntryId, Envelope, Event, Index, Node, NodeId,
-    Restored, RoleKind, Snapshot, Term, Time, TransferError,
+    ChangeError, Configuration, EntryId, Index, Node, NodeId, Restored, RoleKind, Snapshot, Term,
+    Time, TransferError,
 };
 
 use self::acknowledged::Acknowledgements;
@@ -54,25 +55,22 @@ pub use self::settling::{Rejection, Settlement};
 use self::start::StartState;
 pub use self::status::{Lag, ReplicaStatus};
 use self::timers::Timers;
-
-use crate::checkpoint::job::CheckpointJob;
 use crate::checkpoint::schedule::CheckpointSchedule;
 use crate::disk_space::DiskSpace;
 use crate::failure_detector::FailureDetector;
 use crate::feature_level::Release;
 use crate::job::Job;
-use crate::log::job::{LogDone, LogJob};
 use crate::log::queue::LogQueue;
 use crate::log::size::LogSize;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterCommand;
 use crate::membership::requests::ChangeRequests;
-use crate::message::{BackupProgress, PeerMessage};
+use crate::message::BackupProgress;
 use crate::pending_reads::PendingReads;
 use crate::proposal::command::{self, Conditions, ProposalId};
 use crate::proposal::forward_dedup::ForwardDedup;
 use crate::proposal::pending::PendingProposals;
-use crate::request::{Failure, Reply, RequestId};
+use crate::request::{Reply, RequestId};
 use crate::state::{Slot, State};
 use crate::{Identity, MemberRecord, Options};
 
@@ -256,6 +254,25 @@ impl<M: StateMachine> Replica<M> {
         request
     }
 
+    // ---- Administration -------------------------------------------------------------------------
+
+    /// Begins a change to the configuration `target`, and returns the id of the appended entry. The
+    /// change is complete when the configuration is committed. To serve a client's request on any
+    /// member, use [`Replica::change_members`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if this member does not lead, or for the other reasons of [`Node::change_membership`].
+    pub fn change_membership(
+        &mut self,
+        now: Time,
+        target: &Configuration,
+        force: bool,
+    ) -> Result<EntryId, ChangeError> {
+        self.observe(now);
+        self.node.change_membership(self.now, target, force)
+    }
+
     /// Transfers leadership to `target`, or with `None` to the voter that can take over soonest.
     /// Does nothing if there is no target and no other voter.
     ///
@@ -276,23 +293,6 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Begins a change to the configuration `target`, and returns the id of the appended entry. The
-    /// change is complete when the configuration is committed. To serve a client's request on any
-    /// member, use [`Replica::change_members`].
-    ///
-    /// # Errors
-    ///
-    /// Fails if this member does not lead, or for the other reasons of [`Node::change_membership`].
-    pub fn change_membership(
-        &mut self,
-        now: Time,
-        target: &Configuration,
-        force: bool,
-    ) -> Result<EntryId, ChangeError> {
-        self.observe(now);
-        self.node.change_membership(self.now, target, force)
-    }
-
     /// Sets whether this member may campaign, and grant pre-votes, for the switch from the
     /// predecessor's protocol. See [`Node::allow_switch`].
     pub fn allow_switch(&mut self, now: Time, is_allowed: bool) {
@@ -300,164 +300,9 @@ impl<M: StateMachine> Replica<M> {
         self.node.allow_switch(self.now, is_allowed);
     }
 
-    // ---- Time and workers -----------------------------------------------------------------------
-
-    /// Advances the clock, and handles expired timeouts.
-    pub fn on_time(&mut self, now: Time) {
-        self.observe(now);
-        self.end_bootstrap_if_due();
-        self.follow_leader();
-        if let Some(leader) =
-            self.failure_detector.as_mut().and_then(|detector| detector.suspect(self.now))
-        {
-            self.suspicions += 1;
-            self.on_unreachable(now, leader);
-        }
-        if self.start.bootstrap.is_none() && self.node.next_deadline() <= self.now {
-            self.node.on_time(self.now);
-        }
-        for (request, failure) in self.writes.expire(self.now, self.node.leader_id().is_some()) {
-            self.reply(request, Reply::Write(Err(failure)));
-        }
-        for request in self.reads.expire(self.now, self.options.read_retry_us) {
-            // This read precedes a membership change, which has the same deadline and fails below.
-            if self.change_requests.contains(request) {
-                continue;
-            }
-            let failure =
-                if self.node.leader_id().is_none() { Failure::NoLeader } else { Failure::TimedOut };
-            self.reply(request, Reply::Read(Err(failure)));
-        }
-        for (request, failure) in self.change_requests.expire(self.now) {
-            self.end_change(request, Err(failure.into()));
-        }
-        if self.extensions.next_deadline() <= self.now {
-            self.fail_extension();
-        }
-        self.space.expire(self.now);
-    }
-
-    /// The time by which [`Replica::on_time`] must be called.
-    pub fn next_deadline(&self) -> Time {
-        let Options { read_retry_us, forward_repeat_us, max_forwarded_bytes, .. } = self.options;
-        let (offer, probe) = match self.leader_for_writes() {
-            None => (Time::NEVER, Time::NEVER),
-            Some(leader_id) if leader_id == self.node.id() => {
-                (self.writes.next_offer(usize::MAX), Time::NEVER)
-            }
-            Some(_) => (
-                self.writes.next_offer(max_forwarded_bytes),
-                self.writes.next_probe(forward_repeat_us),
-            ),
-        };
-        let deadlines = [
-            self.next_raft_deadline(),
-            self.writes.next_deadline(),
-            offer,
-            probe,
-            self.reads.next_deadline(read_retry_us),
-            self.next_read_request(),
-            self.change_requests.next_deadline(self.node.leader_id().is_some(), forward_repeat_us),
-            self.space.next_deadline(&self.options),
-            self.next_acknowledged_report(),
-            self.next_log_check(),
-            self.next_timer_deadline(),
-            self.extensions.next_deadline(),
-            self.next_apply_deadline(),
-            self.upkeep.next_deadline(),
-            self.repairs.next_deadline(),
-            self.settling.next_deadline(),
-            self.failure_detector.as_ref().map_or(Time::NEVER, FailureDetector::deadline),
-        ];
-        deadlines.into_iter().min().unwrap_or(Time::NEVER)
-    }
-
-    /// Handles the result of a job of the log worker.
-    pub fn on_log_done(&mut self, now: Time, done: LogDone) {
-        self.observe(now);
-        match done {
-            LogDone::Written(token) => {
-                for envelope in self.log.complete(token) {
-                    self.send_raft(envelope);
-                }
-                self.node.on_persisted(self.now, token);
-            }
-            LogDone::Read { to, entries } => self.node.on_entries_loaded(self.now, to, entries),
-            LogDone::Compacted => {}
-            LogDone::GaveUpSpares => self.space.on_gave_up(),
-            LogDone::Space { is_lacking } => self.space.on_log_space(is_lacking),
-            LogDone::Reset { start } => {
-                let Some(Install::ResetsLog { snapshot, state }) = self.install.take() else {
-                    panic!("the log is reset for a snapshot only");
-                };
-                assert_eq!(snapshot.last_included, start, "the log is reset to the snapshot");
-                self.finish_install(&snapshot, *state);
-            }
-        }
-    }
-
-    /// Returns the next job. After one or more inputs, call it until it returns `None`.
-    #[must_use]
-    pub fn poll_job(&mut self) -> Option<Job<M>> {
-        if self.jobs.is_empty() {
-            self.work();
-        }
-        // These steps may lend the state machine to a worker, so they wait until the caller has
-        // taken all other jobs: it needs the machine to serve the read replies.
-        if self.jobs.is_empty() && self.halt.is_none() {
-            self.checkpoint_if_due();
-            self.begin_install();
-            self.apply_slow_entries();
-        }
-        self.jobs.pop_front()
-    }
-
-    // ---- Inspection -----------------------------------------------------------------------------
-
-    /// The member's identity, as stored in its data directory.
-    pub fn identity(&self) -> &Identity {
-        &self.identity
-    }
-
     /// Reseeds Raft's random number generator: see [`Node::reseed`].
     pub fn reseed(&mut self, seed: u64) {
         self.node.reseed(seed);
-    }
-
-    /// The Raft node.
-    pub fn node(&self) -> &Node {
-        &self.node
-    }
-
-    /// Returns the state machine, or `None` while it is lent to a worker. Only a machine without a
-    /// [fork](StateMachine::fork) is lent.
-    ///
-    /// Until the member [has caught up](Self::has_caught_up), the state may be older than it was
-    /// before a restart.
-    pub fn machine(&self) -> Option<&M> {
-        self.slot.machine()
-    }
-
-    /// The cluster time, as this member estimated it at its last input.
-    pub fn cluster_time(&self) -> ClusterTime {
-        self.node.cluster_time_at(self.now)
-    }
-
-    /// The member's current term, and the index up to which its log is durable.
-    pub fn durable(&self) -> EntryId {
-        let status = self.node.status();
-        EntryId { term: status.hard_state.current_term, index: status.persisted_index }
-    }
-
-    /// The number of times that this member has [suspected](Options::suspect_silent_leader) its
-    /// leader since its start.
-    pub fn suspicions(&self) -> u64 {
-        self.suspicions
-    }
-
-    /// Whether this member's disk is low on space.
-    pub fn is_low_on_space(&self) -> bool {
-        self.space.is_short()
     }
 
     // ---- Internal -------------------------------------------------------------------------------
@@ -498,92 +343,10 @@ impl<M: StateMachine> Replica<M> {
         self.jobs.push_back(Job::Reply { request, reply, index: self.node.log().last_applied() });
     }
 
-    fn send_raft(&mut self, envelope: Envelope) {
-        self.extensions.on_send(&envelope);
-        self.jobs.push_back(Job::Send { to: envelope.to, message: PeerMessage::Raft(envelope) });
-    }
-
-    /// Processes the inputs received so far, and queues the resulting jobs.
-    fn work(&mut self) {
-        self.publish_if_needed();
-        self.adopt_files();
-        self.apply_fast_entries();
-        self.maintain_repairs();
-        self.offer_writes();
-        self.ask_for_reads();
-        loop {
-            while let Some(effect) = self.node.poll_effect() {
-                self.on_effect(effect);
-            }
-            self.serve_reads();
-            self.send_change_requests();
-            // The entries just applied may have made the feature level known, which unblocks early
-            // writes.
-            let has_early_writes = !self.early_writes.is_empty() && self.knows_level();
-            if has_early_writes {
-                self.offer_writes();
-            }
-            let has_raised = has_early_writes
-                | self.settle()
-                | self.raise_level()
-                | self.propose_leader_command();
-            let has_fired = self.run_timers() | self.maintain_files();
-            if !self.run_change_tasks() && !has_raised && !has_fired {
-                break;
-            }
-        }
-        self.respond_to_done_changes();
-        self.maintain_disk_space();
-        self.send_acknowledged();
-        self.check_log();
-        self.maintain_record();
-        self.release_held_log();
-        self.give_log_work();
-        self.follow_leader();
-    }
-
     fn follow_leader(&mut self) {
         if let Some(detector) = &mut self.failure_detector {
             detector
                 .follow(self.now, self.node.leader_id().filter(|&leader| leader != self.node.id()));
-        }
-    }
-
-    fn on_effect(&mut self, effect: Effect) {
-        match effect {
-            Effect::Persist(write) => self.log.push(write),
-            Effect::Send(envelope) => self.send_raft(envelope),
-            Effect::Apply(entries) => self.on_committed(entries),
-            Effect::ReadReady { read, index } => self.reads.on_ready(read, index),
-            Effect::ReadFailed { read } => self.reads.on_failed(read),
-            Effect::LoadEntries { to, first, last, max_bytes } => {
-                self.jobs.push_back(Job::Log(LogJob::Read { to, first, last, max_bytes }));
-            }
-            Effect::LoadSnapshotChunk { to, last_included, above, offset, max_bytes } => {
-                if !self.may_send_snapshot(to) {
-                    return self.node.on_snapshot_unavailable(self.now, to, last_included);
-                }
-                let job = CheckpointJob::Load { to, last_included, above, offset, max_bytes };
-                self.jobs.extend(self.loads.begin(to, job).map(Job::Checkpoint));
-            }
-            Effect::StoreSnapshotChunk { snapshot, chunk } => {
-                self.jobs.push_back(Job::Checkpoint(CheckpointJob::Store {
-                    snapshot: *snapshot,
-                    chunk,
-                }));
-            }
-            Effect::InstallSnapshot(snapshot) => {
-                self.install = Some(Install::Received { snapshot: *snapshot });
-            }
-            Effect::Event(event) => {
-                if let Event::ConfigurationChanged { .. } = event {
-                    self.membership_version += 1;
-                }
-                if let Event::BecameLeader { term, .. } = event {
-                    self.extensions.on_elected(term);
-                }
-                self.jobs.push_back(Job::Event(event));
-            }
         }
     }
 }

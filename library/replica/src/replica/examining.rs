@@ -8,7 +8,8 @@
 
 use tenure_raft::{Envelope, LogSlice, Message, NodeId};
 
-use super::{Replica, Settlement};
+use super::Replica;
+use super::settling::Settlement;
 use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::{ClusterCommand, Inheritance};

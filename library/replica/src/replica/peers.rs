@@ -7,15 +7,14 @@
 
 use std::collections::BTreeSet;
 
-use tenure_raft::{EntryId, NodeId};
+use tenure_raft::{EntryId, NodeId, Time};
 
 use super::{Halt, Replica};
-use crate::MemberInfo;
-use crate::identity::{
-    Hello, HistoryId, IdentityFault, MemberRecord, Mismatch, OwnData, Pin, Verdict, judge,
-};
+use crate::identity::{Hello, HistoryId, IdentityFault, Mismatch, OwnData, Pin, Verdict, judge};
 use crate::job::Job;
 use crate::machine::StateMachine;
+use crate::message::PeerMessage;
+use crate::{MemberInfo, MemberRecord};
 
 /// The number of pins at which the pins of servers that are no longer members are dropped.
 const MAX_PINS: usize = 256;
@@ -43,6 +42,33 @@ impl Peers {
 }
 
 impl<M: StateMachine> Replica<M> {
+    /// Whether a message from `from` would be accepted.
+    ///
+    /// The sender must be a member, or possibly a member that this one does not know yet because
+    /// its log is too far behind (thesis §4.2.2). A member that has a leader learns of new members
+    /// from that leader. So an unknown server is accepted only while this member is joining or
+    /// after a long time without a leader, and only its Raft messages.
+    pub fn listens_to(&self, now: Time, from: NodeId, message: &PeerMessage) -> bool {
+        if self.start.bootstrap.is_some() || self.is_unsafe_election(message) {
+            return false;
+        }
+        if self.node.knows(from) {
+            return true;
+        }
+        let is_consensus = matches!(message, PeerMessage::Raft(_));
+        is_consensus
+            && (self.is_invited(from)
+                || self.node.leaderless_us(now) >= self.options.unknown_peer_timeout_us())
+    }
+
+    /// Whether this server is still joining, and `from` is one of its contacts. If it was given no
+    /// contacts, any server qualifies.
+    fn is_invited(&self, from: NodeId) -> bool {
+        let is_waiting = self.node.configuration().is_empty() && self.node.leader_id().is_none();
+        let contacts = &self.peers.record.contacts;
+        is_waiting && (contacts.is_empty() || contacts.contains_key(&from))
+    }
+
     /// The member's record, including changes that are not saved yet.
     pub fn record(&self) -> &MemberRecord {
         &self.peers.record

@@ -1,8 +1,9 @@
-//! The status that a member reports about itself.
+//! The getters of a replica, and the status that a member reports about itself.
 
-use tenure_raft::{Configuration, Index, NodeId, Status};
+use tenure_raft::{ClusterTime, Configuration, EntryId, Index, Node, NodeId, Status};
 
 use super::Replica;
+use crate::Identity;
 use crate::machine::StateMachine;
 
 /// A member's status, for display.
@@ -50,42 +51,6 @@ pub struct Lag {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Checks the invariants that hold whenever [`Replica::poll_job`] has returned `None`. The
-    /// check is meant for tests, because its cost grows with the number of pending requests.
-    ///
-    /// # Panics
-    ///
-    /// Panics if an invariant is broken, with a message that names it.
-    pub fn check_invariants(&self) {
-        self.writes.check_invariants();
-        self.reads.check_invariants();
-        let record = self.record();
-        assert_eq!(record.identity, self.identity, "the record is that of this start");
-        assert!(
-            !record.pins.contains_key(&self.identity.member_id),
-            "a member does not pin itself"
-        );
-        assert!(
-            record.fault.is_none() || self.halt.is_some(),
-            "a member that was refused has halted"
-        );
-        assert!(
-            self.start.bootstrap.is_none() || self.is_new(),
-            "a founder takes no part in Raft while it waits for the others"
-        );
-    }
-
-    /// The size of the state as a percentage of the quota; `None` if there is no quota.
-    pub fn quota_percent(&self) -> Option<u64> {
-        let quota = self.options.quota_bytes?;
-        Some(self.slot.size_bytes().saturating_mul(100) / quota.max(1))
-    }
-
-    /// The numbers of pending client writes and of pending client reads, in that order.
-    pub fn pending(&self) -> (usize, usize) {
-        (self.writes.len(), self.reads.len())
-    }
-
     /// Returns the member's current status.
     pub fn status(&self) -> ReplicaStatus {
         let (pending_writes, pending_reads) = self.pending();
@@ -113,5 +78,90 @@ impl<M: StateMachine> Replica<M> {
             pending_writes,
             pending_reads,
         }
+    }
+
+    /// Checks the invariants that hold whenever [`Replica::poll_job`] has returned `None`. The
+    /// check is meant for tests, because its cost grows with the number of pending requests.
+    ///
+    /// # Panics
+    ///
+    /// Panics if an invariant is broken, with a message that names it.
+    pub fn check_invariants(&self) {
+        self.writes.check_invariants();
+        self.reads.check_invariants();
+        let record = self.record();
+        assert_eq!(record.identity, self.identity, "the record is that of this start");
+        assert!(
+            !record.pins.contains_key(&self.identity.member_id),
+            "a member does not pin itself"
+        );
+        assert!(
+            record.fault.is_none() || self.halt.is_some(),
+            "a member that was refused has halted"
+        );
+        assert!(
+            self.start.bootstrap.is_none() || self.is_new(),
+            "a founder takes no part in Raft while it waits for the others"
+        );
+    }
+
+    /// The numbers of pending client writes and of pending client reads, in that order.
+    pub fn pending(&self) -> (usize, usize) {
+        (self.writes.len(), self.reads.len())
+    }
+
+    // ---- Raft -----------------------------------------------------------------------------------
+
+    /// The Raft node.
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// The cluster time, as this member estimated it at its last input.
+    pub fn cluster_time(&self) -> ClusterTime {
+        self.node.cluster_time_at(self.now)
+    }
+
+    /// The member's current term, and the index up to which its log is durable.
+    pub fn durable(&self) -> EntryId {
+        let status = self.node.status();
+        EntryId { term: status.hard_state.current_term, index: status.persisted_index }
+    }
+
+    /// The number of times that this member has [suspected](Options::suspect_silent_leader) its
+    /// leader since its start.
+    pub fn suspicions(&self) -> u64 {
+        self.suspicions
+    }
+
+    // ---- State ----------------------------------------------------------------------------------
+
+    /// Returns the state machine, or `None` while it is lent to a worker. Only a machine without a
+    /// [fork](StateMachine::fork) is lent.
+    ///
+    /// Until the member [has caught up](Self::has_caught_up), the state may be older than it was
+    /// before a restart.
+    pub fn machine(&self) -> Option<&M> {
+        self.slot.machine()
+    }
+
+    // ---- Storage --------------------------------------------------------------------------------
+
+    /// The size of the state as a percentage of the quota; `None` if there is no quota.
+    pub fn quota_percent(&self) -> Option<u64> {
+        let quota = self.options.quota_bytes?;
+        Some(self.slot.size_bytes().saturating_mul(100) / quota.max(1))
+    }
+
+    /// Whether this member's disk is low on space.
+    pub fn is_low_on_space(&self) -> bool {
+        self.space.is_short()
+    }
+
+    // ---- Peers ----------------------------------------------------------------------------------
+
+    /// The member's identity, as stored in its data directory.
+    pub fn identity(&self) -> &Identity {
+        &self.identity
     }
 }

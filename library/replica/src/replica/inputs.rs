@@ -1,0 +1,187 @@
+//! The inputs that come from the replica's surroundings: the time, the peers, and the results of
+//! the workers. Each input is routed to the components that it concerns.
+
+use tenure_raft::{Message, NodeId, Term, Time};
+
+use super::{Install, Replica};
+use crate::Options;
+use crate::failure_detector::FailureDetector;
+use crate::log::job::LogDone;
+use crate::machine::StateMachine;
+use crate::message::PeerMessage;
+use crate::request::{Failure, Reply};
+
+impl<M: StateMachine> Replica<M> {
+    // ---- Time -----------------------------------------------------------------------------------
+
+    /// Advances the clock, and handles expired timeouts.
+    pub fn on_time(&mut self, now: Time) {
+        self.observe(now);
+        self.end_bootstrap_if_due();
+        self.follow_leader();
+        if let Some(leader) =
+            self.failure_detector.as_mut().and_then(|detector| detector.suspect(self.now))
+        {
+            self.suspicions += 1;
+            self.on_unreachable(now, leader);
+        }
+        if self.start.bootstrap.is_none() && self.node.next_deadline() <= self.now {
+            self.node.on_time(self.now);
+        }
+        for (request, failure) in self.writes.expire(self.now, self.node.leader_id().is_some()) {
+            self.reply(request, Reply::Write(Err(failure)));
+        }
+        for request in self.reads.expire(self.now, self.options.read_retry_us) {
+            // This read precedes a membership change, which has the same deadline and fails below.
+            if self.change_requests.contains(request) {
+                continue;
+            }
+            let failure =
+                if self.node.leader_id().is_none() { Failure::NoLeader } else { Failure::TimedOut };
+            self.reply(request, Reply::Read(Err(failure)));
+        }
+        for (request, failure) in self.change_requests.expire(self.now) {
+            self.end_change(request, Err(failure.into()));
+        }
+        if self.extensions.next_deadline() <= self.now {
+            self.fail_extension();
+        }
+        self.space.expire(self.now);
+    }
+
+    /// The time by which [`Replica::on_time`] must be called.
+    pub fn next_deadline(&self) -> Time {
+        let Options { read_retry_us, forward_repeat_us, max_forwarded_bytes, .. } = self.options;
+        let (offer, probe) = match self.leader_for_writes() {
+            None => (Time::NEVER, Time::NEVER),
+            Some(leader_id) if leader_id == self.node.id() => {
+                (self.writes.next_offer(usize::MAX), Time::NEVER)
+            }
+            Some(_) => (
+                self.writes.next_offer(max_forwarded_bytes),
+                self.writes.next_probe(forward_repeat_us),
+            ),
+        };
+        let deadlines = [
+            self.next_raft_deadline(),
+            self.writes.next_deadline(),
+            offer,
+            probe,
+            self.reads.next_deadline(read_retry_us),
+            self.next_read_request(),
+            self.change_requests.next_deadline(self.node.leader_id().is_some(), forward_repeat_us),
+            self.space.next_deadline(&self.options),
+            self.next_acknowledged_report(),
+            self.next_log_check(),
+            self.next_timer_deadline(),
+            self.extensions.next_deadline(),
+            self.next_apply_deadline(),
+            self.upkeep.next_deadline(),
+            self.repairs.next_deadline(),
+            self.settling.next_deadline(),
+            self.failure_detector.as_ref().map_or(Time::NEVER, FailureDetector::deadline),
+        ];
+        deadlines.into_iter().min().unwrap_or(Time::NEVER)
+    }
+
+    // ---- Peers ----------------------------------------------------------------------------------
+
+    /// Handles a message from the peer `from`.
+    pub fn on_peer(&mut self, now: Time, from: NodeId, message: PeerMessage) {
+        self.observe(now);
+        if !self.listens_to(now, from, &message) {
+            return;
+        }
+        if let Some(detector) = &mut self.failure_detector {
+            detector.on_message(self.now, from);
+        }
+        match message {
+            PeerMessage::Raft(envelope) => {
+                if envelope.from == from {
+                    if let Message::PreVote { proposed_term, .. } = envelope.message {
+                        self.settling.has_candidate |= proposed_term >= Term::FENCE;
+                    }
+                    self.node.step(self.now, envelope);
+                }
+            }
+            PeerMessage::Forward(forward) => self.on_forward(from, forward),
+            PeerMessage::ForwardRefused(refused) => self.on_forward_refused(&refused),
+            PeerMessage::ForwardProbe(probe) => self.on_forward_probe(from, probe),
+            PeerMessage::ForwardMissing(lacked) => self.on_forward_missing(from, &lacked),
+            PeerMessage::ChangeMembers(asked) => self.on_change_members(from, asked),
+            PeerMessage::MembersChanged(changed) => self.on_members_changed(changed),
+            PeerMessage::DiskSpace { is_short } => {
+                self.space.on_report(self.now, from, is_short, &self.options);
+            }
+            PeerMessage::Acknowledged(acknowledged) => self.on_acknowledged(from, acknowledged),
+            PeerMessage::LogHash(report) => self.on_log_hash(from, report),
+            PeerMessage::StateHash { index, hash } => self.on_state_hash(from, index, hash),
+            PeerMessage::StateQuery(query) => self.on_state_query(from, query),
+            PeerMessage::StateReport(report) => self.on_state_report(from, report),
+            PeerMessage::Repair(repair) => self.on_repair(from, repair),
+            PeerMessage::ExtendTimers(message) => self.on_extend_timers(from, message),
+            PeerMessage::ExtendTimersReply(reply) => self.on_extension_reply(from, reply),
+        }
+    }
+
+    /// Reports that the connection to a peer has broken.
+    pub fn on_unreachable(&mut self, now: Time, peer: NodeId) {
+        self.observe(now);
+        self.update_pins();
+        self.node.on_unreachable(self.now, peer);
+        if self.node.leader_id() == Some(peer) {
+            self.writes.on_unreachable();
+            self.log_check.on_leader_unreachable();
+        }
+    }
+
+    /// Reports that a message was not sent, and never will be.
+    pub fn on_not_sent(&mut self, now: Time, message: PeerMessage) {
+        self.observe(now);
+        match message {
+            PeerMessage::Forward(forward) => self.on_forward_not_sent(&forward),
+            PeerMessage::Raft(envelope) => self.node.on_not_sent(self.now, &envelope),
+            PeerMessage::LogHash(_) => self.log_check.on_leader_unreachable(),
+            // These messages need no action: requests are retried, and reports are repeated.
+            PeerMessage::ForwardRefused(_)
+            | PeerMessage::ForwardProbe(_)
+            | PeerMessage::ForwardMissing(_)
+            | PeerMessage::ChangeMembers(_)
+            | PeerMessage::MembersChanged(_)
+            | PeerMessage::DiskSpace { .. }
+            | PeerMessage::Acknowledged(_)
+            | PeerMessage::Repair(_)
+            | PeerMessage::StateQuery(_)
+            | PeerMessage::StateReport(_)
+            | PeerMessage::ExtendTimers(_)
+            | PeerMessage::ExtendTimersReply(_)
+            | PeerMessage::StateHash { .. } => {}
+        }
+    }
+
+    // ---- Workers --------------------------------------------------------------------------------
+
+    /// Handles the result of a job of the log worker.
+    pub fn on_log_done(&mut self, now: Time, done: LogDone) {
+        self.observe(now);
+        match done {
+            LogDone::Written(token) => {
+                for envelope in self.log.complete(token) {
+                    self.send_raft(envelope);
+                }
+                self.node.on_persisted(self.now, token);
+            }
+            LogDone::Read { to, entries } => self.node.on_entries_loaded(self.now, to, entries),
+            LogDone::Compacted => {}
+            LogDone::GaveUpSpares => self.space.on_gave_up(),
+            LogDone::Space { is_lacking } => self.space.on_log_space(is_lacking),
+            LogDone::Reset { start } => {
+                let Some(Install::ResetsLog { snapshot, state }) = self.install.take() else {
+                    panic!("the log is reset for a snapshot only");
+                };
+                assert_eq!(snapshot.last_included, start, "the log is reset to the snapshot");
+                self.finish_install(&snapshot, *state);
+            }
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The work that follows the inputs: the loop that turns Raft's effects into jobs, and the steps
+//! that involve more than one component.
+//!
+//! The order of the steps determines the order of the jobs.
+
+use tenure_raft::{Effect, Envelope, Event};
+
+use super::{Install, Replica};
+use crate::checkpoint::job::CheckpointJob;
+use crate::job::Job;
+use crate::log::job::LogJob;
+use crate::machine::StateMachine;
+use crate::message::PeerMessage;
+
+impl<M: StateMachine> Replica<M> {
+    /// Returns the next job. After one or more inputs, call it until it returns `None`.
+    #[must_use]
+    pub fn poll_job(&mut self) -> Option<Job<M>> {
+        if self.jobs.is_empty() {
+            self.work();
+        }
+        // These steps may lend the state machine to a worker, so they wait until the caller has
+        // taken all other jobs: it needs the machine to serve the read replies.
+        if self.jobs.is_empty() && self.halt.is_none() {
+            self.checkpoint_if_due();
+            self.begin_install();
+            self.apply_slow_entries();
+        }
+        self.jobs.pop_front()
+    }
+
+    /// Processes the inputs received so far, and queues the resulting jobs.
+    fn work(&mut self) {
+        self.publish_if_needed();
+        self.adopt_files();
+        self.apply_fast_entries();
+        self.maintain_repairs();
+        self.offer_writes();
+        self.ask_for_reads();
+        loop {
+            while let Some(effect) = self.node.poll_effect() {
+                self.on_effect(effect);
+            }
+            self.serve_reads();
+            self.send_change_requests();
+            // The entries just applied may have made the feature level known, which unblocks early
+            // writes.
+            let has_early_writes = !self.early_writes.is_empty() && self.knows_level();
+            if has_early_writes {
+                self.offer_writes();
+            }
+            let has_raised = has_early_writes
+                | self.settle()
+                | self.raise_level()
+                | self.propose_leader_command();
+            let has_fired = self.run_timers() | self.maintain_files();
+            if !self.run_change_tasks() && !has_raised && !has_fired {
+                break;
+            }
+        }
+        self.respond_to_done_changes();
+        self.maintain_disk_space();
+        self.send_acknowledged();
+        self.check_log();
+        self.maintain_record();
+        self.release_held_log();
+        self.give_log_work();
+        self.follow_leader();
+    }
+
+    fn on_effect(&mut self, effect: Effect) {
+        match effect {
+            Effect::Persist(write) => self.log.push(write),
+            Effect::Send(envelope) => self.send_raft(envelope),
+            Effect::Apply(entries) => self.on_committed(entries),
+            Effect::ReadReady { read, index } => self.reads.on_ready(read, index),
+            Effect::ReadFailed { read } => self.reads.on_failed(read),
+            Effect::LoadEntries { to, first, last, max_bytes } => {
+                self.jobs.push_back(Job::Log(LogJob::Read { to, first, last, max_bytes }));
+            }
+            Effect::LoadSnapshotChunk { to, last_included, above, offset, max_bytes } => {
+                if !self.may_send_snapshot(to) {
+                    return self.node.on_snapshot_unavailable(self.now, to, last_included);
+                }
+                let job = CheckpointJob::Load { to, last_included, above, offset, max_bytes };
+                self.jobs.extend(self.loads.begin(to, job).map(Job::Checkpoint));
+            }
+            Effect::StoreSnapshotChunk { snapshot, chunk } => {
+                self.jobs.push_back(Job::Checkpoint(CheckpointJob::Store {
+                    snapshot: *snapshot,
+                    chunk,
+                }));
+            }
+            Effect::InstallSnapshot(snapshot) => {
+                self.install = Some(Install::Received { snapshot: *snapshot });
+            }
+            Effect::Event(event) => {
+                if let Event::ConfigurationChanged { .. } = event {
+                    self.membership_version += 1;
+                }
+                if let Event::BecameLeader { term, .. } = event {
+                    self.extensions.on_elected(term);
+                }
+                self.jobs.push_back(Job::Event(event));
+            }
+        }
+    }
+
+    pub(super) fn send_raft(&mut self, envelope: Envelope) {
+        self.extensions.on_send(&envelope);
+        self.jobs.push_back(Job::Send { to: envelope.to, message: PeerMessage::Raft(envelope) });
+    }
+}
