@@ -26,6 +26,7 @@ mod proposals;
 mod reads;
 mod repair;
 mod settling;
+mod shared;
 mod start;
 mod status;
 mod timers;
@@ -35,8 +36,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::marker::PhantomData;
 
 use tenure_raft::{
-    ChangeError, Configuration, EntryId, Index, Node, NodeId, Restored, RoleKind, Snapshot, Term,
-    Time, TransferError,
+    ChangeError, Configuration, EntryId, Index, Node, NodeId, Restored, Snapshot, Term, Time,
+    TransferError,
 };
 
 use self::acknowledged::Acknowledgements;
@@ -52,6 +53,7 @@ use self::peers::Peers;
 use self::repair::Repairs;
 use self::settling::SettlementState;
 pub use self::settling::{Rejection, Settlement};
+use self::shared::Shared;
 use self::start::StartState;
 pub use self::status::{Lag, ReplicaStatus};
 use self::timers::Timers;
@@ -59,28 +61,24 @@ use crate::checkpoint::schedule::CheckpointSchedule;
 use crate::disk_space::DiskSpace;
 use crate::failure_detector::FailureDetector;
 use crate::feature_level::Release;
-use crate::job::Job;
 use crate::log::queue::LogQueue;
 use crate::log::size::LogSize;
 use crate::machine::StateMachine;
-use crate::membership::cluster_state::ClusterCommand;
 use crate::membership::requests::ChangeRequests;
 use crate::message::BackupProgress;
 use crate::pending_reads::PendingReads;
-use crate::proposal::command::{self, Conditions, ProposalId};
+use crate::proposal::command::{self, Conditions};
 use crate::proposal::forward_dedup::ForwardDedup;
 use crate::proposal::pending::PendingProposals;
 use crate::request::{Reply, RequestId};
 use crate::state::{Slot, State};
-use crate::{Identity, MemberRecord, Options};
+use crate::{MemberRecord, Options};
 
 /// One member of a cluster, without I/O. The caller passes in requests, messages and the time, and
 /// runs the jobs that [`Replica::poll_job`] returns.
 #[derive(Clone, Debug)]
 pub struct Replica<M: StateMachine> {
-    identity: Identity,
-    options: Options,
-    node: Node,
+    shared: Shared<M>,
     slot: Slot<M>,
     writes: PendingProposals,
     reads: PendingReads,
@@ -128,10 +126,8 @@ pub struct Replica<M: StateMachine> {
     start: StartState,
     membership_version: u64,
     next_request: u64,
-    now: Time,
     halt: Option<Halt>,
-    jobs: VecDeque<Job<M>>,
-    /// Makes the derived `Clone` and `Debug` require the same of the outputs in `jobs`.
+    /// Makes the derived `Clone` and `Debug` require the same of the outputs in the queued jobs.
     outputs: PhantomData<M::Output>,
 }
 
@@ -191,9 +187,6 @@ impl<M: StateMachine> Replica<M> {
             checked_level: 0,
             early_writes: VecDeque::new(),
             failure_reasons: BTreeMap::new(),
-            identity,
-            options,
-            node,
             slot: Slot::Present(state),
             reads: PendingReads::default(),
             forwards: ForwardDedup::default(),
@@ -220,9 +213,9 @@ impl<M: StateMachine> Replica<M> {
             start,
             membership_version: 0,
             next_request: 1,
-            now,
             halt: None,
-            jobs: VecDeque::new(),
+
+            shared: Shared::new(identity, options, node, now),
             outputs: PhantomData,
         };
         replica.check_cluster_state();
@@ -246,10 +239,10 @@ impl<M: StateMachine> Replica<M> {
         command: &M::Command,
         conditions: Conditions,
     ) -> RequestId {
-        self.observe(now);
+        self.shared.observe(now);
         let request = self.next_request();
         if let Err(failure) = self.take_write(request, command, conditions) {
-            self.reply(request, Reply::Write(Err(failure)));
+            self.shared.reply(request, Reply::Write(Err(failure)));
         }
         request
     }
@@ -269,8 +262,8 @@ impl<M: StateMachine> Replica<M> {
         target: &Configuration,
         force: bool,
     ) -> Result<EntryId, ChangeError> {
-        self.observe(now);
-        self.node.change_membership(self.now, target, force)
+        self.shared.observe(now);
+        self.shared.node.change_membership(self.shared.now, target, force)
     }
 
     /// Transfers leadership to `target`, or with `None` to the voter that can take over soonest.
@@ -284,53 +277,33 @@ impl<M: StateMachine> Replica<M> {
         now: Time,
         target: Option<NodeId>,
     ) -> Result<(), TransferError> {
-        self.observe(now);
-        let target = target.or_else(|| self.node.best_successor(self.now));
-        match target {
-            Some(target) => self.node.transfer_leadership(self.now, target),
-            None if self.node.role() == RoleKind::Leader => Ok(()),
-            None => Err(TransferError::NotLeader { leader_id: self.node.leader_id() }),
-        }
+        self.shared.observe(now);
+        self.shared.transfer_leadership(target)
     }
 
     /// Sets whether this member may campaign, and grant pre-votes, for the switch from the
     /// predecessor's protocol. See [`Node::allow_switch`].
     pub fn allow_switch(&mut self, now: Time, is_allowed: bool) {
-        self.observe(now);
-        self.node.allow_switch(self.now, is_allowed);
+        self.shared.observe(now);
+        self.shared.node.allow_switch(self.shared.now, is_allowed);
     }
 
     /// Reseeds Raft's random number generator: see [`Node::reseed`].
     pub fn reseed(&mut self, seed: u64) {
-        self.node.reseed(seed);
+        self.shared.node.reseed(seed);
     }
 
     // ---- Internal -------------------------------------------------------------------------------
-
-    fn observe(&mut self, now: Time) {
-        self.now = self.now.max(now);
-    }
-
-    /// The proposal id for commands that no client waits for. It has attempt 0, and clients'
-    /// attempts are numbered from 1.
-    fn own_proposal(&self) -> ProposalId {
-        ProposalId { member: self.identity.member_id, boot: self.identity.boot, attempt: 0 }
-    }
 
     /// As the leader, proposes a state machine command that no client waits for. Returns the id of
     /// its entry, or `None` if it was not appended.
     fn propose_own(&mut self, command: &M::Command) -> Option<EntryId> {
         let is_allowed = self.knows_level() && !self.is_settling();
-        let command = is_allowed
-            .then(|| command::encode::<M>(self.own_proposal(), command, Conditions::default()))??;
+        let command = is_allowed.then(|| {
+            command::encode::<M>(self.shared.own_proposal(), command, Conditions::default())
+        })??;
         let command = self.fit_to_level(command).ok()?;
-        self.node.propose(self.now, command).ok()
-    }
-
-    /// As the leader, proposes a cluster command. Returns the id of its entry, or `None` if it was
-    /// not appended.
-    fn propose_for_cluster(&mut self, command: ClusterCommand) -> Option<EntryId> {
-        self.node.propose(self.now, command::encode_for_cluster(self.own_proposal(), command)).ok()
+        self.shared.node.propose(self.shared.now, command).ok()
     }
 
     fn next_request(&mut self) -> RequestId {
@@ -339,14 +312,12 @@ impl<M: StateMachine> Replica<M> {
         request
     }
 
-    fn reply(&mut self, request: RequestId, reply: Reply<M::Output>) {
-        self.jobs.push_back(Job::Reply { request, reply, index: self.node.log().last_applied() });
-    }
-
     fn follow_leader(&mut self) {
         if let Some(detector) = &mut self.failure_detector {
-            detector
-                .follow(self.now, self.node.leader_id().filter(|&leader| leader != self.node.id()));
+            detector.follow(
+                self.shared.now,
+                self.shared.node.leader_id().filter(|&leader| leader != self.shared.node.id()),
+            );
         }
     }
 }

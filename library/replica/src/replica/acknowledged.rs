@@ -10,7 +10,6 @@ use tenure_raft::{EntryId, Index, NodeId, RoleKind, Time};
 
 use super::Replica;
 use crate::identity::IdentityFault;
-use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::message::{Acknowledged, PeerMessage};
 
@@ -33,49 +32,46 @@ impl<M: StateMachine> Replica<M> {
         let heard = self.acknowledgements.heard.get(&member).copied().unwrap_or(EntryId::ZERO);
         let seen = self.followers_indexes().find(|&(id, _)| id == member);
         seen.map_or(heard, |(_, index)| {
-            heard.max(EntryId { term: self.node.current_term(), index })
+            heard.max(EntryId { term: self.shared.node.current_term(), index })
         })
     }
 
     /// As the leader, returns the match index of each follower that has acknowledged entries in
     /// this term. The other followers are omitted, because they may not have stored the term yet.
     fn followers_indexes(&self) -> impl Iterator<Item = (NodeId, Index)> + '_ {
-        self.node.match_indexes().filter(|(_, index)| index.0 > 0)
+        self.shared.node.match_indexes().filter(|(_, index)| index.0 > 0)
     }
 
     /// As the leader, broadcasts the last durable index of each member, if the interval has passed
     /// and the report has changed.
     pub(super) fn send_acknowledged(&mut self) {
-        if self.next_acknowledged_report() > self.now {
+        if self.next_acknowledged_report() > self.shared.now {
             return;
         }
-        self.acknowledgements.checked_at = Some(self.now);
-        let own_id = self.node.id();
-        let own = (own_id, self.durable().index);
+        self.acknowledgements.checked_at = Some(self.shared.now);
+        let own_id = self.shared.node.id();
+        let own = (own_id, self.shared.durable().index);
         let members = self.followers_indexes().chain([own]).collect();
         let message = Acknowledged {
-            term: self.node.current_term(),
+            term: self.shared.node.current_term(),
             members,
             archived: self.archived.clone().into(),
         };
         if self.acknowledgements.said.as_ref() == Some(&message) {
             return;
         }
-        for to in self.node.configuration().members().filter(|&id| id != own_id) {
-            let message = PeerMessage::Acknowledged(message.clone());
-            self.jobs.push_back(Job::Send { to, message });
-        }
+        self.shared.broadcast(&PeerMessage::Acknowledged(message.clone()));
         self.acknowledgements.said = Some(message);
     }
 
     /// The next time to check whether a report must be broadcast; `Time::NEVER` if this member does
     /// not lead.
     pub(super) fn next_acknowledged_report(&self) -> Time {
-        let interval_us = self.options.acknowledged_us;
+        let interval_us = self.shared.options.acknowledged_us;
         match self.acknowledgements.checked_at {
-            _ if self.node.role() != RoleKind::Leader => Time::NEVER,
+            _ if self.shared.node.role() != RoleKind::Leader => Time::NEVER,
             Some(at) => at.after(interval_us),
-            None => self.now,
+            None => self.shared.now,
         }
     }
 
@@ -83,7 +79,8 @@ impl<M: StateMachine> Replica<M> {
     /// permanently if its own log is shorter than reported.
     pub(super) fn on_acknowledged(&mut self, from: NodeId, acknowledged: Acknowledged) {
         let Acknowledged { term, members, archived } = acknowledged;
-        let is_leader = self.node.leader_id() == Some(from) && self.node.current_term() == term;
+        let is_leader =
+            self.shared.node.leader_id() == Some(from) && self.shared.node.current_term() == term;
         if !is_leader {
             return;
         }
@@ -92,19 +89,19 @@ impl<M: StateMachine> Replica<M> {
         if archived.index.0 > 0 {
             self.on_archived(*archived);
         }
-        let own_id = self.node.id();
+        let own_id = self.shared.node.id();
         for (id, index) in members {
             if id == own_id {
                 // Entries that were acknowledged to a leader stay in the log while it leads.
-                if self.durable().index < index {
+                if self.shared.durable().index < index {
                     self.halt_permanently(IdentityFault::RolledBack(from));
                 }
-            } else if self.node.configuration().is_member(id) {
+            } else if self.shared.node.configuration().is_member(id) {
                 let known = self.acknowledgements.heard.entry(id).or_insert(EntryId::ZERO);
                 *known = EntryId { term, index }.max(*known);
             }
         }
-        let configuration = self.node.configuration();
+        let configuration = self.shared.node.configuration();
         self.acknowledgements.heard.retain(|&id, _| configuration.is_member(id));
     }
 }

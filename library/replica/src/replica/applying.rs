@@ -32,7 +32,7 @@ impl<M: StateMachine> Replica<M> {
         for entry in entries {
             let (removed, is_awaited) = match &entry.payload {
                 Payload::Configuration(configuration) => {
-                    let before = self.node.log().configuration_at(entry.id.index.previous());
+                    let before = self.shared.node.log().configuration_at(entry.id.index.previous());
                     (removed_between(before, configuration), false)
                 }
                 Payload::Command(bytes) => {
@@ -59,18 +59,18 @@ impl<M: StateMachine> Replica<M> {
             && let Some(committed) = self.applying.entries.front()
         {
             let index = committed.entry.id.index;
-            match apply::decode::<M>(&committed.entry, self.options.feature_level) {
+            match apply::decode::<M>(&committed.entry, self.shared.options.feature_level) {
                 Err(not_understood) => self.halt = Some(Halt::NotUnderstood(not_understood)),
                 Ok(Some((_, Body::Machine(command))))
                     if (M::CAPABILITIES.is_slow)(machine, &command) =>
                 {
-                    self.applying.slow_at = Some(self.now);
+                    self.applying.slow_at = Some(self.shared.now);
                 }
                 // An upgrade is slow, because it saves and loads the whole state.
                 Ok(Some((_, Body::Cluster(ClusterCommand::RaiseLevel { .. }))))
                     if self.slot.cluster().older_state::<M>().is_some() =>
                 {
-                    self.applying.slow_at = Some(self.now);
+                    self.applying.slow_at = Some(self.shared.now);
                 }
                 Ok(decoded) => {
                     if let Some((_, Body::Cluster(command))) = &decoded
@@ -83,7 +83,7 @@ impl<M: StateMachine> Replica<M> {
                     let outcome = state.apply(
                         &committed,
                         decoded,
-                        self.options.compare_entries,
+                        self.shared.options.compare_entries,
                         &mut effects,
                     );
                     last_applied = Some(index);
@@ -93,7 +93,7 @@ impl<M: StateMachine> Replica<M> {
             }
         }
         if let Some(index) = last_applied {
-            self.node.on_applied(self.now, index);
+            self.shared.node.on_applied(self.shared.now, index);
         }
         if self.settling.is_rejected()
             && !self.applying.is_running
@@ -106,15 +106,15 @@ impl<M: StateMachine> Replica<M> {
 
     /// Hands a slow entry, and all entries queued after it, to the apply worker.
     pub(super) fn apply_slow_entries(&mut self) {
-        if self.next_apply_deadline() <= self.now
+        if self.next_apply_deadline() <= self.shared.now
             && let Some(state) = self.slot.lend()
         {
             let entries = std::mem::take(&mut self.applying.entries);
             (self.applying.slow_at, self.applying.is_running) = (None, true);
-            let level = self.options.feature_level;
-            let compare_entries = self.options.compare_entries;
+            let level = self.shared.options.feature_level;
+            let compare_entries = self.shared.options.compare_entries;
             let max_unsaved_bytes = self.unsaved_limit_bytes();
-            self.jobs.push_back(Job::Apply(ApplyJob {
+            self.shared.push(Job::Apply(ApplyJob {
                 state,
                 entries,
                 level,
@@ -139,13 +139,13 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn unsaved_limit_bytes(&self) -> u64 {
-        self.options.max_unsaved_bytes.saturating_mul(3)
+        self.shared.options.max_unsaved_bytes.saturating_mul(3)
     }
 
     /// Handles the result of a [`Job::Apply`]. Entries that the worker has not applied are queued
     /// again.
     pub fn on_apply_done(&mut self, now: Time, done: ApplyDone<M>) {
-        self.observe(now);
+        self.shared.observe(now);
         assert!(self.applying.is_running, "the worker applies what it was given");
         self.applying.is_running = false;
         let ApplyDone { state, outcomes, mut effects, mut remaining, error } = done;
@@ -157,7 +157,7 @@ impl<M: StateMachine> Replica<M> {
             self.on_applied(outcome);
         }
         if let Some(index) = last_applied {
-            self.node.on_applied(self.now, index);
+            self.shared.node.on_applied(self.shared.now, index);
         }
         remaining.append(&mut self.applying.entries);
         self.applying.entries = remaining;
@@ -173,7 +173,8 @@ impl<M: StateMachine> Replica<M> {
 
     /// Replaces the state; the old one is freed in the background.
     pub(super) fn replace_state(&mut self, state: State<M>) {
-        self.jobs.extend(self.slot.replace(state).map(|before| Job::Discard(Garbage::new(before))));
+        self.shared
+            .push_all(self.slot.replace(state).map(|before| Job::Discard(Garbage::new(before))));
         self.check_cluster_state();
     }
 
@@ -187,8 +188,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn pass_on(&mut self, effects: &mut Effects) {
-        self.jobs.extend(effects.garbage.drain(..).map(Job::Discard));
-        self.jobs.extend(effects.notices.drain(..).map(Job::Notice));
+        self.shared.push_all(effects.garbage.drain(..).map(Job::Discard));
+        self.shared.push_all(effects.notices.drain(..).map(Job::Notice));
     }
 
     fn on_applied(&mut self, outcome: Outcome<M::Output>) {
@@ -215,14 +216,10 @@ impl<M: StateMachine> Replica<M> {
             self.membership_version += 1;
             self.check_cluster_state();
         }
-        let request = self.writes.on_applied(self.now, id.term, proposal);
+        let request = self.writes.on_applied(self.shared.now, id.term, proposal);
         // If the request has timed out, its client already has a response.
         if let (Some(request), Some(output)) = (request, output) {
-            self.jobs.push_back(Job::Reply {
-                request,
-                reply: Reply::Write(output),
-                index: id.index,
-            });
+            self.shared.push(Job::Reply { request, reply: Reply::Write(output), index: id.index });
         }
     }
 }

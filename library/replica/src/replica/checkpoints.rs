@@ -61,7 +61,7 @@ impl<M> ChunkReads<M> {
 impl<M: StateMachine> Replica<M> {
     /// Handles the result of a job of the checkpoint worker.
     pub fn on_checkpoint_done(&mut self, now: Time, outcome: CheckpointOutcome<M>) {
-        self.observe(now);
+        self.shared.observe(now);
         let CheckpointOutcome { done, mut state } = outcome;
         if !matches!(done, CheckpointDone::Installed { .. })
             && let Some(lent) = state.take_if(|state| !state.is_fork)
@@ -77,25 +77,25 @@ impl<M: StateMachine> Replica<M> {
                 self.space.on_reserve_used();
                 self.forget_changes(base_cursor);
                 let covered = snapshot.last_included.index.0;
-                self.node.on_snapshot_taken(self.now, snapshot);
+                self.shared.node.on_snapshot_taken(self.shared.now, snapshot);
                 self.compact_log(covered);
             }
             CheckpointDone::NotTaken { .. } => {
-                self.checkpoint.fail(self.now, &self.options);
+                self.checkpoint.fail(self.shared.now, &self.shared.options);
                 self.space.on_reserve_used();
             }
             CheckpointDone::Loaded { to, snapshot, chunk, .. } => {
-                self.jobs.extend(self.loads.end(to).map(Job::Checkpoint));
-                self.node.on_snapshot_chunk_loaded(self.now, to, snapshot, chunk);
+                self.shared.push_all(self.loads.end(to).map(Job::Checkpoint));
+                self.shared.node.on_snapshot_chunk_loaded(self.shared.now, to, snapshot, chunk);
             }
             CheckpointDone::Unavailable { to, last_included, unreadable } => {
-                self.jobs.extend(self.loads.end(to).map(Job::Checkpoint));
+                self.shared.push_all(self.loads.end(to).map(Job::Checkpoint));
                 self.upkeep.needs_checkpoint |= unreadable.is_some();
-                self.node.on_snapshot_unavailable(self.now, to, last_included);
+                self.shared.node.on_snapshot_unavailable(self.shared.now, to, last_included);
             }
             CheckpointDone::Stored { last_included } => {
                 self.prolong_pause();
-                self.node.on_snapshot_chunk_stored(self.now, last_included);
+                self.shared.node.on_snapshot_chunk_stored(self.shared.now, last_included);
             }
             CheckpointDone::Installed { last_included } => {
                 let Some(Install::Checking { snapshot }) = self.install.take() else {
@@ -111,21 +111,21 @@ impl<M: StateMachine> Replica<M> {
             CheckpointDone::Damaged { last_included }
             | CheckpointDone::CannotFollow { last_included } => {
                 self.install = None;
-                self.node.on_snapshot_damaged(self.now, last_included);
+                self.shared.node.on_snapshot_damaged(self.shared.now, last_included);
             }
             CheckpointDone::OtherLog { last_included } => {
                 self.install = None;
-                self.node.on_snapshot_damaged(self.now, last_included);
+                self.shared.node.on_snapshot_damaged(self.shared.now, last_included);
                 // The fault must name a leader. If there is none, the next leader sends a snapshot
                 // again.
-                if let Some(leader) = self.node.leader_id() {
+                if let Some(leader) = self.shared.node.leader_id() {
                     self.halt_permanently(IdentityFault::OtherLog(leader));
                 }
             }
             CheckpointDone::NotKept { last_included, .. } => {
                 self.install = None;
                 self.space.on_reserve_used();
-                self.node.on_snapshot_damaged(self.now, last_included);
+                self.shared.node.on_snapshot_damaged(self.shared.now, last_included);
             }
             CheckpointDone::Reserved { bytes } => self.on_reserved(bytes),
             CheckpointDone::Scrubbed { is_complete, damage } => {
@@ -137,8 +137,8 @@ impl<M: StateMachine> Replica<M> {
 
     pub(super) fn checkpoint_if_due(&mut self) {
         if self.is_checkpoint_due() {
-            if self.space.is_urgent(self.now) {
-                self.space.on_urgent(self.now, &self.options);
+            if self.space.is_urgent(self.shared.now) {
+                self.space.on_urgent(self.shared.now, &self.shared.options);
             }
             self.take_checkpoint();
         }
@@ -157,15 +157,15 @@ impl<M: StateMachine> Replica<M> {
             return false;
         }
         let due = ScheduleInputs {
-            is_held: self.node.snapshots_sent().next().is_some() && !self.space.is_short(),
-            is_urgent: self.space.is_urgent(self.now),
+            is_held: self.shared.node.snapshots_sent().next().is_some() && !self.space.is_short(),
+            is_urgent: self.space.is_urgent(self.shared.now),
             is_short: self.space.is_short(),
             unsaved_bytes: self.slot.unsaved_bytes(),
-            now: self.now,
+            now: self.shared.now,
         };
         // After a restart, a machine with its own storage may be ahead of the log that has been
         // replayed.
-        self.checkpoint.is_due(state.applied_index, due, &self.options)
+        self.checkpoint.is_due(state.applied_index, due, &self.shared.options)
             && !state.has_stored(state.applied_index.next())
     }
 
@@ -176,7 +176,7 @@ impl<M: StateMachine> Replica<M> {
             && !self.is_saving()
             && let Some(state) = self.slot.lend()
         {
-            self.jobs.push_back(Job::Checkpoint(CheckpointJob::Install {
+            self.shared.push(Job::Checkpoint(CheckpointJob::Install {
                 snapshot: snapshot.clone(),
                 state,
             }));
@@ -196,7 +196,7 @@ impl<M: StateMachine> Replica<M> {
     /// Returns `None` if the newest checkpoint does not cover `index`. A new checkpoint is then
     /// taken soon.
     pub fn hold_checkpoint(&mut self, index: Index) -> Option<EntryId> {
-        let newest = self.node.log().snapshot().last_included;
+        let newest = self.shared.node.log().snapshot().last_included;
         self.held_checkpoint = Some(newest).filter(|newest| newest.index >= index);
         if self.held_checkpoint.is_none() && !self.is_saving() {
             self.checkpoint.request();
@@ -214,7 +214,7 @@ impl<M: StateMachine> Replica<M> {
     /// while the state machine is lent to a worker, and until the cluster has a history id and any
     /// inherited state is settled.
     pub fn position(&self) -> Option<(Position, ClusterTime)> {
-        Some((self.slot.state()?.position()?, self.cluster_time()))
+        Some((self.slot.state()?.position()?, self.shared.cluster_time()))
     }
 
     /// The progress of the continuous backup, as far as this member knows.
@@ -231,7 +231,7 @@ impl<M: StateMachine> Replica<M> {
         let has_advanced = self.archived.index < archived.index;
         self.archived = archived;
         if has_advanced && self.install.is_none() {
-            self.compact_log(self.node.log().snapshot().last_included.index.0);
+            self.compact_log(self.shared.node.log().snapshot().last_included.index.0);
         }
     }
 
@@ -241,7 +241,8 @@ impl<M: StateMachine> Replica<M> {
     /// Writes take priority: the backup gets a gap rather than letting the log exceed
     /// `max_unarchived_bytes` or fill the disk.
     fn unneeded_by_archive(&self, covered: u64) -> Index {
-        let max_bytes = if self.space.is_short() { 0 } else { self.options.max_unarchived_bytes };
+        let max_bytes =
+            if self.space.is_short() { 0 } else { self.shared.options.max_unarchived_bytes };
         if max_bytes == 0 {
             return Index(covered);
         }
@@ -250,23 +251,24 @@ impl<M: StateMachine> Replica<M> {
 
     /// Starts a checkpoint of the applied state.
     fn take_checkpoint(&mut self) {
-        let snapshot = self.node.log().applied_snapshot();
+        let snapshot = self.shared.node.log().applied_snapshot();
         let Some(state) = self.slot.lend() else { return };
         self.checkpoint.begin(state.applied_index);
-        let sent = self.node.snapshots_sent().chain(self.held_checkpoint).collect();
+        let sent = self.shared.node.snapshots_sent().chain(self.held_checkpoint).collect();
         self.upkeep.needs_checkpoint = false;
         let damaged = std::mem::take(&mut self.upkeep.damaged).into_iter().collect();
         let withholds_damaged = self.is_repair_hopeless();
         let job = CheckpointJob::Take { snapshot, state, sent, damaged, withholds_damaged };
-        self.jobs.push_back(Job::Checkpoint(job));
+        self.shared.push(Job::Checkpoint(job));
     }
 
     /// Compacts the part of the log that was held for a lagging follower, once no follower needs
     /// it.
     pub(super) fn release_held_log(&mut self) {
-        let covered = self.node.log().snapshot().last_included.index.0;
+        let covered = self.shared.node.log().snapshot().last_included.index.0;
         let usual = self.usual_start(covered);
-        let is_needed = self.node.oldest_needed_index().is_some_and(|needed| needed.0 <= usual);
+        let is_needed =
+            self.shared.node.oldest_needed_index().is_some_and(|needed| needed.0 <= usual);
         if self.is_log_held && !is_needed {
             self.compact_log(covered);
         }
@@ -278,7 +280,7 @@ impl<M: StateMachine> Replica<M> {
         if self.space.is_short() {
             return covered;
         }
-        let Options { catch_up_entries, catch_up_bytes, .. } = self.options;
+        let Options { catch_up_entries, catch_up_bytes, .. } = self.shared.options;
         covered
             .saturating_sub(catch_up_entries)
             .max(self.log_size.start_of(covered, catch_up_bytes))
@@ -289,28 +291,31 @@ impl<M: StateMachine> Replica<M> {
     /// lagging follower or the continuous backup.
     pub(super) fn compact_log(&mut self, covered: u64) {
         let usual = self.usual_start(covered);
-        let needed =
-            self.node.oldest_needed_index().map_or(usual, |needed| needed.previous().0.min(usual));
+        let needed = self
+            .shared
+            .node
+            .oldest_needed_index()
+            .map_or(usual, |needed| needed.previous().0.min(usual));
         let is_short = self.space.is_short();
         let max_held_bytes =
-            if is_short { 0 } else { self.options.held_log_bytes(self.slot.size_bytes()) };
+            if is_short { 0 } else { self.shared.options.held_log_bytes(self.slot.size_bytes()) };
         let through = Index(self.log_size.start_of(covered, max_held_bytes).max(needed));
         self.is_log_held = through.0 < usual;
         let through = through.min(self.unneeded_by_archive(covered));
-        let log = self.node.log();
+        let log = self.shared.node.log();
         if through <= log.start().index {
             return;
         }
         let Some(term) = log.term_at(through) else { return };
-        self.node.compact_log(through);
+        self.shared.node.compact_log(through);
         self.log_size.forget_through(through.0);
         let through = EntryId::new(through, term);
-        self.jobs.push_back(Job::Log(LogJob::Compact { through }));
+        self.shared.push(Job::Log(LogJob::Compact { through }));
     }
 
     pub(super) fn give_log_work(&mut self) {
-        if let Some(write) = self.log.next_write(self.options.max_write_bytes) {
-            self.jobs.push_back(Job::Log(write));
+        if let Some(write) = self.log.next_write(self.shared.options.max_write_bytes) {
+            self.shared.push(Job::Log(write));
             return;
         }
         // The log is reset after all writes have finished: no earlier write may follow the reset.
@@ -319,14 +324,14 @@ impl<M: StateMachine> Replica<M> {
                 return;
             };
             let start = snapshot.last_included;
-            if self.node.log().matches(start) {
+            if self.shared.node.log().matches(start) {
                 // The log has the snapshot's last entry, so the snapshot was sent because apply was
                 // paused. The entries after it are acknowledged, and must stay.
-                self.jobs.push_back(Job::Log(LogJob::Compact { through: start }));
+                self.shared.push(Job::Log(LogJob::Compact { through: start }));
                 return self.finish_install(&snapshot, *state);
             }
             self.install = Some(Install::ResetsLog { snapshot, state });
-            self.jobs.push_back(Job::Log(LogJob::Reset { start }));
+            self.shared.push(Job::Log(LogJob::Reset { start }));
         }
     }
 
@@ -338,15 +343,15 @@ impl<M: StateMachine> Replica<M> {
         );
         self.on_state_replaced(state.cluster.inheritance);
         self.replace_state(state);
-        self.jobs.push_back(Job::Notice(Notice::new(last_included.index, StateReplaced)));
+        self.shared.push(Job::Notice(Notice::new(last_included.index, StateReplaced)));
         self.start.on_applied(last_included);
         self.checkpoint.install(last_included.index, self.slot.size_bytes());
-        self.log_size = LogSize::new(last_included.index.0, self.options.log_mark_bytes());
+        self.log_size = LogSize::new(last_included.index.0, self.shared.options.log_mark_bytes());
         self.is_log_held = false;
         self.membership_version += 1;
-        self.node.on_snapshot_installed(self.now, last_included);
+        self.shared.node.on_snapshot_installed(self.shared.now, last_included);
         for request in self.writes.on_snapshot_installed(last_included.term) {
-            self.reply(request, Reply::Write(Err(Failure::TimedOutLeaderFailed)));
+            self.shared.reply(request, Reply::Write(Err(Failure::TimedOutLeaderFailed)));
         }
     }
 }

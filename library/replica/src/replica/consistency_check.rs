@@ -13,7 +13,6 @@ use tenure_raft::quorum::quorum_value;
 use tenure_raft::{Configuration, Index, NodeId, Quorum, RoleKind};
 
 use super::{Halt, Replica};
-use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::{ClusterCommand, Inheritance};
 use crate::message::PeerMessage;
@@ -86,12 +85,11 @@ impl<M: StateMachine> Replica<M> {
         if self.start.is_recovered(Index(index)) {
             return;
         }
-        let own_id = self.node.id();
+        let own_id = self.shared.node.id();
         self.comparison.note(own_id, index, hash);
-        match self.node.leader_id() {
+        match self.shared.node.leader_id() {
             Some(to) if to != own_id => {
-                self.jobs
-                    .push_back(Job::Send { to, message: PeerMessage::StateHash { index, hash } });
+                self.shared.send(to, PeerMessage::StateHash { index, hash });
             }
             _ => self.compare(index),
         }
@@ -106,7 +104,7 @@ impl<M: StateMachine> Replica<M> {
     /// As the leader, compares the state hashes at `index`, and proposes a cluster command if they
     /// differ, or if they confirm an inherited state.
     fn compare(&mut self, index: u64) {
-        if self.node.role() != RoleKind::Leader {
+        if self.shared.node.role() != RoleKind::Leader {
             return;
         }
         // While an inherited state is unconfirmed, the quorum may consist of copies of one wrong
@@ -114,20 +112,20 @@ impl<M: StateMachine> Replica<M> {
         let is_unconfirmed =
             matches!(self.slot.cluster().inheritance, Inheritance::Unconfirmed { .. });
         // If a proposal is lost, the states are compared again soon.
-        match self.comparison.verdict_of(index, self.node.configuration()) {
+        match self.comparison.verdict_of(index, self.shared.node.configuration()) {
             Verdict::Unanimous if is_unconfirmed => {
-                self.propose_for_cluster(ClusterCommand::Confirm);
+                self.shared.propose_for_cluster(ClusterCommand::Confirm);
             }
             Verdict::Nothing | Verdict::Unanimous => {}
             Verdict::Diverged(members) if !is_unconfirmed => {
                 for id in members {
                     if !self.slot.cluster().has_diverged(id) {
-                        self.propose_for_cluster(ClusterCommand::Diverged(id));
+                        self.shared.propose_for_cluster(ClusterCommand::Diverged(id));
                     }
                 }
             }
             Verdict::Diverged(_) | Verdict::Disagreement => {
-                self.propose_for_cluster(ClusterCommand::Disagreement);
+                self.shared.propose_for_cluster(ClusterCommand::Disagreement);
             }
         }
     }
@@ -135,7 +133,7 @@ impl<M: StateMachine> Replica<M> {
     /// Halts this member if the cluster state marks it as diverged, or records that no quorum
     /// agrees on a state.
     pub(super) fn check_consistency(&mut self) {
-        if self.slot.cluster().has_diverged(self.node.id()) {
+        if self.slot.cluster().has_diverged(self.shared.node.id()) {
             self.halt = Some(Halt::Diverged);
         } else if self.slot.cluster().disagrees {
             self.halt = Some(Halt::Disagreement);

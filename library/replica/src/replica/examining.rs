@@ -10,7 +10,6 @@ use tenure_raft::{Envelope, LogSlice, Message, NodeId};
 
 use super::Replica;
 use super::settling::Settlement;
-use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::{ClusterCommand, Inheritance};
 use crate::message::{PeerMessage, StateQuery};
@@ -23,16 +22,13 @@ impl<M: StateMachine> Replica<M> {
         let Inheritance::Unconfirmed { data_hash, last } = self.slot.cluster().inheritance else {
             return !self.withholds_snapshots();
         };
-        let term = self.node.current_term();
+        let term = self.shared.node.current_term();
         if let Some(&(_, agrees)) =
             self.settling.examined.get(&to).filter(|(examined_in, _)| *examined_in == term)
         {
             return agrees;
         }
-        self.jobs.push_back(Job::Send {
-            to,
-            message: PeerMessage::StateQuery(StateQuery { term, last, data_hash }),
-        });
+        self.shared.send(to, PeerMessage::StateQuery(StateQuery { term, last, data_hash }));
         false
     }
 
@@ -44,22 +40,23 @@ impl<M: StateMachine> Replica<M> {
         from: NodeId,
         StateQuery { term, last, data_hash }: StateQuery,
     ) {
-        let log = self.node.log();
-        if (self.node.current_term(), self.node.leader_id()) != (term, Some(from)) {
+        let log = self.shared.node.log();
+        if (self.shared.node.current_term(), self.shared.node.leader_id()) != (term, Some(from)) {
             return;
         }
         let has_entries = log.last_applied() >= last.index || log.matches(last);
         if self.origin().is_none() || self.settling.is_unusable() || !has_entries {
-            return self
-                .jobs
-                .push_back(Job::Send { to: from, message: PeerMessage::StateReport(None) });
+            return self.shared.send(from, PeerMessage::StateReport(None));
         }
         if log.last_applied() < last.index {
             // The entry `last` is committed, but the leader has compacted it, and cannot send an
             // append that commits it here. So the append is made up locally.
             let slice = LogSlice::parse(last, Vec::new()).expect("no entries are contiguous");
             let message = Message::AppendEntries { slice, leader_commit: last.index };
-            return self.node.step(self.now, Envelope { from, to: self.node.id(), term, message });
+            return self.shared.node.step(
+                self.shared.now,
+                Envelope { from, to: self.shared.node.id(), term, message },
+            );
         }
         let Some(own) = self.own_report() else { return };
         if own.digest.data_hash != data_hash {
@@ -75,10 +72,14 @@ impl<M: StateMachine> Replica<M> {
         let Inheritance::Unconfirmed { data_hash, .. } = self.slot.cluster().inheritance else {
             return;
         };
-        let result =
-            (self.node.current_term(), report.is_none_or(|it| it.digest.data_hash == data_hash));
+        let result = (
+            self.shared.node.current_term(),
+            report.is_none_or(|it| it.digest.data_hash == data_hash),
+        );
         let is_known = self.settling.examined.get(&from) == Some(&result);
-        if is_known || result.1 || self.propose_for_cluster(ClusterCommand::Disagreement).is_some()
+        if is_known
+            || result.1
+            || self.shared.propose_for_cluster(ClusterCommand::Disagreement).is_some()
         {
             self.settling.examined.insert(from, result);
         }

@@ -16,7 +16,6 @@ use tenure_raft::quorum::quorum_value;
 use tenure_raft::{Configuration, Envelope, Message, NodeId, Quorum, RoleKind, Term, Time};
 
 use super::Replica;
-use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::message::{ExtendTimers, ExtendTimersReply, PeerMessage};
 use crate::proposal::command::{self, Body, Conditions};
@@ -74,23 +73,21 @@ impl<M: StateMachine> Replica<M> {
     /// applied or a new term begins after this call, and that this member's state is at most a few
     /// seconds behind. A further call makes a pending call fail.
     pub fn extend_timers(&mut self, now: Time, command: &M::Command) -> RequestId {
-        self.observe(now);
+        self.shared.observe(now);
         self.fail_extension();
         let request = self.next_request();
         let Some(command) =
-            command::encode::<M>(self.own_proposal(), command, Conditions::default())
+            command::encode::<M>(self.shared.own_proposal(), command, Conditions::default())
         else {
-            self.reply(request, Reply::Read(Err(Failure::Undecodable)));
+            self.shared.reply(request, Reply::Read(Err(Failure::Undecodable)));
             return request;
         };
-        let deadline = self.now.after(self.options.raft.election_timeout_us / 2);
+        let deadline = self.shared.now.after(self.shared.options.raft.election_timeout_us / 2);
         self.extensions.pending = Some(Pending { request, deadline, replies: BTreeMap::new() });
-        let own_id = self.node.id();
-        let configuration = self.node.configuration();
-        let message = ExtendTimers { boot: self.identity.boot, number: request, command };
-        for to in configuration.members().filter(|&id| id != own_id && configuration.is_voter(id)) {
-            self.jobs
-                .push_back(Job::Send { to, message: PeerMessage::ExtendTimers(message.clone()) });
+        let own_id = self.shared.node.id();
+        let message = ExtendTimers { boot: self.shared.identity.boot, number: request, command };
+        for to in self.shared.other_voters() {
+            self.shared.send(to, PeerMessage::ExtendTimers(message.clone()));
         }
         if let Some(reply) = self.take_extension(message) {
             self.on_extension_reply(own_id, reply);
@@ -100,8 +97,7 @@ impl<M: StateMachine> Replica<M> {
 
     pub(super) fn on_extend_timers(&mut self, from: NodeId, message: ExtendTimers) {
         if let Some(reply) = self.take_extension(message) {
-            self.jobs
-                .push_back(Job::Send { to: from, message: PeerMessage::ExtendTimersReply(reply) });
+            self.shared.send(from, PeerMessage::ExtendTimersReply(reply));
         }
     }
 
@@ -109,28 +105,28 @@ impl<M: StateMachine> Replica<M> {
     /// command, and returns `None` if it cannot.
     fn take_extension(&mut self, message: ExtendTimers) -> Option<ExtendTimersReply> {
         let ExtendTimers { boot, number, command } = message;
-        if self.node.role() == RoleKind::Leader {
+        if self.shared.node.role() == RoleKind::Leader {
             let decoded = command::decode::<M>(&command, self.allowed_level());
             let is_valid = match decoded {
                 Ok((id, Body::Machine(it))) => id.attempt == 0 && (M::CAPABILITIES.is_valid)(&it),
                 Ok((_, Body::Cluster(_))) | Err(_) => false,
             };
-            is_valid.then(|| self.node.propose(self.now, command).ok())??;
+            is_valid.then(|| self.shared.node.propose(self.shared.now, command).ok())??;
             // The `BecameLeader` event may not have been polled yet.
-            self.extensions.on_elected(self.node.current_term());
+            self.extensions.on_elected(self.shared.node.current_term());
         }
         let Extensions { voted_term, led_term, .. } = self.extensions;
         // The leader that wrote the last entry may have been elected under an earlier
         // configuration, without a vote from the current quorum.
-        let voted_term = voted_term.max(self.node.log().last().term);
-        let applied_time = self.node.log().applied_time();
-        let voters_hash = voters_hash(self.node.configuration());
+        let voted_term = voted_term.max(self.shared.node.log().last().term);
+        let applied_time = self.shared.node.log().applied_time();
+        let voters_hash = voters_hash(self.shared.node.configuration());
         Some(ExtendTimersReply { boot, number, voted_term, led_term, applied_time, voters_hash })
     }
 
     pub(super) fn on_extension_reply(&mut self, from: NodeId, reply: ExtendTimersReply) {
         let is_awaited = |pending: &&mut Pending| {
-            (self.identity.boot, pending.request) == (reply.boot, reply.number)
+            (self.shared.identity.boot, pending.request) == (reply.boot, reply.number)
         };
         let Some(Pending { request, replies, .. }) =
             self.extensions.pending.as_mut().filter(is_awaited)
@@ -138,32 +134,34 @@ impl<M: StateMachine> Replica<M> {
             return;
         };
         replies.insert(from, reply);
-        let has_quorum =
-            quorum_value(self.node.configuration(), Quorum::Commit, |id| replies.contains_key(&id));
+        let has_quorum = quorum_value(self.shared.node.configuration(), Quorum::Commit, |id| {
+            replies.contains_key(&id)
+        });
         let latest_term = replies.values().map(|it| it.voted_term).max();
-        let own_voters = voters_hash(self.node.configuration());
+        let own_voters = voters_hash(self.shared.node.configuration());
         let has_winner = replies
             .values()
             .any(|it| Some(it.led_term) == latest_term && it.voters_hash == own_voters);
         // If only this member's disk stalls, the request fails, so that its clients move to another
         // member.
         let tolerated_us = self
+            .shared
             .node
             .log()
             .applied_time()
             .0
-            .saturating_add(self.options.raft.disk_stall_timeout_us);
+            .saturating_add(self.shared.options.raft.disk_stall_timeout_us);
         let is_behind = replies.values().any(|it| it.applied_time.0 > tolerated_us);
         if has_quorum && has_winner && !is_behind {
             let request = *request;
             self.extensions.pending = None;
-            self.reply(request, Reply::Read(Ok(())));
+            self.shared.reply(request, Reply::Read(Ok(())));
         }
     }
 
     pub(super) fn fail_extension(&mut self) {
         if let Some(Pending { request, .. }) = self.extensions.pending.take() {
-            self.reply(request, Reply::Read(Err(Failure::TimedOut)));
+            self.shared.reply(request, Reply::Read(Err(Failure::TimedOut)));
         }
     }
 }

@@ -84,26 +84,26 @@ impl<M: StateMachine> Replica<M> {
             // background.
             let before = state.machine.fork();
             (M::CAPABILITIES.adopt_files)(&mut state.machine, &saved.machine);
-            self.jobs.push_back(Job::Discard(Garbage::new((before, saved))));
+            self.shared.push(Job::Discard(Garbage::new((before, saved))));
         }
     }
 
     /// Starts the next step of the scrub when it is due, and requests a checkpoint if the files
     /// need one. Returns whether an entry may have been proposed.
     pub(super) fn maintain_files(&mut self) -> bool {
-        if self.upkeep.scrub_at <= self.now {
+        if self.upkeep.scrub_at <= self.shared.now {
             self.upkeep.scrub_at = Time::NEVER;
-            self.jobs.push_back(Job::Checkpoint(CheckpointJob::Scrub));
+            self.shared.push(Job::Checkpoint(CheckpointJob::Scrub));
         }
-        let applied = self.node.log().last_applied();
+        let applied = self.shared.node.log().last_applied();
         let is_wanted = !self.is_saving() && self.needs_upkeep();
         if is_wanted {
             self.checkpoint.request();
         }
         if !is_wanted || !self.checkpoint.covers(applied) {
             self.upkeep.ask_at = None;
-        } else if self.upkeep.ask_at.is_none_or(|at| at <= self.now) {
-            self.upkeep.ask_at = Some(self.now.after(self.options.forward_repeat_us));
+        } else if self.upkeep.ask_at.is_none_or(|at| at <= self.shared.now) {
+            self.upkeep.ask_at = Some(self.shared.now.after(self.shared.options.forward_repeat_us));
             self.ask_leader(Repair::NeedsEntry(applied));
             return true;
         }
@@ -111,9 +111,12 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn on_scrubbed(&mut self, is_complete: bool, is_damaged: bool) {
-        let interval_us = self.options.scrub_interval_us;
-        self.upkeep.scrub_at =
-            self.now.after(if is_complete { interval_us } else { SCRUB_PAUSE_US.min(interval_us) });
+        let interval_us = self.shared.options.scrub_interval_us;
+        self.upkeep.scrub_at = self.shared.now.after(if is_complete {
+            interval_us
+        } else {
+            SCRUB_PAUSE_US.min(interval_us)
+        });
         self.upkeep.needs_checkpoint |= is_damaged;
     }
 }

@@ -16,45 +16,51 @@ impl<M: StateMachine> Replica<M> {
 
     /// Advances the clock, and handles expired timeouts.
     pub fn on_time(&mut self, now: Time) {
-        self.observe(now);
+        self.shared.observe(now);
         self.end_bootstrap_if_due();
         self.follow_leader();
         if let Some(leader) =
-            self.failure_detector.as_mut().and_then(|detector| detector.suspect(self.now))
+            self.failure_detector.as_mut().and_then(|detector| detector.suspect(self.shared.now))
         {
             self.suspicions += 1;
             self.on_unreachable(now, leader);
         }
-        if self.start.bootstrap.is_none() && self.node.next_deadline() <= self.now {
-            self.node.on_time(self.now);
+        if self.start.bootstrap.is_none() && self.shared.node.next_deadline() <= self.shared.now {
+            self.shared.node.on_time(self.shared.now);
         }
-        for (request, failure) in self.writes.expire(self.now, self.node.leader_id().is_some()) {
-            self.reply(request, Reply::Write(Err(failure)));
+        for (request, failure) in
+            self.writes.expire(self.shared.now, self.shared.node.leader_id().is_some())
+        {
+            self.shared.reply(request, Reply::Write(Err(failure)));
         }
-        for request in self.reads.expire(self.now, self.options.read_retry_us) {
+        for request in self.reads.expire(self.shared.now, self.shared.options.read_retry_us) {
             // This read precedes a membership change, which has the same deadline and fails below.
             if self.change_requests.contains(request) {
                 continue;
             }
-            let failure =
-                if self.node.leader_id().is_none() { Failure::NoLeader } else { Failure::TimedOut };
-            self.reply(request, Reply::Read(Err(failure)));
+            let failure = if self.shared.node.leader_id().is_none() {
+                Failure::NoLeader
+            } else {
+                Failure::TimedOut
+            };
+            self.shared.reply(request, Reply::Read(Err(failure)));
         }
-        for (request, failure) in self.change_requests.expire(self.now) {
+        for (request, failure) in self.change_requests.expire(self.shared.now) {
             self.end_change(request, Err(failure.into()));
         }
-        if self.extensions.next_deadline() <= self.now {
+        if self.extensions.next_deadline() <= self.shared.now {
             self.fail_extension();
         }
-        self.space.expire(self.now);
+        self.space.expire(self.shared.now);
     }
 
     /// The time by which [`Replica::on_time`] must be called.
     pub fn next_deadline(&self) -> Time {
-        let Options { read_retry_us, forward_repeat_us, max_forwarded_bytes, .. } = self.options;
+        let Options { read_retry_us, forward_repeat_us, max_forwarded_bytes, .. } =
+            self.shared.options;
         let (offer, probe) = match self.leader_for_writes() {
             None => (Time::NEVER, Time::NEVER),
-            Some(leader_id) if leader_id == self.node.id() => {
+            Some(leader_id) if leader_id == self.shared.node.id() => {
                 (self.writes.next_offer(usize::MAX), Time::NEVER)
             }
             Some(_) => (
@@ -69,8 +75,9 @@ impl<M: StateMachine> Replica<M> {
             probe,
             self.reads.next_deadline(read_retry_us),
             self.next_read_request(),
-            self.change_requests.next_deadline(self.node.leader_id().is_some(), forward_repeat_us),
-            self.space.next_deadline(&self.options),
+            self.change_requests
+                .next_deadline(self.shared.node.leader_id().is_some(), forward_repeat_us),
+            self.space.next_deadline(&self.shared.options),
             self.next_acknowledged_report(),
             self.next_log_check(),
             self.next_timer_deadline(),
@@ -88,12 +95,12 @@ impl<M: StateMachine> Replica<M> {
 
     /// Handles a message from the peer `from`.
     pub fn on_peer(&mut self, now: Time, from: NodeId, message: PeerMessage) {
-        self.observe(now);
+        self.shared.observe(now);
         if !self.listens_to(now, from, &message) {
             return;
         }
         if let Some(detector) = &mut self.failure_detector {
-            detector.on_message(self.now, from);
+            detector.on_message(self.shared.now, from);
         }
         match message {
             PeerMessage::Raft(envelope) => {
@@ -101,7 +108,7 @@ impl<M: StateMachine> Replica<M> {
                     if let Message::PreVote { proposed_term, .. } = envelope.message {
                         self.settling.has_candidate |= proposed_term >= Term::FENCE;
                     }
-                    self.node.step(self.now, envelope);
+                    self.shared.node.step(self.shared.now, envelope);
                 }
             }
             PeerMessage::Forward(forward) => self.on_forward(from, forward),
@@ -111,7 +118,7 @@ impl<M: StateMachine> Replica<M> {
             PeerMessage::ChangeMembers(asked) => self.on_change_members(from, asked),
             PeerMessage::MembersChanged(changed) => self.on_members_changed(changed),
             PeerMessage::DiskSpace { is_short } => {
-                self.space.on_report(self.now, from, is_short, &self.options);
+                self.space.on_report(self.shared.now, from, is_short, &self.shared.options);
             }
             PeerMessage::Acknowledged(acknowledged) => self.on_acknowledged(from, acknowledged),
             PeerMessage::LogHash(report) => self.on_log_hash(from, report),
@@ -126,10 +133,10 @@ impl<M: StateMachine> Replica<M> {
 
     /// Reports that the connection to a peer has broken.
     pub fn on_unreachable(&mut self, now: Time, peer: NodeId) {
-        self.observe(now);
+        self.shared.observe(now);
         self.update_pins();
-        self.node.on_unreachable(self.now, peer);
-        if self.node.leader_id() == Some(peer) {
+        self.shared.node.on_unreachable(self.shared.now, peer);
+        if self.shared.node.leader_id() == Some(peer) {
             self.writes.on_unreachable();
             self.log_check.on_leader_unreachable();
         }
@@ -137,10 +144,10 @@ impl<M: StateMachine> Replica<M> {
 
     /// Reports that a message was not sent, and never will be.
     pub fn on_not_sent(&mut self, now: Time, message: PeerMessage) {
-        self.observe(now);
+        self.shared.observe(now);
         match message {
             PeerMessage::Forward(forward) => self.on_forward_not_sent(&forward),
-            PeerMessage::Raft(envelope) => self.node.on_not_sent(self.now, &envelope),
+            PeerMessage::Raft(envelope) => self.shared.node.on_not_sent(self.shared.now, &envelope),
             PeerMessage::LogHash(_) => self.log_check.on_leader_unreachable(),
             // These messages need no action: requests are retried, and reports are repeated.
             PeerMessage::ForwardRefused(_)
@@ -163,15 +170,17 @@ impl<M: StateMachine> Replica<M> {
 
     /// Handles the result of a job of the log worker.
     pub fn on_log_done(&mut self, now: Time, done: LogDone) {
-        self.observe(now);
+        self.shared.observe(now);
         match done {
             LogDone::Written(token) => {
                 for envelope in self.log.complete(token) {
                     self.send_raft(envelope);
                 }
-                self.node.on_persisted(self.now, token);
+                self.shared.node.on_persisted(self.shared.now, token);
             }
-            LogDone::Read { to, entries } => self.node.on_entries_loaded(self.now, to, entries),
+            LogDone::Read { to, entries } => {
+                self.shared.node.on_entries_loaded(self.shared.now, to, entries);
+            }
             LogDone::Compacted => {}
             LogDone::GaveUpSpares => self.space.on_gave_up(),
             LogDone::Space { is_lacking } => self.space.on_log_space(is_lacking),

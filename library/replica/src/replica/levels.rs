@@ -17,8 +17,8 @@ impl<M: StateMachine> Replica<M> {
     /// this is the member's own level, because a new cluster adopts the level of its first leader.
     pub(super) fn allowed_level(&self) -> FeatureLevel {
         match self.slot.cluster().level {
-            0 => self.options.feature_level,
-            level => FeatureLevel(level).min(self.options.feature_level),
+            0 => self.shared.options.feature_level,
+            level => FeatureLevel(level).min(self.shared.options.feature_level),
         }
     }
 
@@ -30,7 +30,7 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn knows_level(&self) -> bool {
         let level = self.slot.cluster().level;
         M::FEATURE_LEVEL == 1
-            || level >= self.options.feature_level.0
+            || level >= self.shared.options.feature_level.0
             || level > 0 && self.start.has_caught_up
             || self.is_inheriting()
     }
@@ -81,18 +81,19 @@ impl<M: StateMachine> Replica<M> {
         // id.
         let current = self.feature_level();
         let has_history = self.slot.cluster().history_id.is_some();
-        if current >= self.options.feature_level.0 && has_history {
+        if current >= self.shared.options.feature_level.0 && has_history {
             return false;
         }
-        let term = self.node.current_term();
-        let log = self.node.log();
+        let term = self.shared.node.current_term();
+        let log = self.shared.node.log();
         // Published levels and the current level must be known as of this term.
         let is_settled =
             log.term_at(log.last_applied()) == Some(term) && log.last_applied() >= self.raised_at;
-        if self.node.role() != RoleKind::Leader || !is_settled {
+        if self.shared.node.role() != RoleKind::Leader || !is_settled {
             return false;
         }
-        let level = if current == 0 { self.options.feature_level } else { self.published_level() };
+        let level =
+            if current == 0 { self.shared.options.feature_level } else { self.published_level() };
         let level = level.max(FeatureLevel(current));
         if level.0 == current && has_history {
             return false;
@@ -102,7 +103,7 @@ impl<M: StateMachine> Replica<M> {
             if level.0 == current { &self.slot.cluster().schema } else { &self.release.schema };
         let command =
             ClusterCommand::RaiseLevel { level: level.0, history_id, schema: schema.clone() };
-        let Some(entry) = self.propose_for_cluster(command) else {
+        let Some(entry) = self.shared.propose_for_cluster(command) else {
             return false;
         };
         self.raised_at = entry.index;
@@ -115,7 +116,7 @@ impl<M: StateMachine> Replica<M> {
     /// only members that run the same release count, because two builds may have the same level and
     /// different types.
     fn published_level(&self) -> FeatureLevel {
-        let configuration = self.node.configuration();
+        let configuration = self.shared.node.configuration();
         let own_hash = self.own_info().and_then(|info| info.schema_hash);
         let published = |id: NodeId| {
             let info = MemberInfo::from_configuration(configuration, id);
@@ -124,7 +125,7 @@ impl<M: StateMachine> Replica<M> {
             if is_own_release || self.release.schema.is_empty() { info.feature_level } else { None }
         };
         let lowest = configuration.members().map(published).min().flatten();
-        lowest.unwrap_or(FeatureLevel(0)).min(self.options.feature_level)
+        lowest.unwrap_or(FeatureLevel(0)).min(self.shared.options.feature_level)
     }
 
     /// Halts this member if its release is incompatible with the cluster's feature level.

@@ -16,7 +16,6 @@ use tenure_raft::{EntryId, Index, NodeId, Time};
 
 use super::Replica;
 use crate::identity::IdentityFault;
-use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::message::{LogHash, PeerMessage};
 
@@ -72,21 +71,21 @@ impl<M: StateMachine> Replica<M> {
     /// id.
     fn log_hash(&self) -> Option<LogHash> {
         let state = self.slot.state()?;
-        let log = self.node.log();
+        let log = self.shared.node.log();
         let index = Some(state.applied_index).filter(|&index| index == log.last_applied())?;
         let applied = EntryId::new(index, log.term_at(index)?);
         let hash = state.cluster.log_hash?;
-        Some(LogHash { term: self.node.current_term(), applied, hash })
+        Some(LogHash { term: self.shared.node.current_term(), applied, hash })
     }
 
     /// Returns the leader, the report that it has not received yet, and the time to send that
     /// report. Returns `None` if there is nothing to send.
     fn next_report(&self) -> Option<(NodeId, LogHash, Time)> {
-        let leader = self.node.leader_id().filter(|&id| id != self.node.id())?;
+        let leader = self.shared.node.leader_id().filter(|&id| id != self.shared.node.id())?;
         let report = self.log_hash()?;
         let LogCheck { sent, sent_at, is_lost, .. } = self.log_check;
         (is_lost || sent != Some(report))
-            .then(|| (leader, report, sent_at.after(self.options.acknowledged_us)))
+            .then(|| (leader, report, sent_at.after(self.shared.options.acknowledged_us)))
     }
 
     pub(super) fn next_log_check(&self) -> Time {
@@ -94,10 +93,12 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn check_log(&mut self) {
-        if let Some((to, report, _)) = self.next_report().filter(|&(_, _, at)| at <= self.now) {
+        if let Some((to, report, _)) =
+            self.next_report().filter(|&(_, _, at)| at <= self.shared.now)
+        {
             let check = &mut self.log_check;
-            (check.sent, check.sent_at, check.is_lost) = (Some(report), self.now, false);
-            self.jobs.push_back(Job::Send { to, message: PeerMessage::LogHash(report) });
+            (check.sent, check.sent_at, check.is_lost) = (Some(report), self.shared.now, false);
+            self.shared.send(to, PeerMessage::LogHash(report));
         }
         for (from, report) in std::mem::take(&mut self.log_check.early) {
             self.on_log_hash(from, report);
@@ -107,19 +108,19 @@ impl<M: StateMachine> Replica<M> {
     /// Handles a log hash report. A leader checks the follower's report against its own log. A
     /// follower whose own report is sent back stops permanently.
     pub(super) fn on_log_hash(&mut self, from: NodeId, report: LogHash) {
-        if report.term != self.node.current_term() {
+        if report.term != self.shared.node.current_term() {
             return;
         }
-        let leader = self.node.leader_id();
+        let leader = self.shared.node.leader_id();
         if leader == Some(from) && self.log_check.sent == Some(report) {
             return self.halt_permanently(IdentityFault::OtherLog(from));
         }
-        if leader != Some(self.node.id()) {
+        if leader != Some(self.shared.node.id()) {
             return;
         }
         // The leader has every entry that a member of its term knows to be committed (Leader
         // Completeness, paper §5.4).
-        let log = self.node.log();
+        let log = self.shared.node.log();
         let EntryId { index, term } = report.applied;
         let is_missing =
             index > log.last_index() || log.term_at(index).is_some_and(|own| own != term);
@@ -127,7 +128,7 @@ impl<M: StateMachine> Replica<M> {
         if is_missing
             || current.or(self.log_check.hash_after(index)).is_some_and(|own| own != report.hash)
         {
-            self.jobs.push_back(Job::Send { to: from, message: PeerMessage::LogHash(report) });
+            self.shared.send(from, PeerMessage::LogHash(report));
         } else if index > log.last_applied() {
             self.log_check.early.insert(from, report);
         }

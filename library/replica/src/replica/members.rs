@@ -9,7 +9,6 @@ use bytes::Bytes;
 use tenure_raft::{ChangeError, Configuration, NodeId, RoleKind, Time};
 
 use super::Replica;
-use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::membership::changes::{ChangeRefusal, ChangeResponse, LeaderView, MemberChange};
 use crate::membership::requests::{ChangeTask, Requester};
@@ -35,7 +34,7 @@ impl<M: StateMachine> Replica<M> {
     /// with its feature level and schema hash. The replica retries until the configuration has
     /// them.
     pub fn publish(&mut self, info: MemberInfo) {
-        let feature_level = Some(self.options.feature_level);
+        let feature_level = Some(self.shared.options.feature_level);
         let schema_hash = self.release.schema.hash();
         self.publication.info = Some(MemberInfo { feature_level, schema_hash, ..info });
     }
@@ -59,13 +58,13 @@ impl<M: StateMachine> Replica<M> {
         force: bool,
         caller: Option<Bytes>,
     ) -> RequestId {
-        self.observe(now);
+        self.shared.observe(now);
         let request = self.next_request();
-        let deadline = self.now.after(self.options.request_timeout_us);
-        if self.reads.len() >= self.options.max_requests
+        let deadline = self.shared.now.after(self.shared.options.request_timeout_us);
+        if self.reads.len() >= self.shared.options.max_requests
             || !self.change_requests.insert(request, deadline, ChangeTask { change, force, caller })
         {
-            self.reply(request, Reply::Change(Err(Failure::TooManyRequests.into())));
+            self.shared.reply(request, Reply::Change(Err(Failure::TooManyRequests.into())));
         } else {
             // The change begins with a linearizable read. Otherwise the request could reach a
             // deposed leader, which would respond based on a stale configuration.
@@ -74,22 +73,9 @@ impl<M: StateMachine> Replica<M> {
         request
     }
 
-    /// Whether this member has applied its own removal from the cluster, and has not been added
-    /// again since, as [`Replica::change_membership`] allows.
-    pub fn is_removed(&self) -> bool {
-        let id = self.identity.member_id;
-        self.slot.cluster().is_removed(id) && !self.applied_configuration().is_member(id)
-    }
-
     /// The most recently removed members.
     pub fn removed_members(&self) -> &[NodeId] {
         self.slot.cluster().removed()
-    }
-
-    /// The configuration as of the last entry that this member has applied.
-    pub fn applied_configuration(&self) -> &Configuration {
-        let log = self.node.log();
-        log.configuration_at(log.last_applied())
     }
 
     /// A counter that increases whenever the configuration or the cluster's metadata may have
@@ -117,12 +103,14 @@ impl<M: StateMachine> Replica<M> {
     fn is_stale_noop(&self, change: &MemberChange) -> Option<ChangeRefusal> {
         match *change {
             MemberChange::Remove { id }
-                if !self.applied_configuration().is_member(id)
+                if !self.shared.applied_configuration().is_member(id)
                     && self.slot.cluster().is_removed(id) =>
             {
                 Some(ChangeRefusal::MemberNotFound)
             }
-            MemberChange::Promote { id, .. } if self.applied_configuration().is_voter(id) => {
+            MemberChange::Promote { id, .. }
+                if self.shared.applied_configuration().is_voter(id) =>
+            {
                 Some(ChangeRefusal::NotALearner)
             }
             MemberChange::Add { .. }
@@ -137,22 +125,22 @@ impl<M: StateMachine> Replica<M> {
     /// have them yet.
     pub(super) fn publish_if_needed(&mut self) {
         let Some(info) = &self.publication.info else { return };
-        let id = self.identity.member_id;
-        let configuration = self.node.configuration();
+        let id = self.shared.identity.member_id;
+        let configuration = self.shared.node.configuration();
         let Publication { request, began_at, done_in, .. } = self.publication;
         // A request that was refused or lost is repeated later.
-        let began_recently =
-            began_at.is_some_and(|at| at.after(self.options.forward_repeat_us) > self.now);
+        let began_recently = began_at
+            .is_some_and(|at| at.after(self.shared.options.forward_repeat_us) > self.shared.now);
         if done_in == Some(self.membership_version)
             || request.is_some()
             || began_recently
-            || self.node.leader_id().is_none()
+            || self.shared.node.leader_id().is_none()
             || !configuration.is_member(id)
         {
             return;
         }
         let mut info = info.clone();
-        if self.node.follows_predecessor() {
+        if self.shared.node.follows_predecessor() {
             // The predecessor's log cannot store these attributes.
             (info.directory_id, info.feature_level, info.schema_hash) = (None, None, None);
         }
@@ -163,7 +151,7 @@ impl<M: StateMachine> Replica<M> {
         }
         let change = MemberChange::Publish { id, info };
         let request = self.next_request();
-        let deadline = self.now.after(self.options.request_timeout_us);
+        let deadline = self.shared.now.after(self.shared.options.request_timeout_us);
         if self.change_requests.insert(
             request,
             deadline,
@@ -172,31 +160,31 @@ impl<M: StateMachine> Replica<M> {
             // The linearizable read is skipped: no client waits, so a stale response does no harm.
             self.change_requests.allow(request);
             self.publication.request = Some(request);
-            self.publication.began_at = Some(self.now);
+            self.publication.began_at = Some(self.shared.now);
         }
     }
 
     pub(super) fn send_change_requests(&mut self) {
-        let Some(leader_id) = self.node.leader_id() else { return };
-        let Identity { member_id, boot, .. } = self.identity;
-        let term = self.node.current_term();
-        let repeat_us = self.options.forward_repeat_us;
+        let Some(leader_id) = self.shared.node.leader_id() else { return };
+        let Identity { member_id, boot, .. } = self.shared.identity;
+        let term = self.shared.node.current_term();
+        let repeat_us = self.shared.options.forward_repeat_us;
         for (number, ChangeTask { change, force, caller }) in
-            self.change_requests.take_due(self.now, term, repeat_us)
+            self.change_requests.take_due(self.shared.now, term, repeat_us)
         {
             let asked = ChangeMembers { term, boot, number, change, force, caller };
             if leader_id == member_id {
                 self.on_change_members(member_id, asked);
             } else {
                 let message = PeerMessage::ChangeMembers(asked);
-                self.jobs.push_back(Job::Send { to: leader_id, message });
+                self.shared.send(leader_id, message);
             }
         }
     }
 
     pub(super) fn on_members_changed(&mut self, changed: MembersChanged) {
         let MembersChanged { term, boot, number, response } = changed;
-        if boot != self.identity.boot {
+        if boot != self.shared.identity.boot {
             return;
         }
         if let Some(why) = self.change_requests.on_response(number, term, response) {
@@ -205,10 +193,10 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn respond_to_done_changes(&mut self) {
-        let raft_term = self.node.current_term().0;
-        let log = self.node.log();
+        let raft_term = self.shared.node.current_term().0;
+        let log = self.shared.node.log();
         let applied = log.last_applied();
-        let own_id = self.identity.member_id;
+        let own_id = self.shared.identity.member_id;
         let is_removed = self.is_removed();
         let is_own_removal = |change: &MemberChange| match *change {
             MemberChange::Remove { id } => is_removed && id == own_id,
@@ -234,7 +222,7 @@ impl<M: StateMachine> Replica<M> {
         if self.publication.request == Some(request) {
             self.publication.request = None;
         } else {
-            self.reply(request, Reply::Change(outcome));
+            self.shared.reply(request, Reply::Change(outcome));
         }
     }
 
@@ -244,8 +232,9 @@ impl<M: StateMachine> Replica<M> {
     /// Requests from servers that are not members are ignored.
     pub(super) fn on_change_members(&mut self, from: NodeId, asked: ChangeMembers) {
         let ChangeMembers { term, boot, number, change, force, caller } = asked;
-        let leads = self.node.role() == RoleKind::Leader && self.node.current_term() == term;
-        if !leads || !self.node.configuration().is_member(from) {
+        let leads =
+            self.shared.node.role() == RoleKind::Leader && self.shared.node.current_term() == term;
+        if !leads || !self.shared.node.configuration().is_member(from) {
             return;
         }
         let requester = (from, boot, number);
@@ -264,10 +253,10 @@ impl<M: StateMachine> Replica<M> {
     /// Advances every membership change that this member has received as the leader. Returns
     /// whether an entry was appended.
     pub(super) fn run_change_tasks(&mut self) -> bool {
-        let last_before = self.node.log().last_index();
+        let last_before = self.shared.node.log().last_index();
         // Tasks run even after stepping down, so that a leader that has removed itself can still
         // report the success.
-        let term = self.node.current_term();
+        let term = self.shared.node.current_term();
         for (requester, task) in self.change_requests.take_tasks(term) {
             match self.advance(&task) {
                 Some(response) => {
@@ -277,14 +266,14 @@ impl<M: StateMachine> Replica<M> {
                 None => self.change_requests.add_task(term, requester, task),
             }
         }
-        self.node.log().last_index() > last_before
+        self.shared.node.log().last_index() > last_before
     }
 
     /// Runs the next step of a membership change. Returns the response once the change is complete
     /// or rejected.
     fn advance(&mut self, task: &ChangeTask) -> Option<ChangeResponse> {
-        let node = &self.node;
-        let log = self.node.log();
+        let node = &self.shared.node;
+        let log = self.shared.node.log();
         // Wait until the configuration is applied: only then is it certain to stay, and the cluster
         // state lists the members that it removed.
         if log.configuration_index() > log.last_applied() || node.configuration().is_joint() {
@@ -294,7 +283,7 @@ impl<M: StateMachine> Replica<M> {
             configuration: node.configuration(),
             cluster: self.slot.cluster(),
             is_caught_up: node.is_caught_up(task.change.id()),
-            max_learners: self.options.max_learners,
+            max_learners: self.shared.options.max_learners,
         };
         let is_permitted = matches!(task.change, MemberChange::Publish { .. })
             || (M::CAPABILITIES.may_change_members)(self.slot.machine()?, task.caller.as_deref());
@@ -316,7 +305,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn configure(&mut self, next: &Configuration, force: bool) -> Option<ChangeResponse> {
-        let refusal = match self.node.change_membership(self.now, next, force) {
+        let refusal = match self.shared.node.change_membership(self.shared.now, next, force) {
             // The task continues when the entry is applied, when Raft can accept the change, or at
             // the next leader.
             Ok(_)
@@ -327,7 +316,7 @@ impl<M: StateMachine> Replica<M> {
                 | ChangeError::InProgress,
             ) => return None,
             Err(ChangeError::Unchanged) => {
-                return Some(ChangeResponse::Done(self.node.log().last_applied()));
+                return Some(ChangeResponse::Done(self.shared.node.log().last_applied()));
             }
             Err(ChangeError::Invalid(invalid)) => invalid.into(),
             Err(ChangeError::WouldLoseQuorum { needed, of, reachable }) => {
@@ -338,11 +327,12 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn respond_to_change(&mut self, (to, boot, number): Requester, response: ChangeResponse) {
-        let changed = MembersChanged { term: self.node.current_term(), boot, number, response };
-        if to == self.identity.member_id {
+        let changed =
+            MembersChanged { term: self.shared.node.current_term(), boot, number, response };
+        if to == self.shared.identity.member_id {
             self.on_members_changed(changed);
         } else {
-            self.jobs.push_back(Job::Send { to, message: PeerMessage::MembersChanged(changed) });
+            self.shared.send(to, PeerMessage::MembersChanged(changed));
         }
     }
 }

@@ -52,19 +52,21 @@ impl<M: StateMachine> Replica<M> {
         if self.start.bootstrap.is_some() || self.is_unsafe_election(message) {
             return false;
         }
-        if self.node.knows(from) {
+        if self.shared.node.knows(from) {
             return true;
         }
         let is_consensus = matches!(message, PeerMessage::Raft(_));
         is_consensus
             && (self.is_invited(from)
-                || self.node.leaderless_us(now) >= self.options.unknown_peer_timeout_us())
+                || self.shared.node.leaderless_us(now)
+                    >= self.shared.options.unknown_peer_timeout_us())
     }
 
     /// Whether this server is still joining, and `from` is one of its contacts. If it was given no
     /// contacts, any server qualifies.
     fn is_invited(&self, from: NodeId) -> bool {
-        let is_waiting = self.node.configuration().is_empty() && self.node.leader_id().is_none();
+        let is_waiting =
+            self.shared.node.configuration().is_empty() && self.shared.node.leader_id().is_none();
         let contacts = &self.peers.record.contacts;
         is_waiting && (contacts.is_empty() || contacts.contains_key(&from))
     }
@@ -78,9 +80,9 @@ impl<M: StateMachine> Replica<M> {
     pub fn hello(&self, to: NodeId) -> Hello {
         let record = &self.peers.record;
         Hello {
-            cluster_id: self.identity.cluster_id,
-            from: self.identity.member_id,
-            directory_id: self.identity.directory_id,
+            cluster_id: self.shared.identity.cluster_id,
+            from: self.shared.identity.member_id,
+            directory_id: self.shared.identity.directory_id,
             incarnation: record.incarnation(),
             state_machine: record.state_machine.clone(),
             initial_state: record.initial_state,
@@ -89,7 +91,7 @@ impl<M: StateMachine> Replica<M> {
             // A new member sends no pin, because it has relied on no peer yet. The peer that it has
             // pinned may have been started on the wrong directory.
             pin: if self.is_new() { None } else { self.pin_of(to) },
-            is_removed: self.slot.cluster().is_removed(to) && !self.node.knows(to),
+            is_removed: self.slot.cluster().is_removed(to) && !self.shared.node.knows(to),
         }
     }
 
@@ -101,7 +103,7 @@ impl<M: StateMachine> Replica<M> {
         }
         let data = OwnData {
             starts: &self.peers.record.starts,
-            durable: self.durable(),
+            durable: self.shared.durable(),
             is_new: self.is_new(),
             is_founder: !self.peers.record.founders.is_empty(),
             is_leaving: self.has_committed_own_removal(),
@@ -114,7 +116,7 @@ impl<M: StateMachine> Replica<M> {
                 if self.is_new() && self.history_id().is_none() {
                     self.set_history_id(peer.history_id);
                 }
-                self.start.hear(peer.from, self.node.configuration().is_member(peer.from));
+                self.start.hear(peer.from, self.shared.node.configuration().is_member(peer.from));
             }
             Verdict::Refuse(Mismatch::Cluster { .. } | Mismatch::Member { .. }) => {}
             Verdict::Refuse(_) => self.start.hear(peer.from, false),
@@ -142,7 +144,7 @@ impl<M: StateMachine> Replica<M> {
         let acknowledged = known.map_or(EntryId::ZERO, |pin| pin.acknowledged);
         let pins = &mut self.peers.record.pins;
         if pins.len() >= MAX_PINS {
-            pins.retain(|&id, _| self.node.knows(id));
+            pins.retain(|&id, _| self.shared.node.knows(id));
         }
         pins.insert(
             peer.from,
@@ -173,7 +175,7 @@ impl<M: StateMachine> Replica<M> {
     pub fn save_record(&mut self) {
         self.update_pins();
         if self.peers.unsaved.take().is_some() {
-            self.jobs.push_back(Job::SaveRecord(Box::new(self.peers.record.clone())));
+            self.shared.push(Job::SaveRecord(Box::new(self.peers.record.clone())));
         }
     }
 
@@ -183,10 +185,10 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn has_committed_own_removal(&self) -> bool {
-        let id = self.identity.member_id;
-        let log = self.node.log();
+        let id = self.shared.identity.member_id;
+        let log = self.shared.node.log();
         self.is_removed()
-            || self.applied_configuration().is_member(id)
+            || self.shared.applied_configuration().is_member(id)
                 && !log.configuration_at(log.commit_index()).is_member(id)
     }
 
@@ -202,7 +204,7 @@ impl<M: StateMachine> Replica<M> {
     fn pin_of(&self, peer: NodeId) -> Option<Pin> {
         let seen = self.peers.record.pins.get(&peer).copied();
         let published =
-            MemberInfo::from_configuration(self.node.configuration(), peer).directory_id;
+            MemberInfo::from_configuration(self.shared.node.configuration(), peer).directory_id;
         let directory_id = published.or(seen.map(|pin| pin.directory_id))?;
         let seen = seen.filter(|pin| pin.directory_id == directory_id);
         let acknowledged =
@@ -214,8 +216,12 @@ impl<M: StateMachine> Replica<M> {
     /// with every write, so this is done only when a connection breaks, after each checkpoint, and
     /// at shutdown.
     pub(super) fn update_pins(&mut self) {
-        let others =
-            self.node.configuration().members().filter(|&id| id != self.identity.member_id);
+        let others = self
+            .shared
+            .node
+            .configuration()
+            .members()
+            .filter(|&id| id != self.shared.identity.member_id);
         let pins: Vec<(NodeId, Pin)> =
             others.filter_map(|id| Some((id, self.pin_of(id)?))).collect();
         for (id, pin) in pins {
@@ -242,7 +248,7 @@ impl<M: StateMachine> Replica<M> {
         }
         if self.peers.saving.is_none() && self.peers.unsaved.is_some() {
             self.peers.saving = self.peers.unsaved.take();
-            self.jobs.push_back(Job::SaveRecord(Box::new(self.peers.record.clone())));
+            self.shared.push(Job::SaveRecord(Box::new(self.peers.record.clone())));
         }
     }
 }

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use tenure_raft::{NodeId, ProposeError, RoleKind, Term};
 
 use super::Replica;
-use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::message::{
     Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage,
@@ -32,7 +31,7 @@ impl<M: StateMachine> Replica<M> {
         command: &M::Command,
         conditions: Conditions,
     ) -> Result<(), Failure> {
-        if conditions.term.is_some_and(|term| term != self.node.current_term()) {
+        if conditions.term.is_some_and(|term| term != self.shared.node.current_term()) {
             return Err(Failure::LeaderChanged);
         }
         let replacement = if (M::CAPABILITIES.needs_space)(command) && self.refuses_puts() {
@@ -47,16 +46,16 @@ impl<M: StateMachine> Replica<M> {
             None
         };
         let command = replacement.as_ref().unwrap_or(command);
-        if self.writes.len() >= self.options.max_requests
+        if self.writes.len() >= self.shared.options.max_requests
             || self.writes.bytes() >= MAX_WAITING_BYTES
         {
             return Err(Failure::TooManyRequests);
         }
         let fits_any_level =
             self.release.schema.is_empty() && command::level_of::<M>(command).0 == 1;
-        let command = command::try_encode::<M>(self.own_proposal(), command, conditions)
+        let command = command::try_encode::<M>(self.shared.own_proposal(), command, conditions)
             .map_err(|reason| self.explain(request, Failure::Undecodable, reason))?;
-        if command.len() > self.options.raft.max_command_bytes {
+        if command.len() > self.shared.options.raft.max_command_bytes {
             return Err(Failure::TooLarge);
         }
         let command = if self.knows_level() || fits_any_level {
@@ -68,8 +67,8 @@ impl<M: StateMachine> Replica<M> {
             self.early_writes.push_back(request);
             command
         };
-        let deadline = self.now.after(self.options.request_timeout_us);
-        self.writes.insert(self.now, deadline, request, command);
+        let deadline = self.shared.now.after(self.shared.options.request_timeout_us);
+        self.writes.insert(self.shared.now, deadline, request, command);
         Ok(())
     }
 
@@ -89,7 +88,7 @@ impl<M: StateMachine> Replica<M> {
         reason: String,
     ) -> Failure {
         // The map is bounded, because the caller may never take the reasons.
-        if self.failure_reasons.len() >= self.options.max_requests {
+        if self.failure_reasons.len() >= self.shared.options.max_requests {
             self.failure_reasons.pop_first();
         }
         self.failure_reasons.insert(request, reason);
@@ -102,7 +101,7 @@ impl<M: StateMachine> Replica<M> {
         if self.is_settling() || !self.early_writes.is_empty() {
             return None;
         }
-        self.node.leader_id()
+        self.shared.node.leader_id()
     }
 
     /// Appends the parked writes if this member leads. Otherwise forwards them to the leader, and
@@ -110,31 +109,32 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn offer_writes(&mut self) {
         self.fit_early_writes();
         let Some(leader_id) = self.leader_for_writes() else { return };
-        let term = self.node.current_term();
-        if leader_id == self.node.id() {
-            for attempt in self.writes.offer(self.now, term, usize::MAX) {
+        let term = self.shared.node.current_term();
+        if leader_id == self.shared.node.id() {
+            for attempt in self.writes.offer(self.shared.now, term, usize::MAX) {
                 self.append(&attempt);
             }
             return;
         }
-        let attempts = self.writes.offer(self.now, term, self.options.max_forwarded_bytes);
+        let attempts =
+            self.writes.offer(self.shared.now, term, self.shared.options.max_forwarded_bytes);
         self.forward(leader_id, term, attempts);
-        let attempts = self.writes.ask(self.now, term, self.options.forward_repeat_us);
+        let attempts =
+            self.writes.ask(self.shared.now, term, self.shared.options.forward_repeat_us);
         if !attempts.is_empty() {
-            let boot = self.identity.boot;
+            let boot = self.shared.identity.boot;
             let oldest_attempt = self.writes.oldest_attempt();
             let probe = ForwardProbe { term, boot, oldest_attempt, attempts };
-            self.jobs
-                .push_back(Job::Send { to: leader_id, message: PeerMessage::ForwardProbe(probe) });
+            self.shared.send(leader_id, PeerMessage::ForwardProbe(probe));
         }
     }
 
     fn append(&mut self, attempt: &Attempt) {
-        match self.node.propose(self.now, attempt.command.clone()) {
+        match self.shared.node.propose(self.shared.now, attempt.command.clone()) {
             Ok(_) => {}
             // The write did not enter the log, so it is certainly not executed, and can be retried.
             Err(ProposeError::NotLeader { .. } | ProposeError::TransferInProgress { .. }) => {
-                let later = self.now.after(self.options.forward_retry_us);
+                let later = self.shared.now.after(self.shared.options.forward_retry_us);
                 self.writes.refused(attempt.number, later);
             }
             Err(ProposeError::TooManyUncommitted { .. }) => {
@@ -148,7 +148,7 @@ impl<M: StateMachine> Replica<M> {
 
     pub(super) fn fail_write(&mut self, request: RequestId, failure: Failure) {
         self.writes.remove(request);
-        self.reply(request, Reply::Write(Err(failure)));
+        self.shared.reply(request, Reply::Write(Err(failure)));
     }
 
     fn fail_attempt(&mut self, attempt: u64, failure: Failure) {
@@ -159,12 +159,12 @@ impl<M: StateMachine> Replica<M> {
 
     fn forward(&mut self, leader_id: NodeId, term: Term, attempts: Vec<Attempt>) {
         let oldest_attempt = self.writes.oldest_attempt();
-        let boot = self.identity.boot;
+        let boot = self.shared.identity.boot;
         let mut commands = Vec::new();
         let mut bytes = 0;
         let mut messages = Vec::new();
         for attempt in attempts {
-            if bytes > 0 && bytes + attempt.command.len() > self.options.max_forward_bytes {
+            if bytes > 0 && bytes + attempt.command.len() > self.shared.options.max_forward_bytes {
                 messages.push(std::mem::take(&mut commands));
                 bytes = 0;
             }
@@ -176,14 +176,15 @@ impl<M: StateMachine> Replica<M> {
         }
         for commands in messages {
             let message = PeerMessage::Forward(Forward { term, boot, oldest_attempt, commands });
-            self.jobs.push_back(Job::Send { to: leader_id, message });
+            self.shared.send(leader_id, message);
         }
     }
 
     /// Handles writes that a peer has forwarded to this member as the leader of a term.
     pub(super) fn on_forward(&mut self, from: NodeId, forward: Forward) {
         let Forward { term, boot, oldest_attempt, commands } = forward;
-        let leads = self.node.role() == RoleKind::Leader && self.node.current_term() == term;
+        let leads =
+            self.shared.node.role() == RoleKind::Leader && self.shared.node.current_term() == term;
         if leads {
             self.forwards.lead(term);
         }
@@ -217,7 +218,7 @@ impl<M: StateMachine> Replica<M> {
             ForwardStatus::Refused(why) => return Some(why),
             ForwardStatus::Appended | ForwardStatus::Abandoned => return None,
         }
-        if !self.forwards.has_space(member, self.options.max_requests) {
+        if !self.forwards.has_space(member, self.shared.options.max_requests) {
             return None;
         }
         if leads && let Some(why) = self.validate_forwarded(&command) {
@@ -226,7 +227,8 @@ impl<M: StateMachine> Replica<M> {
         }
         // An attempt is valid for one term only. If that term is over, the attempt is rejected even
         // if this member leads a later term.
-        let proposed = if leads { Some(self.node.propose(self.now, command)) } else { None };
+        let proposed =
+            if leads { Some(self.shared.node.propose(self.shared.now, command)) } else { None };
         let why = match proposed {
             Some(Ok(_)) => {
                 self.forwards.take(member, attempt);
@@ -262,7 +264,8 @@ impl<M: StateMachine> Replica<M> {
     /// those that it has rejected.
     pub(super) fn on_forward_probe(&mut self, from: NodeId, probe: ForwardProbe) {
         let ForwardProbe { term, boot, oldest_attempt, attempts } = probe;
-        let leads = self.node.role() == RoleKind::Leader && self.node.current_term() == term;
+        let leads =
+            self.shared.node.role() == RoleKind::Leader && self.shared.node.current_term() == term;
         if leads {
             self.forwards.lead(term);
         }
@@ -274,7 +277,9 @@ impl<M: StateMachine> Replica<M> {
         for attempt in attempts {
             match self.forwards.status(from, attempt) {
                 ForwardStatus::New if leads => lacked.push(attempt),
-                ForwardStatus::New if self.forwards.has_space(from, self.options.max_requests) => {
+                ForwardStatus::New
+                    if self.forwards.has_space(from, self.shared.options.max_requests) =>
+                {
                     // The attempt is for a term that this member no longer leads.
                     self.forwards.refuse(from, attempt, ForwardRefusal::NotLeader);
                     refused.push((attempt, ForwardRefusal::NotLeader));
@@ -288,15 +293,15 @@ impl<M: StateMachine> Replica<M> {
         if !lacked.is_empty() {
             let message =
                 PeerMessage::ForwardMissing(ForwardMissing { term, boot, attempts: lacked });
-            self.jobs.push_back(Job::Send { to: from, message });
+            self.shared.send(from, message);
         }
     }
 
     /// Resends the attempts that the leader has reported as missing.
     pub(super) fn on_forward_missing(&mut self, from: NodeId, lacked: &ForwardMissing) {
-        let is_leader =
-            self.node.leader_id() == Some(from) && self.node.current_term() == lacked.term;
-        if lacked.boot == self.identity.boot && is_leader {
+        let is_leader = self.shared.node.leader_id() == Some(from)
+            && self.shared.node.current_term() == lacked.term;
+        if lacked.boot == self.shared.identity.boot && is_leader {
             let repeated = self.writes.repeat(lacked.term, &lacked.attempts);
             self.forward(from, lacked.term, repeated);
         }
@@ -321,7 +326,7 @@ impl<M: StateMachine> Replica<M> {
             if !attempts.is_empty() {
                 let message =
                     PeerMessage::ForwardRefused(ForwardRefused { term, boot, attempts, why });
-                self.jobs.push_back(Job::Send { to, message });
+                self.shared.send(to, message);
             }
         }
     }
@@ -329,13 +334,13 @@ impl<M: StateMachine> Replica<M> {
     /// Handles the rejection of forwarded attempts, which proves that they are in no log and never
     /// will be. A write is retried if the receiver was not the leader, and fails otherwise.
     pub(super) fn on_forward_refused(&mut self, refused: &ForwardRefused) {
-        if refused.boot != self.identity.boot {
+        if refused.boot != self.shared.identity.boot {
             return;
         }
         for &attempt in &refused.attempts {
             match refused.why {
                 ForwardRefusal::NotLeader => {
-                    let later = self.now.after(self.options.forward_retry_us);
+                    let later = self.shared.now.after(self.shared.options.forward_retry_us);
                     self.writes.refused(attempt, later);
                 }
                 ForwardRefusal::Overloaded => self.fail_attempt(attempt, Failure::TooManyRequests),
@@ -347,7 +352,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Handles a forward that was certainly not sent, so that its writes are retried after a delay.
     pub(super) fn on_forward_not_sent(&mut self, forward: &Forward) {
-        let later = self.now.after(self.options.forward_retry_us);
+        let later = self.shared.now.after(self.shared.options.forward_retry_us);
         for proposal in forward.commands.iter().filter_map(command::decode_id) {
             self.writes.not_sent(proposal.attempt, later);
         }

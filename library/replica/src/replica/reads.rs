@@ -11,43 +11,44 @@ impl<M: StateMachine> Replica<M> {
     /// Starts a linearizable read. The result always arrives as a [`Job::Reply`](crate::Job::Reply)
     /// with the returned id.
     pub fn read(&mut self, now: Time) -> RequestId {
-        self.observe(now);
+        self.shared.observe(now);
         let request = self.next_request();
-        if self.reads.len() >= self.options.max_requests {
-            self.reply(request, Reply::Read(Err(Failure::TooManyRequests)));
+        if self.reads.len() >= self.shared.options.max_requests {
+            self.shared.reply(request, Reply::Read(Err(Failure::TooManyRequests)));
         } else {
-            self.reads.insert(self.now.after(self.options.request_timeout_us), request);
+            self.reads
+                .insert(self.shared.now.after(self.shared.options.request_timeout_us), request);
         }
         request
     }
 
     pub(super) fn ask_for_reads(&mut self) {
-        if self.reads.next_request_at(&self.options.raft) <= self.now
-            && let Ok(read) = self.node.read_index(self.now)
+        if self.reads.next_request_at(&self.shared.options.raft) <= self.shared.now
+            && let Ok(read) = self.shared.node.read_index(self.shared.now)
         {
-            self.reads.asked(self.now, read);
+            self.reads.asked(self.shared.now, read);
         }
     }
 
     /// The time at which the next read index request is due. A request that is already due was
     /// rejected by Raft, and is retried after the next input, so it sets no deadline.
     pub(super) fn next_read_request(&self) -> Time {
-        let due = self.reads.next_request_at(&self.options.raft);
-        if due > self.now { due } else { Time::NEVER }
+        let due = self.reads.next_request_at(&self.shared.options.raft);
+        if due > self.shared.now { due } else { Time::NEVER }
     }
 
     pub(super) fn serve_reads(&mut self) {
         if self.slot.state().is_none() || self.is_settling() {
             return;
         }
-        let ready = self.reads.take_ready(self.node.log().last_applied());
+        let ready = self.reads.take_ready(self.shared.node.log().last_applied());
         if ready.is_empty() {
             return;
         }
         self.start.on_read();
         for request in ready {
             if !self.begin_change(request) {
-                self.reply(request, Reply::Read(Ok(())));
+                self.shared.reply(request, Reply::Read(Ok(())));
             }
         }
     }

@@ -59,27 +59,27 @@ impl<M: StateMachine> Replica<M> {
     /// Pauses apply because the next entry cannot be applied, and schedules a retry. If the failure
     /// persists, a follower requests a snapshot, and a leader transfers its leadership.
     pub(super) fn pause_apply(&mut self) {
-        let now = self.now;
-        let index = self.node.log().last_applied().next();
-        self.node.pause_apply(now);
+        let now = self.shared.now;
+        let index = self.shared.node.log().last_applied().next();
+        self.shared.node.pause_apply(now);
         let since =
             self.repairs.blocked.filter(|&(at, _)| at == index).map_or(now, |(_, since)| since);
         self.repairs.blocked = Some((index, since));
-        let timeout_us = self.options.raft.election_timeout_us;
+        let timeout_us = self.shared.options.raft.election_timeout_us;
         let is_lasting = now.since_us(since) >= timeout_us;
         self.repairs.resume_at = Some(now.after(if is_lasting {
             timeout_us
         } else {
-            self.options.raft.heartbeat_interval_us
+            self.shared.options.raft.heartbeat_interval_us
         }));
-        if self.node.role() != RoleKind::Leader {
+        if self.shared.node.role() != RoleKind::Leader {
             if is_lasting {
                 self.ask_leader(Repair::NeedsSnapshot(index));
             }
         } else if since < now && self.repairs.transfer_at <= now {
             self.repairs.transfer_at = now.after(TRANSFER_INTERVAL * timeout_us);
             // If there is no successor, this member stays the leader.
-            let _ = self.transfer_leadership(now, self.next_voter());
+            let _ = self.shared.transfer_leadership(self.next_voter());
         }
     }
 
@@ -88,10 +88,10 @@ impl<M: StateMachine> Replica<M> {
     /// Two members that cannot apply an entry may each be the other's best successor. With this
     /// order, leadership eventually reaches a member that can apply it.
     fn next_voter(&self) -> Option<NodeId> {
-        let own = self.node.id();
-        let configuration = self.node.configuration();
+        let own = self.shared.node.id();
+        let configuration = self.shared.node.configuration();
         let others = configuration.members().filter(|&id| id != own && configuration.is_voter(id));
-        others.filter(|&id| self.node.is_caught_up(id)).min_by_key(|&id| (id < own, id))
+        others.filter(|&id| self.shared.node.is_caught_up(id)).min_by_key(|&id| (id < own, id))
     }
 
     /// Whether the state machine's [repair requests](crate::capability::Repair::repair_request)
@@ -104,10 +104,10 @@ impl<M: StateMachine> Replica<M> {
     /// the data too. Until then, a snapshot without the data could overwrite the last good copy.
     pub(super) fn is_repair_hopeless(&self) -> bool {
         let Repairs { responders, failed_requests, .. } = &self.repairs;
-        let configuration = self.node.configuration();
+        let configuration = self.shared.node.configuration();
         let mut others = configuration
             .members()
-            .filter(|&id| id != self.node.id() && configuration.is_voter(id));
+            .filter(|&id| id != self.shared.node.id() && configuration.is_voter(id));
         self.is_repair_overdue()
             && others.all(|id| responders.get(&id).is_some_and(|at| at + 1 >= *failed_requests))
     }
@@ -115,7 +115,7 @@ impl<M: StateMachine> Replica<M> {
     /// Extends a pause of apply after a snapshot chunk has arrived. If apply resumed now, Raft
     /// might reject the remaining chunks.
     pub(super) fn prolong_pause(&mut self) {
-        let until = self.now.after(self.options.raft.election_timeout_us);
+        let until = self.shared.now.after(self.shared.options.raft.election_timeout_us);
         self.repairs.resume_at = self.repairs.resume_at.map(|_| until);
     }
 
@@ -128,10 +128,10 @@ impl<M: StateMachine> Replica<M> {
                 is_repaired |= (M::CAPABILITIES.repair)(&mut state.machine, &response);
             }
         }
-        if self.repairs.resume_at.take_if(|at| is_repaired || *at <= self.now).is_some() {
-            self.node.resume_apply(self.now);
+        if self.repairs.resume_at.take_if(|at| is_repaired || *at <= self.shared.now).is_some() {
+            self.shared.node.resume_apply(self.shared.now);
         }
-        if is_repaired || self.repairs.request_at.is_none_or(|at| at <= self.now) {
+        if is_repaired || self.repairs.request_at.is_none_or(|at| at <= self.shared.now) {
             self.request_repair(is_repaired);
         }
     }
@@ -142,7 +142,7 @@ impl<M: StateMachine> Replica<M> {
             .machine()
             .and_then(|machine| (M::CAPABILITIES.repair_request)(machine, self.repairs.attempt));
         self.repairs.request_at =
-            request.is_some().then(|| self.now.after(self.options.forward_repeat_us));
+            request.is_some().then(|| self.shared.now.after(self.shared.options.forward_repeat_us));
         if has_progressed || request.is_none() {
             self.repairs.failed_requests = 0;
             self.repairs.responders.clear();
@@ -150,34 +150,29 @@ impl<M: StateMachine> Replica<M> {
         let Some(request) = request else { return };
         self.repairs.attempt += 1;
         self.repairs.failed_requests += 1;
-        for to in self.node.configuration().members().filter(|&id| id != self.node.id()) {
-            self.jobs.push_back(Job::Send {
-                to,
-                message: PeerMessage::Repair(Repair::Request(request.clone())),
-            });
-        }
+        self.shared.broadcast(&PeerMessage::Repair(Repair::Request(request)));
     }
 
     /// Sends a repair message to the leader, or handles it directly if this member leads.
     pub(super) fn ask_leader(&mut self, request: Repair) {
-        match self.node.leader_id() {
-            Some(to) if to == self.node.id() => self.on_repair(to, request),
+        match self.shared.node.leader_id() {
+            Some(to) if to == self.shared.node.id() => self.on_repair(to, request),
             Some(to) => {
-                self.jobs.push_back(Job::Send { to, message: PeerMessage::Repair(request) });
+                self.shared.send(to, PeerMessage::Repair(request));
             }
             None => {}
         }
     }
 
     pub(super) fn on_repair(&mut self, from: NodeId, message: Repair) {
-        let log = self.node.log();
+        let log = self.shared.node.log();
         match message {
             Repair::Request(request) => {
                 if !self.repairs.serving.contains(&from)
                     && let Some(state) = self.slot.lend()
                 {
                     self.repairs.serving.insert(from);
-                    self.jobs.push_back(Job::Checkpoint(CheckpointJob::ServeRepair {
+                    self.shared.push(Job::Checkpoint(CheckpointJob::ServeRepair {
                         to: from,
                         request,
                         state,
@@ -193,14 +188,14 @@ impl<M: StateMachine> Replica<M> {
                 self.repairs.responses.insert(from, response);
             }
             Repair::NeedsSnapshot(index) if index <= log.snapshot().last_included.index => {
-                self.node.send_snapshot(self.now, from);
+                self.shared.node.send_snapshot(self.shared.now, from);
             }
             Repair::NeedsSnapshot(index) if index <= log.last_applied() => {
                 self.checkpoint.request();
             }
             // An error means that this member no longer leads, and the sender retries.
             Repair::NeedsEntry(index) if index == log.last_index() => {
-                let _ = self.node.propose_nothing(self.now);
+                let _ = self.shared.node.propose_nothing(self.shared.now);
             }
             Repair::Response(_) | Repair::NeedsSnapshot(_) | Repair::NeedsEntry(_) => {}
         }
@@ -209,6 +204,6 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn on_repair_served(&mut self, to: NodeId, response: Option<Bytes>) {
         self.repairs.serving.remove(&to);
         let message = PeerMessage::Repair(Repair::Response(response.unwrap_or_default()));
-        self.jobs.push_back(Job::Send { to, message });
+        self.shared.send(to, message);
     }
 }

@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 use tenure_raft::{EntryId, Index, NodeId, RoleKind, Term, Time};
 
 use super::Replica;
-use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::{ClusterCommand, Inheritance};
 use crate::message::PeerMessage;
@@ -110,9 +109,10 @@ impl<M: StateMachine> Replica<M> {
     /// predecessor, has applied nothing of an inherited log yet, or has a state that is pending,
     /// rejected or replaced.
     pub fn is_inheriting(&self) -> bool {
-        let is_empty = self.options.raft.inherit_log && self.node.log().last_applied() == Index(0);
+        let is_empty = self.shared.options.raft.inherit_log
+            && self.shared.node.log().last_applied() == Index(0);
         let is_settled = matches!(self.settling.status, Settlement::Settled | Settlement::Disputed);
-        self.node.follows_predecessor() || is_empty || !is_settled
+        self.shared.node.follows_predecessor() || is_empty || !is_settled
     }
 
     /// Whether another member has requested a pre-vote for a term above the fence, to switch from
@@ -148,7 +148,8 @@ impl<M: StateMachine> Replica<M> {
 
     /// Whether commands and linearizable reads must wait for the settlement.
     pub(super) fn is_settling(&self) -> bool {
-        self.settling.is_unusable() || self.origin().is_some() && !self.node.follows_predecessor()
+        self.settling.is_unusable()
+            || self.origin().is_some() && !self.shared.node.follows_predecessor()
     }
 
     /// Whether this member must not send snapshots now. A rejected state is never sent. An
@@ -156,17 +157,17 @@ impl<M: StateMachine> Replica<M> {
     /// `wait_until`, because the comparison may need the receiver's report.
     pub(super) fn withholds_snapshots(&self) -> bool {
         self.settling.is_rejected()
-            || self.origin().is_some() && self.now < self.settling.wait_until
+            || self.origin().is_some() && self.shared.now < self.settling.wait_until
     }
 
     /// Marks the state as inherited and unsettled, if the log is inherited and its first entry is
     /// about to be applied. A member that executes the predecessor's whole log is its own origin.
     pub(super) fn inherit_empty_state(&mut self) {
-        if self.options.raft.inherit_log
+        if self.shared.options.raft.inherit_log
             && let Some(state) = self.slot.state_mut()
         {
             state.cluster.inheritance =
-                Inheritance::Unsettled { origin: self.node.id(), last: EntryId::ZERO };
+                Inheritance::Unsettled { origin: self.shared.node.id(), last: EntryId::ZERO };
             self.settling.status = Settlement::Pending;
         }
     }
@@ -211,15 +212,16 @@ impl<M: StateMachine> Replica<M> {
     /// reports. Returns whether Raft may have new effects.
     pub(super) fn settle(&mut self) -> bool {
         // An incremental snapshot would preserve any errors in this member's own state.
-        self.node.require_whole_snapshots(self.origin().is_some());
-        if self.origin().is_none() || self.node.follows_predecessor() {
+        self.shared.node.require_whole_snapshots(self.origin().is_some());
+        if self.origin().is_none() || self.shared.node.follows_predecessor() {
             self.settling.next_at = None;
             return false;
         }
-        let round = (self.node.current_term(), self.node.leader_id());
-        let log = self.node.log();
+        let round = (self.shared.node.current_term(), self.shared.node.leader_id());
+        let log = self.shared.node.log();
         if self.settling.round != round {
-            let wait_until = self.now.after(WAIT_TIMEOUTS * self.options.raft.election_timeout_us);
+            let wait_until =
+                self.shared.now.after(WAIT_TIMEOUTS * self.shared.options.raft.election_timeout_us);
             self.settling = SettlementState {
                 status: self.settling.status,
                 round,
@@ -233,13 +235,14 @@ impl<M: StateMachine> Replica<M> {
             self.settling.next_at = None;
             return false;
         }
-        if self.settling.next_at.is_some_and(|at| at > self.now) {
+        if self.settling.next_at.is_some_and(|at| at > self.shared.now) {
             return false;
         }
-        self.settling.next_at = Some(self.now.after(self.options.raft.heartbeat_interval_us));
+        self.settling.next_at =
+            Some(self.shared.now.after(self.shared.options.raft.heartbeat_interval_us));
         let Some(own) = self.own_report() else { return false };
-        if self.node.role() == RoleKind::Leader {
-            self.settling.reports.insert(self.node.id(), own);
+        if self.shared.node.role() == RoleKind::Leader {
+            self.settling.reports.insert(self.shared.node.id(), own);
             return self.choose_state(own);
         }
         self.send_report(own);
@@ -254,11 +257,10 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn send_report(&mut self, report: StateReport) {
-        match self.node.leader_id() {
-            Some(to) if to == self.node.id() => self.on_state_report(to, Some(report)),
+        match self.shared.node.leader_id() {
+            Some(to) if to == self.shared.node.id() => self.on_state_report(to, Some(report)),
             Some(to) => {
-                self.jobs
-                    .push_back(Job::Send { to, message: PeerMessage::StateReport(Some(report)) });
+                self.shared.send(to, PeerMessage::StateReport(Some(report)));
             }
             None => {}
         }
@@ -271,19 +273,24 @@ impl<M: StateMachine> Replica<M> {
         let SettlementState { reports, wait_until, is_proposed: false, .. } = &self.settling else {
             return false;
         };
-        let choice =
-            choose(reports, self.node.configuration(), self.node.id(), *wait_until <= self.now);
+        let choice = choose(
+            reports,
+            self.shared.node.configuration(),
+            self.shared.node.id(),
+            *wait_until <= self.shared.now,
+        );
         let Some(Choice { source, is_confirmed }) = choice else { return false };
-        if source != self.node.id() {
+        if source != self.shared.node.id() {
             // The source may be down. If it still runs, it reports again.
             self.settling.reports.remove(&source);
-            return self.node.transfer_leadership(self.now, source).is_ok();
+            return self.shared.node.transfer_leadership(self.shared.now, source).is_ok();
         }
         let hash = own.digest.hash;
         let data_hash = own.digest.data_hash;
         let is_disputed =
             !is_confirmed && reports.values().any(|it| it.digest.data_hash != data_hash);
         if self
+            .shared
             .propose_for_cluster(ClusterCommand::Settle { hash, data_hash, is_confirmed })
             .is_none()
         {
@@ -291,7 +298,7 @@ impl<M: StateMachine> Replica<M> {
         }
         self.settling.is_proposed = true;
         if is_disputed {
-            self.propose_for_cluster(ClusterCommand::Disagreement);
+            self.shared.propose_for_cluster(ClusterCommand::Disagreement);
         }
         true
     }
@@ -300,7 +307,7 @@ impl<M: StateMachine> Replica<M> {
         if self.origin().is_none() {
             self.on_late_report(from, report);
         } else if let Some(report) = report
-            && self.node.role() == RoleKind::Leader
+            && self.shared.node.role() == RoleKind::Leader
             && self.settling.reports.insert(from, report) != Some(report)
         {
             self.settling.next_at = None;

@@ -124,12 +124,17 @@ impl<M: StateMachine> Replica<M> {
 
     /// Whether this member has no entries beyond the cluster's initial state.
     fn is_empty(&self) -> bool {
-        is_initial(self.node.log().snapshot().last_included, self.node.log().last_index())
+        is_initial(
+            self.shared.node.log().snapshot().last_included,
+            self.shared.node.log().last_index(),
+        )
     }
 
     /// Whether this member has neither voted nor followed a leader.
     pub(super) fn is_new(&self) -> bool {
-        self.is_empty() && self.node.current_term() == self.node.log().snapshot().last_included.term
+        self.is_empty()
+            && self.shared.node.current_term()
+                == self.shared.node.log().snapshot().last_included.term
     }
 
     /// Whether a message belongs to an election in which this member must not take part, because
@@ -138,25 +143,26 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn is_unsafe_election(&self, message: &PeerMessage) -> bool {
         // A predecessor adds voters with empty logs, and may need their votes before it can send
         // them entries.
-        let is_guarded = self.options.bootstrap_timeout_us > 0 && !self.node.follows_predecessor();
+        let is_guarded =
+            self.shared.options.bootstrap_timeout_us > 0 && !self.shared.node.follows_predecessor();
         let PeerMessage::Raft(envelope) = message else { return false };
         if !is_guarded || !self.is_empty() {
             return false;
         }
-        let founders = self.node.configuration();
+        let founders = self.shared.node.configuration();
         let has_history = self.history_id().is_some();
         match envelope.message {
             Message::PreVote { last, .. } | Message::RequestVote { last, .. }
-                if last.index > self.node.log().last_index() =>
+                if last.index > self.shared.node.log().last_index() =>
             {
                 // A founder knows that it was not wiped once it has had a handshake with all other
                 // founders. A joining server begins as a learner, so its vote is not needed before
                 // it has entries.
-                let is_met = |id| id == self.node.id() || self.start.accepted.contains(&id);
+                let is_met = |id| id == self.shared.node.id() || self.start.accepted.contains(&id);
                 let is_known_new = !founders.is_empty() && founders.members().all(is_met);
                 // A member that has already voted took part in the first election, whose winner may
                 // have failed after its first entry.
-                !is_known_new && self.node.voted_for().is_none()
+                !is_known_new && self.shared.node.voted_for().is_none()
             }
             // A cluster with a history has entries, so an empty candidate could only begin a second
             // one.
@@ -171,13 +177,19 @@ impl<M: StateMachine> Replica<M> {
     /// Ends a new founder's wait if it is due, and recreates the Raft node, so that its election
     /// timeout begins now.
     pub(super) fn end_bootstrap_if_due(&mut self) {
-        let is_due =
-            |bootstrap: &mut Bootstrap| bootstrap.deadline() <= self.now && self.halt.is_none();
+        let is_due = |bootstrap: &mut Bootstrap| {
+            bootstrap.deadline() <= self.shared.now && self.halt.is_none()
+        };
         if let Some(bootstrap) = self.start.bootstrap.take_if(is_due) {
             let restored = bootstrap.restored;
             let seed = bootstrap.seed;
-            self.node =
-                Node::new(self.node.id(), self.options.raft.clone(), seed, restored, self.now);
+            self.shared.node = Node::new(
+                self.shared.node.id(),
+                self.shared.options.raft.clone(),
+                seed,
+                restored,
+                self.shared.now,
+            );
         }
     }
 
@@ -186,7 +198,7 @@ impl<M: StateMachine> Replica<M> {
         match &self.start.bootstrap {
             Some(_) if self.halt.is_some() => Time::NEVER,
             Some(bootstrap) => bootstrap.deadline(),
-            None => self.node.next_deadline(),
+            None => self.shared.node.next_deadline(),
         }
     }
 }

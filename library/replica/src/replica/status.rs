@@ -54,24 +54,24 @@ impl<M: StateMachine> Replica<M> {
     /// Returns the member's current status.
     pub fn status(&self) -> ReplicaStatus {
         let (pending_writes, pending_reads) = self.pending();
-        let log = self.node.log();
+        let log = self.shared.node.log();
         let lag = |(follower, Index(matched))| Lag {
             follower,
             entries: log.last_index().0.saturating_sub(matched),
             bytes: self.log_size.bytes_after(matched),
         };
         let configuration = if self.has_caught_up() {
-            self.applied_configuration()
+            self.shared.applied_configuration()
         } else {
-            self.node.configuration()
+            self.shared.node.configuration()
         };
         ReplicaStatus {
-            raft: self.node.status(),
+            raft: self.shared.node.status(),
             configuration: configuration.clone(),
             checkpoint_index: log.snapshot().last_included.index,
-            lags: self.node.match_indexes().map(lag).collect(),
+            lags: self.shared.node.match_indexes().map(lag).collect(),
             state_bytes: self.slot.size_bytes(),
-            quota_bytes: self.options.quota_bytes,
+            quota_bytes: self.shared.options.quota_bytes,
             recent_log_bytes: log.recent_bytes(),
             short: self.short_members(),
             refuses_puts: self.refuses_puts(),
@@ -90,9 +90,9 @@ impl<M: StateMachine> Replica<M> {
         self.writes.check_invariants();
         self.reads.check_invariants();
         let record = self.record();
-        assert_eq!(record.identity, self.identity, "the record is that of this start");
+        assert_eq!(record.identity, self.shared.identity, "the record is that of this start");
         assert!(
-            !record.pins.contains_key(&self.identity.member_id),
+            !record.pins.contains_key(&self.shared.identity.member_id),
             "a member does not pin itself"
         );
         assert!(
@@ -114,18 +114,17 @@ impl<M: StateMachine> Replica<M> {
 
     /// The Raft node.
     pub fn node(&self) -> &Node {
-        &self.node
+        &self.shared.node
     }
 
     /// The cluster time, as this member estimated it at its last input.
     pub fn cluster_time(&self) -> ClusterTime {
-        self.node.cluster_time_at(self.now)
+        self.shared.cluster_time()
     }
 
     /// The member's current term, and the index up to which its log is durable.
     pub fn durable(&self) -> EntryId {
-        let status = self.node.status();
-        EntryId { term: status.hard_state.current_term, index: status.persisted_index }
+        self.shared.durable()
     }
 
     /// The number of times that this member has [suspected](Options::suspect_silent_leader) its
@@ -149,7 +148,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// The size of the state as a percentage of the quota; `None` if there is no quota.
     pub fn quota_percent(&self) -> Option<u64> {
-        let quota = self.options.quota_bytes?;
+        let quota = self.shared.options.quota_bytes?;
         Some(self.slot.size_bytes().saturating_mul(100) / quota.max(1))
     }
 
@@ -158,10 +157,23 @@ impl<M: StateMachine> Replica<M> {
         self.space.is_short()
     }
 
+    // ---- Membership -----------------------------------------------------------------------------
+
+    /// The configuration as of the last entry that this member has applied.
+    pub fn applied_configuration(&self) -> &Configuration {
+        self.shared.applied_configuration()
+    }
+
+    /// Whether this member has applied its own removal from the cluster, and has not been added
+    /// again since, as [`Replica::change_membership`] allows.
+    pub fn is_removed(&self) -> bool {
+        self.shared.is_removed(self.slot.cluster())
+    }
+
     // ---- Peers ----------------------------------------------------------------------------------
 
     /// The member's identity, as stored in its data directory.
     pub fn identity(&self) -> &Identity {
-        &self.identity
+        &self.shared.identity
     }
 }

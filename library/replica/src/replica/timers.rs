@@ -41,10 +41,10 @@ impl<M: StateMachine> Replica<M> {
     /// As the leader, proposes the command for an expired timer, or an empty entry with the current
     /// time, if either is due. Returns whether an entry was appended.
     pub(super) fn run_timers(&mut self) -> bool {
-        if self.timers.not_before > self.now {
+        if self.timers.not_before > self.shared.now {
             return false;
         }
-        let now = self.cluster_time();
+        let now = self.shared.cluster_time();
         let is_proposed = match self.timer_due() {
             Some((at_us, Due::Timer)) if at_us <= now.0 => {
                 self.timers.delay_us = Some(now.0 - at_us);
@@ -53,12 +53,12 @@ impl<M: StateMachine> Replica<M> {
                 proposed.map(|entry| self.timers.proposed = entry).is_some()
             }
             Some((at_us, Due::Clock)) if at_us <= now.0 => {
-                self.node.propose_nothing(self.now).is_ok()
+                self.shared.node.propose_nothing(self.shared.now).is_ok()
             }
             Some(_) | None => return false,
         };
         if !is_proposed {
-            self.timers.not_before = self.now.after(RETRY_US);
+            self.timers.not_before = self.shared.now.after(RETRY_US);
         }
         is_proposed
     }
@@ -73,19 +73,23 @@ impl<M: StateMachine> Replica<M> {
     /// The next time at which [`Replica::run_timers`] has an entry to propose.
     pub(super) fn next_timer_deadline(&self) -> Time {
         let Some((at_us, _)) = self.timer_due() else { return Time::NEVER };
-        self.now.after(at_us.saturating_sub(self.cluster_time().0)).max(self.timers.not_before)
+        self.shared
+            .now
+            .after(at_us.saturating_sub(self.shared.cluster_time().0))
+            .max(self.timers.not_before)
     }
 
     /// Returns the cluster time, in microseconds, and the kind of the next entry to propose for
     /// timers. Returns `None` if this member does not lead, or no timer is set.
     fn timer_due(&self) -> Option<(u64, Due)> {
-        if self.node.role() != RoleKind::Leader {
+        if self.shared.node.role() != RoleKind::Leader {
             return None;
         }
         let timer_us = self.slot.machine()?.next_timer()?.0;
-        let clock_us = self.node.log().last_time().0 + CLOCK_INTERVAL_US;
+        let clock_us = self.shared.node.log().last_time().0 + CLOCK_INTERVAL_US;
         let EntryId { term, index } = self.timers.proposed;
-        let is_pending = term == self.node.current_term() && index > self.node.log().last_applied();
+        let is_pending = term == self.shared.node.current_term()
+            && index > self.shared.node.log().last_applied();
         if is_pending || clock_us < timer_us {
             Some((clock_us, Due::Clock))
         } else {
@@ -96,13 +100,13 @@ impl<M: StateMachine> Replica<M> {
     /// As the leader, proposes the state machine's `leader_command`. Returns whether an entry was
     /// appended.
     pub(super) fn propose_leader_command(&mut self) -> bool {
-        let term = self.node.current_term();
-        let log = self.node.log();
-        if self.node.role() != RoleKind::Leader || self.leader_command_in == term {
+        let term = self.shared.node.current_term();
+        let log = self.shared.node.log();
+        if self.shared.node.role() != RoleKind::Leader || self.leader_command_in == term {
             return false;
         }
         let Some(command) = self.slot.machine().and_then(|machine| {
-            (M::CAPABILITIES.leader_command)(machine, self.options.quota_bytes)
+            (M::CAPABILITIES.leader_command)(machine, self.shared.options.quota_bytes)
         }) else {
             return false;
         };

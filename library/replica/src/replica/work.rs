@@ -16,17 +16,17 @@ impl<M: StateMachine> Replica<M> {
     /// Returns the next job. After one or more inputs, call it until it returns `None`.
     #[must_use]
     pub fn poll_job(&mut self) -> Option<Job<M>> {
-        if self.jobs.is_empty() {
+        if !self.shared.has_jobs() {
             self.work();
         }
         // These steps may lend the state machine to a worker, so they wait until the caller has
         // taken all other jobs: it needs the machine to serve the read replies.
-        if self.jobs.is_empty() && self.halt.is_none() {
+        if !self.shared.has_jobs() && self.halt.is_none() {
             self.checkpoint_if_due();
             self.begin_install();
             self.apply_slow_entries();
         }
-        self.jobs.pop_front()
+        self.shared.pop_job()
     }
 
     /// Processes the inputs received so far, and queues the resulting jobs.
@@ -38,7 +38,7 @@ impl<M: StateMachine> Replica<M> {
         self.offer_writes();
         self.ask_for_reads();
         loop {
-            while let Some(effect) = self.node.poll_effect() {
+            while let Some(effect) = self.shared.node.poll_effect() {
                 self.on_effect(effect);
             }
             self.serve_reads();
@@ -76,20 +76,22 @@ impl<M: StateMachine> Replica<M> {
             Effect::ReadReady { read, index } => self.reads.on_ready(read, index),
             Effect::ReadFailed { read } => self.reads.on_failed(read),
             Effect::LoadEntries { to, first, last, max_bytes } => {
-                self.jobs.push_back(Job::Log(LogJob::Read { to, first, last, max_bytes }));
+                self.shared.push(Job::Log(LogJob::Read { to, first, last, max_bytes }));
             }
             Effect::LoadSnapshotChunk { to, last_included, above, offset, max_bytes } => {
                 if !self.may_send_snapshot(to) {
-                    return self.node.on_snapshot_unavailable(self.now, to, last_included);
+                    return self.shared.node.on_snapshot_unavailable(
+                        self.shared.now,
+                        to,
+                        last_included,
+                    );
                 }
                 let job = CheckpointJob::Load { to, last_included, above, offset, max_bytes };
-                self.jobs.extend(self.loads.begin(to, job).map(Job::Checkpoint));
+                self.shared.push_all(self.loads.begin(to, job).map(Job::Checkpoint));
             }
             Effect::StoreSnapshotChunk { snapshot, chunk } => {
-                self.jobs.push_back(Job::Checkpoint(CheckpointJob::Store {
-                    snapshot: *snapshot,
-                    chunk,
-                }));
+                self.shared
+                    .push(Job::Checkpoint(CheckpointJob::Store { snapshot: *snapshot, chunk }));
             }
             Effect::InstallSnapshot(snapshot) => {
                 self.install = Some(Install::Received { snapshot: *snapshot });
@@ -101,13 +103,13 @@ impl<M: StateMachine> Replica<M> {
                 if let Event::BecameLeader { term, .. } = event {
                     self.extensions.on_elected(term);
                 }
-                self.jobs.push_back(Job::Event(event));
+                self.shared.push(Job::Event(event));
             }
         }
     }
 
     pub(super) fn send_raft(&mut self, envelope: Envelope) {
         self.extensions.on_send(&envelope);
-        self.jobs.push_back(Job::Send { to: envelope.to, message: PeerMessage::Raft(envelope) });
+        self.shared.send(envelope.to, PeerMessage::Raft(envelope));
     }
 }

@@ -1,0 +1,136 @@
+//! The few things that every component of a replica may borrow: the Raft node, the options, the
+//! member's identity, the time, and the outbox of jobs.
+//!
+//! The state of a component does not belong here. Nor does the replicated state, which is passed
+//! separately, so that a method's signature shows whether it reads or changes that state.
+
+use std::collections::VecDeque;
+use std::marker::PhantomData;
+
+use tenure_raft::{
+    ClusterTime, Configuration, EntryId, Node, NodeId, RoleKind, Time, TransferError,
+};
+
+use crate::job::Job;
+use crate::machine::StateMachine;
+use crate::membership::cluster_state::{ClusterCommand, ClusterState};
+use crate::message::PeerMessage;
+use crate::proposal::command::{self, ProposalId};
+use crate::request::{Reply, RequestId};
+use crate::{Identity, Options};
+
+/// The context that a replica lends to its components for the duration of a call.
+#[derive(Clone, Debug)]
+pub(super) struct Shared<M: StateMachine> {
+    pub(super) identity: Identity,
+    pub(super) options: Options,
+    pub(super) node: Node,
+    /// The latest time that any input has reported.
+    pub(super) now: Time,
+    /// The outbox: the jobs that the caller has not polled yet, oldest first.
+    jobs: VecDeque<Job<M>>,
+    /// Makes the derived `Clone` and `Debug` require the same of the outputs in `jobs`.
+    outputs: PhantomData<M::Output>,
+}
+
+impl<M: StateMachine> Shared<M> {
+    pub(super) fn new(identity: Identity, options: Options, node: Node, now: Time) -> Self {
+        Shared { identity, options, node, now, jobs: VecDeque::new(), outputs: PhantomData }
+    }
+
+    /// Advances the time to `now`, unless it is later already.
+    pub(super) fn observe(&mut self, now: Time) {
+        self.now = self.now.max(now);
+    }
+
+    // ---- The outbox -----------------------------------------------------------------------------
+
+    pub(super) fn push(&mut self, job: Job<M>) {
+        self.jobs.push_back(job);
+    }
+
+    pub(super) fn push_all(&mut self, jobs: impl IntoIterator<Item = Job<M>>) {
+        self.jobs.extend(jobs);
+    }
+
+    pub(super) fn send(&mut self, to: NodeId, message: PeerMessage) {
+        self.push(Job::Send { to, message });
+    }
+
+    /// Sends a message to all other members.
+    pub(super) fn broadcast(&mut self, message: &PeerMessage) {
+        let own_id = self.node.id();
+        for to in self.node.configuration().members().filter(|&id| id != own_id) {
+            self.jobs.push_back(Job::Send { to, message: message.clone() });
+        }
+    }
+
+    /// Responds to a request with a reply that does not come from applying an entry.
+    pub(super) fn reply(&mut self, request: RequestId, reply: Reply<M::Output>) {
+        self.push(Job::Reply { request, reply, index: self.node.log().last_applied() });
+    }
+
+    pub(super) fn has_jobs(&self) -> bool {
+        !self.jobs.is_empty()
+    }
+
+    pub(super) fn pop_job(&mut self) -> Option<Job<M>> {
+        self.jobs.pop_front()
+    }
+
+    // ---- Raft -----------------------------------------------------------------------------------
+
+    /// The proposal id for commands that no client waits for. It has attempt 0, and clients'
+    /// attempts are numbered from 1.
+    pub(super) fn own_proposal(&self) -> ProposalId {
+        ProposalId { member: self.identity.member_id, boot: self.identity.boot, attempt: 0 }
+    }
+
+    /// As the leader, proposes a cluster command. Returns the id of its entry, or `None` if it was
+    /// not appended.
+    pub(super) fn propose_for_cluster(&mut self, command: ClusterCommand) -> Option<EntryId> {
+        self.node.propose(self.now, command::encode_for_cluster(self.own_proposal(), command)).ok()
+    }
+
+    /// Transfers leadership to `target`, or with `None` to the voter that can take over soonest.
+    pub(super) fn transfer_leadership(
+        &mut self,
+        target: Option<NodeId>,
+    ) -> Result<(), TransferError> {
+        let target = target.or_else(|| self.node.best_successor(self.now));
+        match target {
+            Some(target) => self.node.transfer_leadership(self.now, target),
+            None if self.node.role() == RoleKind::Leader => Ok(()),
+            None => Err(TransferError::NotLeader { leader_id: self.node.leader_id() }),
+        }
+    }
+
+    pub(super) fn cluster_time(&self) -> ClusterTime {
+        self.node.cluster_time_at(self.now)
+    }
+
+    /// The member's current term, and the index up to which its log is durable.
+    pub(super) fn durable(&self) -> EntryId {
+        let status = self.node.status();
+        EntryId { term: status.hard_state.current_term, index: status.persisted_index }
+    }
+
+    /// Returns the voters of the latest configuration, except this member.
+    pub(super) fn other_voters(&self) -> Vec<NodeId> {
+        let own_id = self.node.id();
+        let configuration = self.node.configuration();
+        configuration.members().filter(|&id| id != own_id && configuration.is_voter(id)).collect()
+    }
+
+    /// The configuration as of the last entry that this member has applied.
+    pub(super) fn applied_configuration(&self) -> &Configuration {
+        let log = self.node.log();
+        log.configuration_at(log.last_applied())
+    }
+
+    /// Whether this member has applied its own removal, and has not been added again since.
+    pub(super) fn is_removed(&self, cluster: &ClusterState) -> bool {
+        let id = self.identity.member_id;
+        cluster.is_removed(id) && !self.applied_configuration().is_member(id)
+    }
+}
