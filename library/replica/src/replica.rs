@@ -36,7 +36,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::marker::PhantomData;
 
 use tenure_raft::{
-    ChangeError, Configuration, EntryId, Index, Node, NodeId, Restored, Snapshot, Term, Time,
+    ChangeError, Configuration, EntryId, Node, NodeId, Restored, Snapshot, Term, Time,
     TransferError,
 };
 
@@ -47,6 +47,7 @@ use self::consistency_check::ConsistencyCheck;
 use self::extension::Extensions;
 use self::files::Upkeep;
 pub use self::halt::Halt;
+use self::levels::Levels;
 use self::log_check::LogCheck;
 use self::members::Publication;
 use self::peers::Peers;
@@ -60,7 +61,6 @@ use self::timers::Timers;
 use crate::checkpoint::schedule::CheckpointSchedule;
 use crate::disk_space::DiskSpace;
 use crate::failure_detector::FailureDetector;
-use crate::feature_level::Release;
 use crate::log::queue::LogQueue;
 use crate::log::size::LogSize;
 use crate::machine::StateMachine;
@@ -88,11 +88,6 @@ pub struct Replica<M: StateMachine> {
     extensions: Extensions,
     failure_detector: Option<FailureDetector>,
     suspicions: u64,
-    /// The index of the last entry with which this leader raised the feature level.
-    raised_at: Index,
-    release: Release,
-    /// The highest cluster feature level that this release has been checked against.
-    checked_level: u8,
     /// The writes that wait until the cluster's feature level is known.
     early_writes: VecDeque<RequestId>,
     /// The details of rejected writes, kept for [`Replica::take_failure_reason`].
@@ -127,6 +122,7 @@ pub struct Replica<M: StateMachine> {
     membership_version: u64,
     next_request: u64,
     halt: Option<Halt>,
+    levels: Levels,
     /// Makes the derived `Clone` and `Debug` require the same of the outputs in the queued jobs.
     outputs: PhantomData<M::Output>,
 }
@@ -183,8 +179,6 @@ impl<M: StateMachine> Replica<M> {
             upkeep: Upkeep::new(now, &options),
             repairs: Repairs::default(),
             settling: SettlementState::new(state.cluster.inheritance),
-            release: Release::new::<M>(options.feature_level),
-            checked_level: 0,
             early_writes: VecDeque::new(),
             failure_reasons: BTreeMap::new(),
             slot: Slot::Present(state),
@@ -192,7 +186,6 @@ impl<M: StateMachine> Replica<M> {
             forwards: ForwardDedup::default(),
             change_requests: ChangeRequests::default(),
             timers: Timers::default(),
-            raised_at: Index(0),
             leader_command_in: Term(0),
             log: LogQueue::default(),
             checkpoint,
@@ -215,6 +208,7 @@ impl<M: StateMachine> Replica<M> {
             next_request: 1,
             halt: None,
 
+            levels: Levels::new::<M>(options.feature_level),
             shared: Shared::new(identity, options, node, now),
             outputs: PhantomData,
         };

@@ -152,7 +152,7 @@ impl<M: StateMachine> Replica<M> {
         // Without the cluster's schema, a snapshot could have fields that older members lack.
         if !state.has_feature_level()
             && M::FEATURE_LEVEL > 1
-            && self.release.schema.state.is_known()
+            && self.levels.schema().state.is_known()
         {
             return false;
         }

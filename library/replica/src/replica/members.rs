@@ -19,7 +19,7 @@ use crate::{Identity, MemberInfo};
 /// The attributes that this member publishes about itself, and the progress of publishing them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Publication {
-    info: Option<MemberInfo>,
+    pub(super) info: Option<MemberInfo>,
     /// The pending request that publishes the attributes, if any.
     request: Option<RequestId>,
     /// The time at which the last such request began.
@@ -35,7 +35,7 @@ impl<M: StateMachine> Replica<M> {
     /// them.
     pub fn publish(&mut self, info: MemberInfo) {
         let feature_level = Some(self.shared.options.feature_level);
-        let schema_hash = self.release.schema.hash();
+        let schema_hash = self.levels.schema().hash();
         self.publication.info = Some(MemberInfo { feature_level, schema_hash, ..info });
     }
 

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use tenure_raft::{NodeId, ProposeError, RoleKind, Term};
 
 use super::Replica;
+use crate::FeatureLevel;
 use crate::machine::StateMachine;
+use crate::membership::cluster_state::ClusterState;
 use crate::message::{
     Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage,
 };
@@ -23,6 +25,50 @@ use crate::request::{Failure, Reply, RequestId};
 const MAX_WAITING_BYTES: usize = 256 << 20;
 
 impl<M: StateMachine> Replica<M> {
+    /// Re-encodes a command for the cluster's feature level, so that every member can execute it.
+    /// The error explains why the command needs a higher level.
+    pub(super) fn fit_to_level(&self, command: Bytes) -> Result<Bytes, String> {
+        let (_, conditions) = command::decode_header(&command, self.allowed_level())
+            .map_err(|error| error.to_string())?;
+        let ClusterState { level, schema, .. } = self.slot.cluster();
+        if *level == 0 || *level >= M::FEATURE_LEVEL {
+            return Ok(command);
+        }
+        if conditions.session.is_some() && !schema.has_sessions {
+            return Err("sessions are new".to_owned());
+        }
+        command::restrict::<M>(command, &schema.command).map_err(|error| error.to_string())
+    }
+
+    /// Re-encodes the writes that were accepted before the cluster's feature level was known, once
+    /// it is. Writes that need a higher level fail.
+    pub(super) fn fit_early_writes(&mut self) {
+        if self.early_writes.is_empty() || !self.knows_level() {
+            return;
+        }
+        for request in std::mem::take(&mut self.early_writes) {
+            let Some(command) = self.writes.command(request) else { continue };
+            match self.fit_to_level(command.clone()) {
+                Ok(fitted) => self.writes.replace_parked(request, fitted),
+                Err(reason) => {
+                    let failure = self.explain(request, Failure::Unsupported, reason);
+                    self.fail_write(request, failure);
+                }
+            }
+        }
+    }
+
+    /// The highest feature level of a command that may be proposed. Until the cluster has a level,
+    /// this is the member's own level, because a new cluster adopts the level of its first leader.
+    pub(super) fn allowed_level(&self) -> FeatureLevel {
+        self.levels.allowed_level(self.slot.cluster())
+    }
+
+    pub(super) fn knows_level(&self) -> bool {
+        let has_caught_up = self.start.has_caught_up;
+        self.levels.knows_level::<M>(self.slot.cluster(), has_caught_up) || self.is_inheriting()
+    }
+
     /// Admits and encodes a client's write, and adds it to the pending writes. After an error the
     /// write is certainly not executed.
     pub(super) fn take_write(
@@ -52,7 +98,7 @@ impl<M: StateMachine> Replica<M> {
             return Err(Failure::TooManyRequests);
         }
         let fits_any_level =
-            self.release.schema.is_empty() && command::level_of::<M>(command).0 == 1;
+            self.levels.schema().is_empty() && command::level_of::<M>(command).0 == 1;
         let command = command::try_encode::<M>(self.shared.own_proposal(), command, conditions)
             .map_err(|reason| self.explain(request, Failure::Undecodable, reason))?;
         if command.len() > self.shared.options.raft.max_command_bytes {

@@ -144,6 +144,12 @@ impl<M: StateMachine> Replica<M> {
         self.slot.machine()
     }
 
+    /// The cluster's feature level, as of the last applied entry; 0 before the first leader has set
+    /// it.
+    pub fn feature_level(&self) -> u8 {
+        self.slot.cluster().level
+    }
+
     // ---- Storage --------------------------------------------------------------------------------
 
     /// The size of the state as a percentage of the quota; `None` if there is no quota.

@@ -5,7 +5,7 @@
 
 use tenure_raft::{Effect, Envelope, Event};
 
-use super::{Install, Replica};
+use super::{Halt, Install, Replica};
 use crate::checkpoint::job::CheckpointJob;
 use crate::job::Job;
 use crate::log::job::LogJob;
@@ -111,5 +111,21 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn send_raft(&mut self, envelope: Envelope) {
         self.extensions.on_send(&envelope);
         self.shared.send(envelope.to, PeerMessage::Raft(envelope));
+    }
+
+    // ---- Requests -------------------------------------------------------------------------------
+
+    fn raise_level(&mut self) -> bool {
+        let own_info = self.publication.info.as_ref();
+        self.levels.raise_level(&mut self.shared, self.slot.cluster(), own_info, &self.peers.record)
+    }
+
+    // ---- Halting --------------------------------------------------------------------------------
+
+    /// Halts this member if its release is incompatible with the cluster's feature level.
+    pub(super) fn check_level(&mut self) {
+        if let Err(incompatible) = self.levels.check(self.slot.cluster()) {
+            self.halt = Some(Halt::Incompatible(incompatible));
+        }
     }
 }
