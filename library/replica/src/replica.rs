@@ -13,7 +13,6 @@ mod applying;
 mod checkpoints;
 mod consistency_check;
 mod disk_space;
-mod examining;
 mod extension;
 mod files;
 mod halt;
@@ -25,10 +24,10 @@ mod peers;
 mod proposals;
 mod reads;
 mod repair;
-mod settling;
 mod shared;
 mod start;
 mod status;
+mod takeover;
 mod timers;
 mod work;
 
@@ -52,11 +51,11 @@ use self::log_check::LogCheck;
 use self::members::Publication;
 use self::peers::Peers;
 use self::repair::Repairs;
-use self::settling::SettlementState;
-pub use self::settling::{Rejection, Settlement};
 use self::shared::Shared;
 use self::start::StartState;
 pub use self::status::{Lag, ReplicaStatus};
+use self::takeover::Takeover;
+pub use self::takeover::{Rejection, Settlement};
 use self::timers::Timers;
 use crate::checkpoint::schedule::CheckpointSchedule;
 use crate::disk_space::DiskSpace;
@@ -110,7 +109,6 @@ pub struct Replica<M: StateMachine> {
     acknowledgements: Acknowledgements,
     log_check: LogCheck,
     comparison: ConsistencyCheck,
-    settling: SettlementState,
     applying: ApplyQueue,
     /// The last cursor passed to
     /// [`Incremental::forget_changes`](crate::capability::Incremental::forget_changes). The call is
@@ -123,6 +121,7 @@ pub struct Replica<M: StateMachine> {
     next_request: u64,
     halt: Option<Halt>,
     levels: Levels,
+    takeover: Takeover,
     /// Makes the derived `Clone` and `Debug` require the same of the outputs in the queued jobs.
     outputs: PhantomData<M::Output>,
 }
@@ -170,6 +169,7 @@ impl<M: StateMachine> Replica<M> {
         let start = StartState::new(identity.member_id, &restored, seed, &options, now);
         let node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
         let mut replica = Replica {
+            takeover: Takeover::new(state.cluster.inheritance),
             extensions: Extensions::new(node.current_term()),
             writes: PendingProposals::new(identity.member_id, identity.boot),
             failure_detector: options
@@ -178,7 +178,6 @@ impl<M: StateMachine> Replica<M> {
             suspicions: 0,
             upkeep: Upkeep::new(now, &options),
             repairs: Repairs::default(),
-            settling: SettlementState::new(state.cluster.inheritance),
             early_writes: VecDeque::new(),
             failure_reasons: BTreeMap::new(),
             slot: Slot::Present(state),
@@ -209,6 +208,7 @@ impl<M: StateMachine> Replica<M> {
             halt: None,
 
             levels: Levels::new::<M>(options.feature_level),
+
             shared: Shared::new(identity, options, node, now),
             outputs: PhantomData,
         };
@@ -280,6 +280,14 @@ impl<M: StateMachine> Replica<M> {
     pub fn allow_switch(&mut self, now: Time, is_allowed: bool) {
         self.shared.observe(now);
         self.shared.node.allow_switch(self.shared.now, is_allowed);
+    }
+
+    /// Reports that this member's state differs from the predecessor's.
+    ///
+    /// If the settlement is still pending, the member stops applying entries. It then needs a
+    /// snapshot, from the predecessor or after the switch. Otherwise the call has no effect.
+    pub fn reject_state(&mut self) {
+        self.takeover.reject_state();
     }
 
     /// Reseeds Raft's random number generator: see [`Node::reseed`].

@@ -27,7 +27,7 @@ pub(super) struct ApplyQueue {
 impl<M: StateMachine> Replica<M> {
     pub(super) fn on_committed(&mut self, entries: Vec<Entry>) {
         if entries.first().is_some_and(|first| first.id.index == Index(1)) {
-            self.inherit_empty_state();
+            self.takeover.inherit_empty_state(&self.shared, &mut self.slot);
         }
         for entry in entries {
             let (removed, is_awaited) = match &entry.payload {
@@ -54,7 +54,7 @@ impl<M: StateMachine> Replica<M> {
             && self.applying.slow_at.is_none()
             && !self.applying.is_running
             && !self.awaits_checkpoint()
-            && !self.settling.is_rejected()
+            && !self.takeover.is_rejected()
             && let Some(machine) = self.slot.machine()
             && let Some(committed) = self.applying.entries.front()
         {
@@ -95,7 +95,7 @@ impl<M: StateMachine> Replica<M> {
         if let Some(index) = last_applied {
             self.shared.node.on_applied(self.shared.now, index);
         }
-        if self.settling.is_rejected()
+        if self.takeover.is_rejected()
             && !self.applying.is_running
             && !self.applying.entries.is_empty()
         {

@@ -341,7 +341,7 @@ impl<M: StateMachine> Replica<M> {
             !self.applying.is_running,
             "a snapshot is installed while nothing is being executed"
         );
-        self.on_state_replaced(state.cluster.inheritance);
+        self.takeover.on_state_replaced(state.cluster.inheritance);
         self.replace_state(state);
         self.shared.push(Job::Notice(Notice::new(last_included.index, StateReplaced)));
         self.start.on_applied(last_included);

@@ -1,7 +1,7 @@
 //! The inputs that come from the replica's surroundings: the time, the peers, and the results of
 //! the workers. Each input is routed to the components that it concerns.
 
-use tenure_raft::{Message, NodeId, Term, Time};
+use tenure_raft::{NodeId, Time};
 
 use super::{Install, Replica};
 use crate::Options;
@@ -85,7 +85,7 @@ impl<M: StateMachine> Replica<M> {
             self.next_apply_deadline(),
             self.upkeep.next_deadline(),
             self.repairs.next_deadline(),
-            self.settling.next_deadline(),
+            self.takeover.next_deadline(),
             self.failure_detector.as_ref().map_or(Time::NEVER, FailureDetector::deadline),
         ];
         deadlines.into_iter().min().unwrap_or(Time::NEVER)
@@ -105,9 +105,7 @@ impl<M: StateMachine> Replica<M> {
         match message {
             PeerMessage::Raft(envelope) => {
                 if envelope.from == from {
-                    if let Message::PreVote { proposed_term, .. } = envelope.message {
-                        self.settling.has_candidate |= proposed_term >= Term::FENCE;
-                    }
+                    self.takeover.on_raft_message(&envelope.message);
                     self.shared.node.step(self.shared.now, envelope);
                 }
             }
@@ -123,8 +121,12 @@ impl<M: StateMachine> Replica<M> {
             PeerMessage::Acknowledged(acknowledged) => self.on_acknowledged(from, acknowledged),
             PeerMessage::LogHash(report) => self.on_log_hash(from, report),
             PeerMessage::StateHash { index, hash } => self.on_state_hash(from, index, hash),
-            PeerMessage::StateQuery(query) => self.on_state_query(from, query),
-            PeerMessage::StateReport(report) => self.on_state_report(from, report),
+            PeerMessage::StateQuery(query) => {
+                self.takeover.on_state_query(&mut self.shared, &self.slot, from, query);
+            }
+            PeerMessage::StateReport(report) => {
+                self.takeover.on_state_report(&mut self.shared, self.slot.cluster(), from, report);
+            }
             PeerMessage::Repair(repair) => self.on_repair(from, repair),
             PeerMessage::ExtendTimers(message) => self.on_extend_timers(from, message),
             PeerMessage::ExtendTimersReply(reply) => self.on_extension_reply(from, reply),

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::marker::PhantomData;
 
 use tenure_raft::{
-    ClusterTime, Configuration, EntryId, Node, NodeId, RoleKind, Time, TransferError,
+    ClusterTime, Configuration, EntryId, Node, NodeId, RoleKind, Term, Time, TransferError,
 };
 
 use crate::job::Job;
@@ -113,6 +113,11 @@ impl<M: StateMachine> Shared<M> {
     pub(super) fn durable(&self) -> EntryId {
         let status = self.node.status();
         EntryId { term: status.hard_state.current_term, index: status.persisted_index }
+    }
+
+    /// Whether this member is in `term`, and knows `member` as the leader of that term.
+    pub(super) fn is_leader(&self, member: NodeId, term: Term) -> bool {
+        self.node.leader_id() == Some(member) && self.node.current_term() == term
     }
 
     /// Returns the voters of the latest configuration, except this member.

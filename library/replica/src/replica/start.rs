@@ -119,7 +119,7 @@ impl<M: StateMachine> Replica<M> {
     /// this start. The commit index is not stored, so a member that starts without a quorum has
     /// only the state of its last checkpoint.
     pub fn has_caught_up(&self) -> bool {
-        self.start.has_caught_up && !self.settling.is_unusable()
+        self.start.has_caught_up && !self.takeover.is_unusable()
     }
 
     /// Whether this member has no entries beyond the cluster's initial state.

@@ -1,10 +1,14 @@
 //! The getters of a replica, and the status that a member reports about itself.
 
+use std::collections::BTreeMap;
+
 use tenure_raft::{ClusterTime, Configuration, EntryId, Index, Node, NodeId, Status};
 
 use super::Replica;
+use super::takeover::{Settlement, origin_of};
 use crate::Identity;
 use crate::machine::StateMachine;
+use crate::settlement::StateReport;
 
 /// A member's status, for display.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -181,5 +185,36 @@ impl<M: StateMachine> Replica<M> {
     /// The member's identity, as stored in its data directory.
     pub fn identity(&self) -> &Identity {
         &self.shared.identity
+    }
+
+    // ---- Inheritance ----------------------------------------------------------------------------
+
+    /// The status of this member's inherited state.
+    pub fn settlement(&self) -> Settlement {
+        self.takeover.status()
+    }
+
+    /// Whether the inheritance from a predecessor is still in progress: the member follows the
+    /// predecessor, has applied nothing of an inherited log yet, or has a state that is pending,
+    /// rejected or replaced.
+    pub fn is_inheriting(&self) -> bool {
+        self.takeover.is_inheriting(&self.shared.node, &self.shared.options)
+    }
+
+    /// Whether another member has requested a pre-vote for a term above the fence, to switch from
+    /// the predecessor's protocol.
+    pub fn has_seen_candidate(&self) -> bool {
+        self.takeover.has_seen_candidate()
+    }
+
+    /// The member whose database this member's inherited state descends from; `None` once a state
+    /// has been chosen, or if nothing was inherited.
+    pub fn origin(&self) -> Option<NodeId> {
+        origin_of(self.slot.cluster())
+    }
+
+    /// The reports that this member has collected as the leader, by sender.
+    pub fn state_reports(&self) -> &BTreeMap<NodeId, StateReport> {
+        self.takeover.reports()
     }
 }

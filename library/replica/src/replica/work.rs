@@ -3,13 +3,14 @@
 //!
 //! The order of the steps determines the order of the jobs.
 
-use tenure_raft::{Effect, Envelope, Event};
+use tenure_raft::{Effect, Envelope, Event, Index};
 
 use super::{Halt, Install, Replica};
 use crate::checkpoint::job::CheckpointJob;
 use crate::job::Job;
 use crate::log::job::LogJob;
 use crate::machine::StateMachine;
+use crate::membership::cluster_state::ClusterCommand;
 use crate::message::PeerMessage;
 
 impl<M: StateMachine> Replica<M> {
@@ -50,7 +51,7 @@ impl<M: StateMachine> Replica<M> {
                 self.offer_writes();
             }
             let has_raised = has_early_writes
-                | self.settle()
+                | self.takeover.settle(&mut self.shared, &self.slot)
                 | self.raise_level()
                 | self.propose_leader_command();
             let has_fired = self.run_timers() | self.maintain_files();
@@ -79,7 +80,7 @@ impl<M: StateMachine> Replica<M> {
                 self.shared.push(Job::Log(LogJob::Read { to, first, last, max_bytes }));
             }
             Effect::LoadSnapshotChunk { to, last_included, above, offset, max_bytes } => {
-                if !self.may_send_snapshot(to) {
+                if !self.takeover.may_send_snapshot(&mut self.shared, self.slot.cluster(), to) {
                     return self.shared.node.on_snapshot_unavailable(
                         self.shared.now,
                         to,
@@ -113,7 +114,22 @@ impl<M: StateMachine> Replica<M> {
         self.shared.send(envelope.to, PeerMessage::Raft(envelope));
     }
 
+    // ---- Applying -------------------------------------------------------------------------------
+
+    /// Whether the cluster command at `index`, which is the next entry, may be applied.
+    pub(super) fn admits(&mut self, index: Index, command: &ClusterCommand) -> bool {
+        let admission = self.takeover.admit(&mut self.shared, &self.slot, index, command);
+        if admission.needs_checkpoint {
+            self.checkpoint.request();
+        }
+        admission.is_admitted
+    }
+
     // ---- Requests -------------------------------------------------------------------------------
+
+    pub(super) fn is_settling(&self) -> bool {
+        self.takeover.is_settling(&self.shared.node, self.slot.cluster())
+    }
 
     fn raise_level(&mut self) -> bool {
         let own_info = self.publication.info.as_ref();
