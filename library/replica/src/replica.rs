@@ -19,7 +19,7 @@ mod halt;
 mod inputs;
 mod levels;
 mod log_check;
-mod members;
+mod membership;
 mod peers;
 mod proposals;
 mod reads;
@@ -34,6 +34,7 @@ mod work;
 use std::collections::{BTreeMap, VecDeque};
 use std::marker::PhantomData;
 
+use bytes::Bytes;
 use tenure_raft::{
     ChangeError, Configuration, EntryId, Node, NodeId, Restored, Snapshot, Term, Time,
     TransferError,
@@ -48,7 +49,7 @@ use self::files::Upkeep;
 pub use self::halt::Halt;
 use self::levels::Levels;
 use self::log_check::LogCheck;
-use self::members::Publication;
+use self::membership::Membership;
 use self::peers::Peers;
 use self::repair::Repairs;
 use self::shared::Shared;
@@ -63,15 +64,16 @@ use crate::failure_detector::FailureDetector;
 use crate::log::queue::LogQueue;
 use crate::log::size::LogSize;
 use crate::machine::StateMachine;
-use crate::membership::requests::ChangeRequests;
+use crate::membership::changes::MemberChange;
+use crate::membership::requests::ChangeTask;
 use crate::message::BackupProgress;
 use crate::pending_reads::PendingReads;
 use crate::proposal::command::{self, Conditions};
 use crate::proposal::forward_dedup::ForwardDedup;
 use crate::proposal::pending::PendingProposals;
-use crate::request::{Reply, RequestId};
+use crate::request::{Failure, Reply, RequestId};
 use crate::state::{Slot, State};
-use crate::{MemberRecord, Options};
+use crate::{MemberInfo, MemberRecord, Options};
 
 /// One member of a cluster, without I/O. The caller passes in requests, messages and the time, and
 /// runs the jobs that [`Replica::poll_job`] returns.
@@ -82,7 +84,6 @@ pub struct Replica<M: StateMachine> {
     writes: PendingProposals,
     reads: PendingReads,
     forwards: ForwardDedup,
-    change_requests: ChangeRequests,
     timers: Timers,
     extensions: Extensions,
     failure_detector: Option<FailureDetector>,
@@ -114,14 +115,13 @@ pub struct Replica<M: StateMachine> {
     /// [`Incremental::forget_changes`](crate::capability::Incremental::forget_changes). The call is
     /// repeated on a fork that returns from the apply worker.
     forgotten_through: u128,
-    publication: Publication,
     peers: Peers,
     start: StartState,
-    membership_version: u64,
     next_request: u64,
     halt: Option<Halt>,
     levels: Levels,
     takeover: Takeover,
+    membership: Membership,
     /// Makes the derived `Clone` and `Debug` require the same of the outputs in the queued jobs.
     outputs: PhantomData<M::Output>,
 }
@@ -183,7 +183,6 @@ impl<M: StateMachine> Replica<M> {
             slot: Slot::Present(state),
             reads: PendingReads::default(),
             forwards: ForwardDedup::default(),
-            change_requests: ChangeRequests::default(),
             timers: Timers::default(),
             leader_command_in: Term(0),
             log: LogQueue::default(),
@@ -200,15 +199,14 @@ impl<M: StateMachine> Replica<M> {
             comparison: ConsistencyCheck::default(),
             applying: ApplyQueue::default(),
             forgotten_through: 0,
-            publication: Publication::default(),
             peers: Peers::new(record),
             start,
-            membership_version: 0,
             next_request: 1,
             halt: None,
 
             levels: Levels::new::<M>(options.feature_level),
 
+            membership: Membership::default(),
             shared: Shared::new(identity, options, node, now),
             outputs: PhantomData,
         };
@@ -241,7 +239,45 @@ impl<M: StateMachine> Replica<M> {
         request
     }
 
+    /// Requests a membership change. The result always arrives as a [`Job::Reply`] with the
+    /// returned id.
+    ///
+    /// With `force`, the change is made even if the reachable members would not form a quorum
+    /// afterwards. The leader passes the credentials `caller` to the state machine's
+    /// `may_change_members`.
+    pub fn change_members(
+        &mut self,
+        now: Time,
+        change: MemberChange,
+        force: bool,
+        caller: Option<Bytes>,
+    ) -> RequestId {
+        self.shared.observe(now);
+        let request = self.next_request();
+        let deadline = self.shared.now.after(self.shared.options.request_timeout_us);
+        let task = ChangeTask { change, force, caller };
+        if self.reads.len() < self.shared.options.max_requests
+            && self.membership.add_change(&self.shared, request, task)
+        {
+            // The change begins with a linearizable read. Otherwise the request could reach a
+            // deposed leader, which would respond based on a stale configuration.
+            self.reads.insert(deadline, request);
+        } else {
+            self.shared.reply(request, Reply::Change(Err(Failure::TooManyRequests.into())));
+        }
+        request
+    }
+
     // ---- Administration -------------------------------------------------------------------------
+
+    /// Publishes this member's name, client URLs and directory id in the configuration, together
+    /// with its feature level and schema hash. The replica retries until the configuration has
+    /// them.
+    pub fn publish(&mut self, info: MemberInfo) {
+        let feature_level = Some(self.shared.options.feature_level);
+        let schema_hash = self.levels.schema().hash();
+        self.membership.publish(MemberInfo { feature_level, schema_hash, ..info });
+    }
 
     /// Begins a change to the configuration `target`, and returns the id of the appended entry. The
     /// change is complete when the configuration is committed. To serve a client's request on any

@@ -213,7 +213,7 @@ impl<M: StateMachine> Replica<M> {
         self.checkpoint.on_applied(entry_bytes as u64, state_bytes);
         self.log_size.add(id.index.0, entry_bytes as u64);
         if changes_cluster {
-            self.membership_version += 1;
+            self.membership.advance_version();
             self.check_cluster_state();
         }
         let request = self.writes.on_applied(self.shared.now, id.term, proposal);

@@ -348,7 +348,7 @@ impl<M: StateMachine> Replica<M> {
         self.checkpoint.install(last_included.index, self.slot.size_bytes());
         self.log_size = LogSize::new(last_included.index.0, self.shared.options.log_mark_bytes());
         self.is_log_held = false;
-        self.membership_version += 1;
+        self.membership.advance_version();
         self.shared.node.on_snapshot_installed(self.shared.now, last_included);
         for request in self.writes.on_snapshot_installed(last_included.term) {
             self.shared.reply(request, Reply::Write(Err(Failure::TimedOutLeaderFailed)));

@@ -35,7 +35,7 @@ impl<M: StateMachine> Replica<M> {
         }
         for request in self.reads.expire(self.shared.now, self.shared.options.read_retry_us) {
             // This read precedes a membership change, which has the same deadline and fails below.
-            if self.change_requests.contains(request) {
+            if self.membership.is_pending(request) {
                 continue;
             }
             let failure = if self.shared.node.leader_id().is_none() {
@@ -45,9 +45,7 @@ impl<M: StateMachine> Replica<M> {
             };
             self.shared.reply(request, Reply::Read(Err(failure)));
         }
-        for (request, failure) in self.change_requests.expire(self.shared.now) {
-            self.end_change(request, Err(failure.into()));
-        }
+        self.membership.expire(&mut self.shared);
         if self.extensions.next_deadline() <= self.shared.now {
             self.fail_extension();
         }
@@ -75,8 +73,7 @@ impl<M: StateMachine> Replica<M> {
             probe,
             self.reads.next_deadline(read_retry_us),
             self.next_read_request(),
-            self.change_requests
-                .next_deadline(self.shared.node.leader_id().is_some(), forward_repeat_us),
+            self.membership.next_deadline(&self.shared.node, &self.shared.options),
             self.space.next_deadline(&self.shared.options),
             self.next_acknowledged_report(),
             self.next_log_check(),
@@ -113,8 +110,12 @@ impl<M: StateMachine> Replica<M> {
             PeerMessage::ForwardRefused(refused) => self.on_forward_refused(&refused),
             PeerMessage::ForwardProbe(probe) => self.on_forward_probe(from, probe),
             PeerMessage::ForwardMissing(lacked) => self.on_forward_missing(from, &lacked),
-            PeerMessage::ChangeMembers(asked) => self.on_change_members(from, asked),
-            PeerMessage::MembersChanged(changed) => self.on_members_changed(changed),
+            PeerMessage::ChangeMembers(asked) => {
+                self.membership.on_change_members(&mut self.shared, from, asked);
+            }
+            PeerMessage::MembersChanged(changed) => {
+                self.membership.on_members_changed(&mut self.shared, changed);
+            }
             PeerMessage::DiskSpace { is_short } => {
                 self.space.on_report(self.shared.now, from, is_short, &self.shared.options);
             }

@@ -234,7 +234,7 @@ impl<M: StateMachine> Replica<M> {
     fn set_history_id(&mut self, id: Option<HistoryId>) {
         if std::mem::replace(&mut self.peers.record.history_id, id) != id {
             self.peers.touch();
-            self.membership_version += 1;
+            self.membership.advance_version();
         }
     }
 

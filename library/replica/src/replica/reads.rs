@@ -47,7 +47,7 @@ impl<M: StateMachine> Replica<M> {
         }
         self.start.on_read();
         for request in ready {
-            if !self.begin_change(request) {
+            if !self.membership.begin_change(&mut self.shared, self.slot.cluster(), request) {
                 self.shared.reply(request, Reply::Read(Ok(())));
             }
         }

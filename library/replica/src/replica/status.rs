@@ -6,9 +6,9 @@ use tenure_raft::{ClusterTime, Configuration, EntryId, Index, Node, NodeId, Stat
 
 use super::Replica;
 use super::takeover::{Settlement, origin_of};
-use crate::Identity;
 use crate::machine::StateMachine;
 use crate::settlement::StateReport;
+use crate::{Identity, MemberInfo};
 
 /// A member's status, for display.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -174,10 +174,27 @@ impl<M: StateMachine> Replica<M> {
         self.shared.applied_configuration()
     }
 
+    /// A counter that increases whenever the configuration or the cluster's metadata may have
+    /// changed.
+    pub fn membership_version(&self) -> u64 {
+        self.membership.version()
+    }
+
+    /// The attributes that this member publishes about itself; `None` until
+    /// [`publish`](Self::publish) is called.
+    pub fn own_info(&self) -> Option<&MemberInfo> {
+        self.membership.own_info()
+    }
+
     /// Whether this member has applied its own removal from the cluster, and has not been added
     /// again since, as [`Replica::change_membership`] allows.
     pub fn is_removed(&self) -> bool {
         self.shared.is_removed(self.slot.cluster())
+    }
+
+    /// The most recently removed members.
+    pub fn removed_members(&self) -> &[NodeId] {
+        self.slot.cluster().removed()
     }
 
     // ---- Peers ----------------------------------------------------------------------------------

@@ -43,7 +43,7 @@ impl<M: StateMachine> Replica<M> {
                 self.on_effect(effect);
             }
             self.serve_reads();
-            self.send_change_requests();
+            self.membership.send_change_requests(&mut self.shared);
             // The entries just applied may have made the feature level known, which unblocks early
             // writes.
             let has_early_writes = !self.early_writes.is_empty() && self.knows_level();
@@ -55,11 +55,12 @@ impl<M: StateMachine> Replica<M> {
                 | self.raise_level()
                 | self.propose_leader_command();
             let has_fired = self.run_timers() | self.maintain_files();
-            if !self.run_change_tasks() && !has_raised && !has_fired {
+            let has_changed = self.membership.run_change_tasks(&mut self.shared, &self.slot);
+            if !has_changed && !has_raised && !has_fired {
                 break;
             }
         }
-        self.respond_to_done_changes();
+        self.membership.respond_to_done_changes(&mut self.shared, self.slot.cluster());
         self.maintain_disk_space();
         self.send_acknowledged();
         self.check_log();
@@ -99,7 +100,7 @@ impl<M: StateMachine> Replica<M> {
             }
             Effect::Event(event) => {
                 if let Event::ConfigurationChanged { .. } = event {
-                    self.membership_version += 1;
+                    self.membership.advance_version();
                 }
                 if let Event::BecameLeader { term, .. } = event {
                     self.extensions.on_elected(term);
@@ -131,8 +132,16 @@ impl<M: StateMachine> Replica<M> {
         self.takeover.is_settling(&self.shared.node, self.slot.cluster())
     }
 
+    /// Requests a change that publishes this member's attributes, if that is due.
+    fn publish_if_needed(&mut self) {
+        if let Some(change) = self.membership.due_publication(&self.shared) {
+            let request = self.next_request();
+            self.membership.begin_publication(&self.shared, request, change);
+        }
+    }
+
     fn raise_level(&mut self) -> bool {
-        let own_info = self.publication.info.as_ref();
+        let own_info = self.membership.own_info();
         self.levels.raise_level(&mut self.shared, self.slot.cluster(), own_info, &self.peers.record)
     }
 
