@@ -8,8 +8,8 @@
 //! A follower does the same, but forwards writes to the leader, and requests the read index from
 //! it.
 
-mod acknowledged;
 mod applying;
+mod catch_up;
 mod checkpoints;
 mod consistency_check;
 mod disk_space;
@@ -25,7 +25,6 @@ mod proposals;
 mod reads;
 mod repair;
 mod shared;
-mod start;
 mod status;
 mod takeover;
 mod timers;
@@ -40,8 +39,8 @@ use tenure_raft::{
     TransferError,
 };
 
-use self::acknowledged::Acknowledgements;
 use self::applying::ApplyQueue;
+use self::catch_up::CatchUp;
 use self::checkpoints::ChunkReads;
 use self::consistency_check::ConsistencyCheck;
 use self::extension::Extensions;
@@ -53,14 +52,12 @@ use self::membership::Membership;
 use self::peers::Peers;
 use self::repair::Repairs;
 use self::shared::Shared;
-use self::start::StartState;
 pub use self::status::{Lag, ReplicaStatus};
 use self::takeover::Takeover;
 pub use self::takeover::{Rejection, Settlement};
 use self::timers::Timers;
 use crate::checkpoint::schedule::CheckpointSchedule;
 use crate::disk_space::DiskSpace;
-use crate::failure_detector::FailureDetector;
 use crate::log::queue::LogQueue;
 use crate::log::size::LogSize;
 use crate::machine::StateMachine;
@@ -86,8 +83,6 @@ pub struct Replica<M: StateMachine> {
     forwards: ForwardDedup,
     timers: Timers,
     extensions: Extensions,
-    failure_detector: Option<FailureDetector>,
-    suspicions: u64,
     /// The writes that wait until the cluster's feature level is known.
     early_writes: VecDeque<RequestId>,
     /// The details of rejected writes, kept for [`Replica::take_failure_reason`].
@@ -107,7 +102,6 @@ pub struct Replica<M: StateMachine> {
     upkeep: Upkeep<M>,
     repairs: Repairs,
     space: DiskSpace,
-    acknowledgements: Acknowledgements,
     log_check: LogCheck,
     comparison: ConsistencyCheck,
     applying: ApplyQueue,
@@ -115,13 +109,13 @@ pub struct Replica<M: StateMachine> {
     /// [`Incremental::forget_changes`](crate::capability::Incremental::forget_changes). The call is
     /// repeated on a fork that returns from the apply worker.
     forgotten_through: u128,
-    peers: Peers,
-    start: StartState,
     next_request: u64,
     halt: Option<Halt>,
     levels: Levels,
     takeover: Takeover,
     membership: Membership,
+    peers: Peers,
+    catch_up: CatchUp,
     /// Makes the derived `Clone` and `Debug` require the same of the outputs in the queued jobs.
     outputs: PhantomData<M::Output>,
 }
@@ -166,16 +160,13 @@ impl<M: StateMachine> Replica<M> {
         );
         let checkpoint = CheckpointSchedule::new(state.applied_index, state.size_bytes());
         let identity = record.identity;
-        let start = StartState::new(identity.member_id, &restored, seed, &options, now);
+        let catch_up = CatchUp::new(&restored, Peers::is_new_member(&restored));
+        let peers = Peers::new(record, &restored, seed, &options, now);
         let node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
         let mut replica = Replica {
             takeover: Takeover::new(state.cluster.inheritance),
             extensions: Extensions::new(node.current_term()),
             writes: PendingProposals::new(identity.member_id, identity.boot),
-            failure_detector: options
-                .suspect_silent_leader
-                .then(|| FailureDetector::new(&options.raft)),
-            suspicions: 0,
             upkeep: Upkeep::new(now, &options),
             repairs: Repairs::default(),
             early_writes: VecDeque::new(),
@@ -194,19 +185,18 @@ impl<M: StateMachine> Replica<M> {
             held_checkpoint: None,
             install: None,
             space: DiskSpace::default(),
-            acknowledgements: Acknowledgements::default(),
             log_check: LogCheck::new(now),
             comparison: ConsistencyCheck::default(),
             applying: ApplyQueue::default(),
             forgotten_through: 0,
-            peers: Peers::new(record),
-            start,
             next_request: 1,
             halt: None,
 
             levels: Levels::new::<M>(options.feature_level),
 
             membership: Membership::default(),
+            peers,
+            catch_up,
             shared: Shared::new(identity, options, node, now),
             outputs: PhantomData,
         };
@@ -331,6 +321,14 @@ impl<M: StateMachine> Replica<M> {
         self.shared.node.reseed(seed);
     }
 
+    // ---- Storage --------------------------------------------------------------------------------
+
+    /// Updates the pins of the peers, and queues a job that saves the record if it has changed.
+    /// Call it when the member is about to stop.
+    pub fn save_record(&mut self) {
+        self.peers.save_record(&mut self.shared);
+    }
+
     // ---- Internal -------------------------------------------------------------------------------
 
     /// As the leader, proposes a state machine command that no client waits for. Returns the id of
@@ -348,14 +346,5 @@ impl<M: StateMachine> Replica<M> {
         let request = RequestId(self.next_request);
         self.next_request += 1;
         request
-    }
-
-    fn follow_leader(&mut self) {
-        if let Some(detector) = &mut self.failure_detector {
-            detector.follow(
-                self.shared.now,
-                self.shared.node.leader_id().filter(|&leader| leader != self.shared.node.id()),
-            );
-        }
     }
 }

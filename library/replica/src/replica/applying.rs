@@ -40,7 +40,7 @@ impl<M: StateMachine> Replica<M> {
                 }
                 Payload::Empty => (Vec::new(), false),
             };
-            let is_replay = self.start.is_recovered(entry.id.index);
+            let is_replay = self.catch_up.is_recovered(entry.id.index);
             self.applying.entries.push_back(Committed { entry, removed, is_awaited, is_replay });
         }
         self.apply_fast_entries();
@@ -203,7 +203,7 @@ impl<M: StateMachine> Replica<M> {
             output,
             changes_cluster,
         } = outcome;
-        self.start.on_applied(id);
+        self.catch_up.on_applied(id);
         if let Some(hash) = state_hash {
             self.note_state(id.index.0, hash);
         }

@@ -73,7 +73,7 @@ impl<M: StateMachine> Replica<M> {
                 self.upkeep.saved = state;
                 self.upkeep.needs_checkpoint |= holds_obsolete_files;
                 self.checkpoint.finish();
-                self.update_pins();
+                self.peers.update_pins(&self.shared.node);
                 self.space.on_reserve_used();
                 self.forget_changes(base_cursor);
                 let covered = snapshot.last_included.index.0;
@@ -344,7 +344,7 @@ impl<M: StateMachine> Replica<M> {
         self.takeover.on_state_replaced(state.cluster.inheritance);
         self.replace_state(state);
         self.shared.push(Job::Notice(Notice::new(last_included.index, StateReplaced)));
-        self.start.on_applied(last_included);
+        self.catch_up.on_applied(last_included);
         self.checkpoint.install(last_included.index, self.slot.size_bytes());
         self.log_size = LogSize::new(last_included.index.0, self.shared.options.log_mark_bytes());
         self.is_log_held = false;

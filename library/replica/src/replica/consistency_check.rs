@@ -82,7 +82,7 @@ impl<M: StateMachine> Replica<M> {
     /// Records this member's state hash after the entry at `index`, and reports it to the leader.
     /// Entries from the log that was recovered at the start are skipped.
     pub(super) fn note_state(&mut self, index: u64, hash: u64) {
-        if self.start.is_recovered(Index(index)) {
+        if self.catch_up.is_recovered(Index(index)) {
             return;
         }
         let own_id = self.shared.node.id();

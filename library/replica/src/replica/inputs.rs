@@ -5,10 +5,10 @@ use tenure_raft::{NodeId, Time};
 
 use super::{Install, Replica};
 use crate::Options;
-use crate::failure_detector::FailureDetector;
+use crate::identity::{Hello, Verdict};
 use crate::log::job::LogDone;
 use crate::machine::StateMachine;
-use crate::message::PeerMessage;
+use crate::message::{Acknowledged, PeerMessage};
 use crate::request::{Failure, Reply};
 
 impl<M: StateMachine> Replica<M> {
@@ -17,15 +17,14 @@ impl<M: StateMachine> Replica<M> {
     /// Advances the clock, and handles expired timeouts.
     pub fn on_time(&mut self, now: Time) {
         self.shared.observe(now);
-        self.end_bootstrap_if_due();
-        self.follow_leader();
-        if let Some(leader) =
-            self.failure_detector.as_mut().and_then(|detector| detector.suspect(self.shared.now))
-        {
-            self.suspicions += 1;
+        if self.halt.is_none() {
+            self.peers.end_bootstrap_if_due(&mut self.shared);
+        }
+        self.peers.follow_leader(&self.shared.node, self.shared.now);
+        if let Some(leader) = self.peers.suspect_leader(self.shared.now) {
             self.on_unreachable(now, leader);
         }
-        if self.start.bootstrap.is_none() && self.shared.node.next_deadline() <= self.shared.now {
+        if !self.peers.is_bootstrapping() && self.shared.node.next_deadline() <= self.shared.now {
             self.shared.node.on_time(self.shared.now);
         }
         for (request, failure) in
@@ -75,7 +74,7 @@ impl<M: StateMachine> Replica<M> {
             self.next_read_request(),
             self.membership.next_deadline(&self.shared.node, &self.shared.options),
             self.space.next_deadline(&self.shared.options),
-            self.next_acknowledged_report(),
+            self.peers.next_deadline(&self.shared),
             self.next_log_check(),
             self.next_timer_deadline(),
             self.extensions.next_deadline(),
@@ -83,12 +82,44 @@ impl<M: StateMachine> Replica<M> {
             self.upkeep.next_deadline(),
             self.repairs.next_deadline(),
             self.takeover.next_deadline(),
-            self.failure_detector.as_ref().map_or(Time::NEVER, FailureDetector::deadline),
         ];
         deadlines.into_iter().min().unwrap_or(Time::NEVER)
     }
 
+    /// The next deadline of Raft, or of the bootstrap wait while that is in progress.
+    fn next_raft_deadline(&self) -> Time {
+        match self.peers.bootstrap_deadline() {
+            Some(_) if self.halt.is_some() => Time::NEVER,
+            Some(deadline) => deadline,
+            None => self.shared.node.next_deadline(),
+        }
+    }
+
     // ---- Peers ----------------------------------------------------------------------------------
+
+    /// Judges a peer's hello, received on a connection in either direction. After [`Verdict::Stop`]
+    /// the member [halts](Self::halt).
+    pub fn on_hello(&mut self, peer: &Hello) -> Verdict {
+        if let Some(fault) = &self.record().fault {
+            return Verdict::Stop(fault.clone());
+        }
+        let history_id = self.history_id();
+        let verdict = self.peers.on_hello(&self.shared, self.slot.cluster(), peer);
+        if self.history_id() != history_id {
+            self.membership.advance_version();
+        }
+        if let Verdict::Stop(fault) = &verdict {
+            self.halt_permanently(fault.clone());
+        }
+        verdict
+    }
+
+    /// Pins a peer after this member has connected to the peer's address, and both sides have
+    /// accepted the handshake. Nothing may be sent on the connection until the peer [is
+    /// pinned](Self::is_pinned).
+    pub fn on_connected(&mut self, peer: &Hello) {
+        self.peers.on_connected(&self.shared.node, peer);
+    }
 
     /// Handles a message from the peer `from`.
     pub fn on_peer(&mut self, now: Time, from: NodeId, message: PeerMessage) {
@@ -96,9 +127,7 @@ impl<M: StateMachine> Replica<M> {
         if !self.listens_to(now, from, &message) {
             return;
         }
-        if let Some(detector) = &mut self.failure_detector {
-            detector.on_message(self.shared.now, from);
-        }
+        self.peers.on_message(self.shared.now, from);
         match message {
             PeerMessage::Raft(envelope) => {
                 if envelope.from == from {
@@ -134,10 +163,27 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
+    /// Handles the leader's report of each member's last durable index, and of the backup's
+    /// progress.
+    fn on_acknowledged(&mut self, from: NodeId, acknowledged: Acknowledged) {
+        let Acknowledged { term, members, archived } = acknowledged;
+        if !self.shared.is_leader(from, term) {
+            return;
+        }
+        // A leader that has just started may not know the backup's progress, which its followers
+        // do.
+        if archived.index.0 > 0 {
+            self.on_archived(*archived);
+        }
+        if let Some(halt) = self.peers.on_acknowledged(&mut self.shared, from, &members) {
+            self.halt = Some(halt);
+        }
+    }
+
     /// Reports that the connection to a peer has broken.
     pub fn on_unreachable(&mut self, now: Time, peer: NodeId) {
         self.shared.observe(now);
-        self.update_pins();
+        self.peers.update_pins(&self.shared.node);
         self.shared.node.on_unreachable(self.shared.now, peer);
         if self.shared.node.leader_id() == Some(peer) {
             self.writes.on_unreachable();
@@ -195,5 +241,10 @@ impl<M: StateMachine> Replica<M> {
                 self.finish_install(&snapshot, *state);
             }
         }
+    }
+
+    /// Reports that a [`Job::SaveRecord`] has finished.
+    pub fn on_record_saved(&mut self) {
+        self.peers.on_record_saved();
     }
 }

@@ -1,88 +1,99 @@
-//! The handshake with peers, and the pins that it stores in the member's [record](MemberRecord).
+//! This member's relation to its peers: the handshake, the pins that it stores in the member's
+//! [record](MemberRecord), whose messages are accepted, and whether the leader is suspected.
 //!
 //! A peer is pinned when this member connects *to* it, not when the peer connects here. Messages
 //! flow only from the side that opened a connection, so a process can vote or acknowledge only
 //! after it was pinned. A copy of a member that runs at another address is never pinned, so it
 //! cannot displace the original.
 
-use std::collections::BTreeSet;
+mod acknowledged;
+mod record;
+mod start;
 
-use tenure_raft::{EntryId, NodeId, Time};
+use tenure_raft::{EntryId, Index, Node, NodeId, Restored, Time};
 
-use super::{Halt, Replica};
+use self::acknowledged::Acknowledgements;
+use self::record::RecordKeeper;
+use self::start::{StartState, is_new, starts_as_new};
+use super::Halt;
+use super::shared::Shared;
+use crate::failure_detector::FailureDetector;
 use crate::identity::{Hello, HistoryId, IdentityFault, Mismatch, OwnData, Pin, Verdict, judge};
-use crate::job::Job;
 use crate::machine::StateMachine;
-use crate::message::PeerMessage;
-use crate::{MemberInfo, MemberRecord};
+use crate::membership::cluster_state::ClusterState;
+use crate::message::{BackupProgress, PeerMessage};
+use crate::{MemberInfo, MemberRecord, Options};
 
-/// The number of pins at which the pins of servers that are no longer members are dropped.
-const MAX_PINS: usize = 256;
-
-/// The member's record, and the state of saving its changes.
+/// The member's record, and its knowledge of the other members.
 #[derive(Clone, Debug)]
 pub(super) struct Peers {
-    pub(super) record: MemberRecord,
-    /// `Some` if the record has changes that no job is saving yet. The set has the peers with a new
-    /// pin, which must not be sent anything until it is saved.
-    unsaved: Option<BTreeSet<NodeId>>,
-    /// `Some` while a job is saving the record. The set has the peers that must not be sent
-    /// anything until that job is done.
-    saving: Option<BTreeSet<NodeId>>,
+    keeper: RecordKeeper,
+    start: StartState,
+    acknowledgements: Acknowledgements,
+    failure_detector: Option<FailureDetector>,
+    /// The number of times that the failure detector has suspected a leader.
+    suspicions: u64,
 }
 
 impl Peers {
-    pub(super) fn new(record: MemberRecord) -> Peers {
-        Peers { record, unsaved: None, saving: None }
-    }
-
-    fn touch(&mut self) -> &mut BTreeSet<NodeId> {
-        self.unsaved.get_or_insert_default()
-    }
-}
-
-impl<M: StateMachine> Replica<M> {
-    /// Whether a message from `from` would be accepted.
-    ///
-    /// The sender must be a member, or possibly a member that this one does not know yet because
-    /// its log is too far behind (thesis §4.2.2). A member that has a leader learns of new members
-    /// from that leader. So an unknown server is accepted only while this member is joining or
-    /// after a long time without a leader, and only its Raft messages.
-    pub fn listens_to(&self, now: Time, from: NodeId, message: &PeerMessage) -> bool {
-        if self.start.bootstrap.is_some() || self.is_unsafe_election(message) {
-            return false;
+    pub(super) fn new(
+        record: MemberRecord,
+        restored: &Restored,
+        seed: u64,
+        options: &Options,
+        now: Time,
+    ) -> Peers {
+        Peers {
+            start: StartState::new(record.identity.member_id, restored, seed, options, now),
+            keeper: RecordKeeper::new(record),
+            acknowledgements: Acknowledgements::default(),
+            failure_detector: options
+                .suspect_silent_leader
+                .then(|| FailureDetector::new(&options.raft)),
+            suspicions: 0,
         }
-        if self.shared.node.knows(from) {
-            return true;
-        }
-        let is_consensus = matches!(message, PeerMessage::Raft(_));
-        is_consensus
-            && (self.is_invited(from)
-                || self.shared.node.leaderless_us(now)
-                    >= self.shared.options.unknown_peer_timeout_us())
     }
 
-    /// Whether this server is still joining, and `from` is one of its contacts. If it was given no
-    /// contacts, any server qualifies.
-    fn is_invited(&self, from: NodeId) -> bool {
-        let is_waiting =
-            self.shared.node.configuration().is_empty() && self.shared.node.leader_id().is_none();
-        let contacts = &self.peers.record.contacts;
-        is_waiting && (contacts.is_empty() || contacts.contains_key(&from))
+    /// Whether the recovered data is that of a member that has neither voted nor followed a leader.
+    pub(super) fn is_new_member(restored: &Restored) -> bool {
+        starts_as_new(restored)
     }
 
-    /// The member's record, including changes that are not saved yet.
-    pub fn record(&self) -> &MemberRecord {
-        &self.peers.record
+    /// The next time at which a report is due, or the leader becomes suspected.
+    pub(super) fn next_deadline<M: StateMachine>(&self, shared: &Shared<M>) -> Time {
+        let suspicion =
+            self.failure_detector.as_ref().map_or(Time::NEVER, FailureDetector::deadline);
+        self.acknowledgements.next_deadline(shared).min(suspicion)
     }
+
+    pub(super) fn check_invariants<M: StateMachine>(&self, shared: &Shared<M>, has_halted: bool) {
+        let record = self.record();
+        assert_eq!(record.identity, shared.identity, "the record is that of this start");
+        assert!(
+            !record.pins.contains_key(&shared.identity.member_id),
+            "a member does not pin itself"
+        );
+        assert!(record.fault.is_none() || has_halted, "a member that was refused has halted");
+        assert!(
+            !self.is_bootstrapping() || is_new(&shared.node),
+            "a founder takes no part in Raft while it waits for the others"
+        );
+    }
+
+    // ---- The handshake --------------------------------------------------------------------------
 
     /// Returns this member's handshake message for a connection with `to`, in either direction.
-    pub fn hello(&self, to: NodeId) -> Hello {
-        let record = &self.peers.record;
+    pub(super) fn hello<M: StateMachine>(
+        &self,
+        shared: &Shared<M>,
+        cluster: &ClusterState,
+        to: NodeId,
+    ) -> Hello {
+        let record = self.record();
         Hello {
-            cluster_id: self.shared.identity.cluster_id,
-            from: self.shared.identity.member_id,
-            directory_id: self.shared.identity.directory_id,
+            cluster_id: shared.identity.cluster_id,
+            from: shared.identity.member_id,
+            directory_id: shared.identity.directory_id,
             incarnation: record.incarnation(),
             state_machine: record.state_machine.clone(),
             initial_state: record.initial_state,
@@ -90,165 +101,239 @@ impl<M: StateMachine> Replica<M> {
             to,
             // A new member sends no pin, because it has relied on no peer yet. The peer that it has
             // pinned may have been started on the wrong directory.
-            pin: if self.is_new() { None } else { self.pin_of(to) },
-            is_removed: self.slot.cluster().is_removed(to) && !self.shared.node.knows(to),
+            pin: if is_new(&shared.node) { None } else { self.pin_of(&shared.node, to) },
+            is_removed: cluster.is_removed(to) && !shared.node.knows(to),
         }
     }
 
-    /// Judges a peer's hello, received on a connection in either direction. After [`Verdict::Stop`]
-    /// the member [halts](Self::halt).
-    pub fn on_hello(&mut self, peer: &Hello) -> Verdict {
-        if let Some(fault) = &self.peers.record.fault {
-            return Verdict::Stop(fault.clone());
-        }
+    /// Judges a peer's hello. After [`Verdict::Stop`], the caller must [store the
+    /// fault](Self::store_fault) and halt.
+    pub(super) fn on_hello<M: StateMachine>(
+        &mut self,
+        shared: &Shared<M>,
+        cluster: &ClusterState,
+        peer: &Hello,
+    ) -> Verdict {
         let data = OwnData {
-            starts: &self.peers.record.starts,
-            durable: self.shared.durable(),
-            is_new: self.is_new(),
-            is_founder: !self.peers.record.founders.is_empty(),
-            is_leaving: self.has_committed_own_removal(),
+            starts: &self.record().starts,
+            durable: shared.durable(),
+            is_new: is_new(&shared.node),
+            is_founder: !self.record().founders.is_empty(),
+            is_leaving: has_committed_own_removal(shared, cluster),
         };
-        let verdict = judge(&self.hello(peer.from), data, peer);
+        let verdict = judge(&self.hello(shared, cluster, peer.from), data, peer);
         match &verdict {
             Verdict::Accept => {
                 // Once a new member has the history id, it no longer helps empty members to
                 // bootstrap a second cluster.
-                if self.is_new() && self.history_id().is_none() {
-                    self.set_history_id(peer.history_id);
+                if is_new(&shared.node) && self.record().history_id.is_none() {
+                    self.keeper.set_history_id(peer.history_id);
                 }
-                self.start.hear(peer.from, self.shared.node.configuration().is_member(peer.from));
+                self.start.hear(peer.from, shared.node.configuration().is_member(peer.from));
             }
-            Verdict::Refuse(Mismatch::Cluster { .. } | Mismatch::Member { .. }) => {}
+            Verdict::Refuse(Mismatch::Cluster { .. } | Mismatch::Member { .. })
+            | Verdict::Stop(_) => {}
             Verdict::Refuse(_) => self.start.hear(peer.from, false),
-            Verdict::Stop(fault) => self.halt_permanently(fault.clone()),
         }
         verdict
     }
 
-    /// Pins a peer after this member has connected to the peer's address, and both sides have
-    /// accepted the handshake. Nothing may be sent on the connection until the peer [is
-    /// pinned](Self::is_pinned).
-    pub fn on_connected(&mut self, peer: &Hello) {
-        let known = self
-            .peers
-            .record
-            .pins
-            .get(&peer.from)
-            .filter(|pin| pin.directory_id == peer.directory_id);
-        if known
-            .and_then(|pin| pin.incarnation)
-            .is_some_and(|seen| seen.boot >= peer.incarnation.boot)
-        {
-            return;
-        }
-        let acknowledged = known.map_or(EntryId::ZERO, |pin| pin.acknowledged);
-        let pins = &mut self.peers.record.pins;
-        if pins.len() >= MAX_PINS {
-            pins.retain(|&id, _| self.shared.node.knows(id));
-        }
-        pins.insert(
-            peer.from,
-            Pin {
-                directory_id: peer.directory_id,
-                incarnation: Some(peer.incarnation),
-                acknowledged,
-            },
-        );
-        self.peers.touch().insert(peer.from);
+    pub(super) fn on_connected(&mut self, node: &Node, peer: &Hello) {
+        self.keeper.pin(node, peer);
     }
 
-    /// Whether the pin for the peer's most recently connected boot is durable.
-    pub fn is_pinned(&self, peer: NodeId) -> bool {
-        ![&self.peers.unsaved, &self.peers.saving]
-            .into_iter()
-            .flatten()
-            .any(|waiting| waiting.contains(&peer))
-    }
-
-    /// Reports that a [`Job::SaveRecord`] has finished.
-    pub fn on_record_saved(&mut self) {
-        self.peers.saving = None;
-    }
-
-    /// Updates the pins of the peers, and queues a job that saves the record if it has changed.
-    /// Call it when the member is about to stop.
-    pub fn save_record(&mut self) {
-        self.update_pins();
-        if self.peers.unsaved.take().is_some() {
-            self.shared.push(Job::SaveRecord(Box::new(self.peers.record.clone())));
-        }
-    }
-
-    /// The id of the cluster's history, once this member knows it.
-    pub fn history_id(&self) -> Option<HistoryId> {
-        self.peers.record.history_id
-    }
-
-    fn has_committed_own_removal(&self) -> bool {
-        let id = self.shared.identity.member_id;
-        let log = self.shared.node.log();
-        self.is_removed()
-            || self.shared.applied_configuration().is_member(id)
-                && !log.configuration_at(log.commit_index()).is_member(id)
-    }
-
-    pub(super) fn halt_permanently(&mut self, fault: IdentityFault) {
-        self.halt = Some(Halt::Identity(fault.clone()));
-        self.peers.record.fault = Some(fault);
-        self.peers.touch();
-        self.save_record();
+    pub(super) fn is_pinned(&self, peer: NodeId) -> bool {
+        self.keeper.is_pinned(peer)
     }
 
     /// Returns the current pin for a peer. The directory id that the peer has published in the
     /// configuration takes precedence over the id that this member has seen in a handshake.
-    fn pin_of(&self, peer: NodeId) -> Option<Pin> {
-        let seen = self.peers.record.pins.get(&peer).copied();
-        let published =
-            MemberInfo::from_configuration(self.shared.node.configuration(), peer).directory_id;
+    fn pin_of(&self, node: &Node, peer: NodeId) -> Option<Pin> {
+        let seen = self.record().pins.get(&peer).copied();
+        let published = MemberInfo::from_configuration(node.configuration(), peer).directory_id;
         let directory_id = published.or(seen.map(|pin| pin.directory_id))?;
         let seen = seen.filter(|pin| pin.directory_id == directory_id);
-        let acknowledged =
-            seen.map_or(EntryId::ZERO, |pin| pin.acknowledged).max(self.acknowledged_by(peer));
+        let acknowledged = seen
+            .map_or(EntryId::ZERO, |pin| pin.acknowledged)
+            .max(self.acknowledged_by(node, peer));
         Some(Pin { directory_id, incarnation: seen.and_then(|pin| pin.incarnation), acknowledged })
     }
 
     /// Updates the pins in the record with each peer's acknowledged index. Those indexes change
     /// with every write, so this is done only when a connection breaks, after each checkpoint, and
     /// at shutdown.
-    pub(super) fn update_pins(&mut self) {
-        let others = self
-            .shared
-            .node
-            .configuration()
-            .members()
-            .filter(|&id| id != self.shared.identity.member_id);
+    pub(super) fn update_pins(&mut self, node: &Node) {
+        let others = node.configuration().members().filter(|&id| id != node.id());
         let pins: Vec<(NodeId, Pin)> =
-            others.filter_map(|id| Some((id, self.pin_of(id)?))).collect();
+            others.filter_map(|id| Some((id, self.pin_of(node, id)?))).collect();
         for (id, pin) in pins {
-            if self.peers.record.pins.insert(id, pin) != Some(pin) {
-                self.peers.touch();
-            }
+            self.keeper.update_pin(id, pin);
         }
     }
 
-    fn set_history_id(&mut self, id: Option<HistoryId>) {
-        if std::mem::replace(&mut self.peers.record.history_id, id) != id {
-            self.peers.touch();
-            self.membership.advance_version();
-        }
+    // ---- The bootstrap --------------------------------------------------------------------------
+
+    /// Whether this member is a new founder that still waits for the other founders.
+    pub(super) fn is_bootstrapping(&self) -> bool {
+        self.bootstrap_deadline().is_some()
+    }
+
+    pub(super) fn bootstrap_deadline(&self) -> Option<Time> {
+        self.start.bootstrap_deadline()
+    }
+
+    pub(super) fn end_bootstrap_if_due<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+        self.start.end_bootstrap_if_due(shared);
+    }
+
+    // ---- The record -----------------------------------------------------------------------------
+
+    pub(super) fn record(&self) -> &MemberRecord {
+        self.keeper.record()
     }
 
     /// Copies the history id from the applied state to the record, and queues a job that saves the
     /// record if it has changed.
-    pub(super) fn maintain_record(&mut self) {
+    pub(super) fn maintain_record<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        cluster: &ClusterState,
+    ) {
         let generation = |id: Option<HistoryId>| id.map(HistoryId::generation);
-        let applied = self.slot.cluster().history_id;
-        if generation(applied) >= generation(self.history_id()) {
-            self.set_history_id(applied);
+        if generation(cluster.history_id) >= generation(self.record().history_id) {
+            self.keeper.set_history_id(cluster.history_id);
         }
-        if self.peers.saving.is_none() && self.peers.unsaved.is_some() {
-            self.peers.saving = self.peers.unsaved.take();
-            self.shared.push(Job::SaveRecord(Box::new(self.peers.record.clone())));
+        self.keeper.save_when_idle(shared);
+    }
+
+    /// Updates the pins, and saves the record without waiting for an earlier job.
+    pub(super) fn save_record<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+        self.update_pins(&shared.node);
+        self.keeper.save_now(shared);
+    }
+
+    pub(super) fn on_record_saved(&mut self) {
+        self.keeper.on_saved();
+    }
+
+    /// Saves a fault in the record, so that this member never starts again. Returns the reason with
+    /// which the member must halt.
+    #[must_use]
+    pub(super) fn store_fault<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        fault: IdentityFault,
+    ) -> Halt {
+        self.keeper.set_fault(fault.clone());
+        self.save_record(shared);
+        Halt::Identity(fault)
+    }
+
+    // ---- Acknowledged indexes -------------------------------------------------------------------
+
+    pub(super) fn acknowledged_by(&self, node: &Node, member: NodeId) -> EntryId {
+        self.acknowledgements.acknowledged_by(node, member)
+    }
+
+    pub(super) fn send_acknowledged<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        archived: &BackupProgress,
+    ) {
+        self.acknowledgements.send_if_due(shared, archived);
+    }
+
+    /// Handles the report of each member's last durable index from `leader`, which leads the
+    /// current term. If this member's own log is shorter than reported, stores that fault, and
+    /// returns the reason to halt.
+    #[must_use]
+    pub(super) fn on_acknowledged<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        leader: NodeId,
+        members: &[(NodeId, Index)],
+    ) -> Option<Halt> {
+        let term = shared.node.current_term();
+        let mut halt = None;
+        for &(id, index) in members {
+            if id == shared.node.id() {
+                // Entries that were acknowledged to a leader stay in the log while it leads.
+                if shared.durable().index < index {
+                    halt = Some(self.store_fault(shared, IdentityFault::RolledBack(leader)));
+                }
+            } else if shared.node.configuration().is_member(id) {
+                self.acknowledgements.hear(id, EntryId { term, index });
+            }
+        }
+        self.acknowledgements.retain_members(shared.node.configuration());
+        halt
+    }
+
+    // ---- Messages, and their absence ------------------------------------------------------------
+
+    /// Whether a message from `from` is accepted: see
+    /// [`Replica::listens_to`](crate::Replica::listens_to).
+    pub(super) fn listens_to(
+        &self,
+        node: &Node,
+        options: &Options,
+        now: Time,
+        from: NodeId,
+        message: &PeerMessage,
+    ) -> bool {
+        let has_history = self.record().history_id.is_some();
+        if self.is_bootstrapping()
+            || self.start.is_unsafe_election(node, options, has_history, message)
+        {
+            return false;
+        }
+        if node.knows(from) {
+            return true;
+        }
+        let is_consensus = matches!(message, PeerMessage::Raft(_));
+        is_consensus
+            && (self.is_invited(node, from)
+                || node.leaderless_us(now) >= options.unknown_peer_timeout_us())
+    }
+
+    /// Whether this server is still joining, and `from` is one of its contacts. If it was given no
+    /// contacts, any server qualifies.
+    fn is_invited(&self, node: &Node, from: NodeId) -> bool {
+        let is_waiting = node.configuration().is_empty() && node.leader_id().is_none();
+        let contacts = &self.record().contacts;
+        is_waiting && (contacts.is_empty() || contacts.contains_key(&from))
+    }
+
+    /// Records that an accepted message from `from` has arrived.
+    pub(super) fn on_message(&mut self, now: Time, from: NodeId) {
+        if let Some(detector) = &mut self.failure_detector {
+            detector.on_message(now, from);
         }
     }
+
+    /// Makes the failure detector monitor the current leader, unless this member leads.
+    pub(super) fn follow_leader(&mut self, node: &Node, now: Time) {
+        if let Some(detector) = &mut self.failure_detector {
+            detector.follow(now, node.leader_id().filter(|&leader| leader != node.id()));
+        }
+    }
+
+    /// Returns the leader if it becomes suspected with this call.
+    pub(super) fn suspect_leader(&mut self, now: Time) -> Option<NodeId> {
+        let leader = self.failure_detector.as_mut()?.suspect(now)?;
+        self.suspicions += 1;
+        Some(leader)
+    }
+
+    pub(super) fn suspicions(&self) -> u64 {
+        self.suspicions
+    }
+}
+
+fn has_committed_own_removal<M: StateMachine>(shared: &Shared<M>, cluster: &ClusterState) -> bool {
+    let id = shared.identity.member_id;
+    let log = shared.node.log();
+    shared.is_removed(cluster)
+        || shared.applied_configuration().is_member(id)
+            && !log.configuration_at(log.commit_index()).is_member(id)
 }

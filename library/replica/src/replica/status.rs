@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use tenure_raft::{ClusterTime, Configuration, EntryId, Index, Node, NodeId, Status};
+use tenure_raft::{ClusterTime, Configuration, EntryId, Index, Node, NodeId, Status, Time};
 
 use super::Replica;
 use super::takeover::{Settlement, origin_of};
+use crate::identity::{Hello, HistoryId};
 use crate::machine::StateMachine;
+use crate::message::PeerMessage;
 use crate::settlement::StateReport;
-use crate::{Identity, MemberInfo};
+use crate::{Identity, MemberInfo, MemberRecord};
 
 /// A member's status, for display.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -93,20 +95,7 @@ impl<M: StateMachine> Replica<M> {
     pub fn check_invariants(&self) {
         self.writes.check_invariants();
         self.reads.check_invariants();
-        let record = self.record();
-        assert_eq!(record.identity, self.shared.identity, "the record is that of this start");
-        assert!(
-            !record.pins.contains_key(&self.shared.identity.member_id),
-            "a member does not pin itself"
-        );
-        assert!(
-            record.fault.is_none() || self.halt.is_some(),
-            "a member that was refused has halted"
-        );
-        assert!(
-            self.start.bootstrap.is_none() || self.is_new(),
-            "a founder takes no part in Raft while it waits for the others"
-        );
+        self.peers.check_invariants(&self.shared, self.halt.is_some());
     }
 
     /// The numbers of pending client writes and of pending client reads, in that order.
@@ -134,7 +123,7 @@ impl<M: StateMachine> Replica<M> {
     /// The number of times that this member has [suspected](Options::suspect_silent_leader) its
     /// leader since its start.
     pub fn suspicions(&self) -> u64 {
-        self.suspicions
+        self.peers.suspicions()
     }
 
     // ---- State ----------------------------------------------------------------------------------
@@ -146,6 +135,13 @@ impl<M: StateMachine> Replica<M> {
     /// before a restart.
     pub fn machine(&self) -> Option<&M> {
         self.slot.machine()
+    }
+
+    /// Whether the state certainly contains everything that this member exposed to clients before
+    /// this start. The commit index is not stored, so a member that starts without a quorum has
+    /// only the state of its last checkpoint.
+    pub fn has_caught_up(&self) -> bool {
+        self.catch_up.has_caught_up() && !self.takeover.is_unusable()
     }
 
     /// The cluster's feature level, as of the last applied entry; 0 before the first leader has set
@@ -202,6 +198,42 @@ impl<M: StateMachine> Replica<M> {
     /// The member's identity, as stored in its data directory.
     pub fn identity(&self) -> &Identity {
         &self.shared.identity
+    }
+
+    /// The member's record, including changes that are not saved yet.
+    pub fn record(&self) -> &MemberRecord {
+        self.peers.record()
+    }
+
+    /// The id of the cluster's history, once this member knows it.
+    pub fn history_id(&self) -> Option<HistoryId> {
+        self.peers.record().history_id
+    }
+
+    /// Returns this member's handshake message for a connection with `to`, in either direction.
+    pub fn hello(&self, to: NodeId) -> Hello {
+        self.peers.hello(&self.shared, self.slot.cluster(), to)
+    }
+
+    /// Whether the pin for the peer's most recently connected boot is durable.
+    pub fn is_pinned(&self, peer: NodeId) -> bool {
+        self.peers.is_pinned(peer)
+    }
+
+    /// Whether a message from `from` would be accepted.
+    ///
+    /// The sender must be a member, or possibly a member that this one does not know yet because
+    /// its log is too far behind (thesis §4.2.2). A member that has a leader learns of new members
+    /// from that leader. So an unknown server is accepted only while this member is joining or
+    /// after a long time without a leader, and only its Raft messages.
+    pub fn listens_to(&self, now: Time, from: NodeId, message: &PeerMessage) -> bool {
+        self.peers.listens_to(&self.shared.node, &self.shared.options, now, from, message)
+    }
+
+    /// Returns the latest term in which the peer `member` is known to have acknowledged entries,
+    /// and the last index that it acknowledged in that term.
+    pub fn acknowledged_by(&self, member: NodeId) -> EntryId {
+        self.peers.acknowledged_by(&self.shared.node, member)
     }
 
     // ---- Inheritance ----------------------------------------------------------------------------

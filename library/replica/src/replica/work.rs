@@ -7,6 +7,7 @@ use tenure_raft::{Effect, Envelope, Event, Index};
 
 use super::{Halt, Install, Replica};
 use crate::checkpoint::job::CheckpointJob;
+use crate::identity::IdentityFault;
 use crate::job::Job;
 use crate::log::job::LogJob;
 use crate::machine::StateMachine;
@@ -62,12 +63,12 @@ impl<M: StateMachine> Replica<M> {
         }
         self.membership.respond_to_done_changes(&mut self.shared, self.slot.cluster());
         self.maintain_disk_space();
-        self.send_acknowledged();
+        self.peers.send_acknowledged(&mut self.shared, &self.archived);
         self.check_log();
         self.maintain_record();
         self.release_held_log();
         self.give_log_work();
-        self.follow_leader();
+        self.peers.follow_leader(&self.shared.node, self.shared.now);
     }
 
     fn on_effect(&mut self, effect: Effect) {
@@ -142,7 +143,23 @@ impl<M: StateMachine> Replica<M> {
 
     fn raise_level(&mut self) -> bool {
         let own_info = self.membership.own_info();
-        self.levels.raise_level(&mut self.shared, self.slot.cluster(), own_info, &self.peers.record)
+        self.levels.raise_level(
+            &mut self.shared,
+            self.slot.cluster(),
+            own_info,
+            self.peers.record(),
+        )
+    }
+
+    // ---- Maintenance ----------------------------------------------------------------------------
+
+    /// Keeps the member's record up to date with the applied state.
+    pub(super) fn maintain_record(&mut self) {
+        let history_id = self.history_id();
+        self.peers.maintain_record(&mut self.shared, self.slot.cluster());
+        if self.history_id() != history_id {
+            self.membership.advance_version();
+        }
     }
 
     // ---- Halting --------------------------------------------------------------------------------
@@ -152,5 +169,10 @@ impl<M: StateMachine> Replica<M> {
         if let Err(incompatible) = self.levels.check(self.slot.cluster()) {
             self.halt = Some(Halt::Incompatible(incompatible));
         }
+    }
+
+    /// Halts this member, and keeps it from starting again.
+    pub(super) fn halt_permanently(&mut self, fault: IdentityFault) {
+        self.halt = Some(self.peers.store_fault(&mut self.shared, fault));
     }
 }

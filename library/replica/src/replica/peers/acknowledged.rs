@@ -1,0 +1,89 @@
+//! Spreads the last durable log index of each member, to detect rolled-back data directories.
+//!
+//! The leader broadcasts these indexes periodically. Every member can then recognise a peer that
+//! comes back with a shorter log, and a member can recognise that it has lost data itself. The
+//! broadcast never delays a write.
+
+use std::collections::BTreeMap;
+
+use tenure_raft::{Configuration, EntryId, Index, Node, NodeId, RoleKind, Time};
+
+use crate::machine::StateMachine;
+use crate::message::{Acknowledged, BackupProgress, PeerMessage};
+use crate::replica::shared::Shared;
+
+/// The acknowledged indexes that this member has received from leaders, and its own last broadcast
+/// as the leader.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Acknowledgements {
+    /// The latest term and acknowledged index that a leader has reported for each peer.
+    heard: BTreeMap<NodeId, EntryId>,
+    /// The last report that this member has broadcast as the leader.
+    said: Option<Acknowledged>,
+    /// The last time that this member, as the leader, checked whether a report is needed.
+    checked_at: Option<Time>,
+}
+
+impl Acknowledgements {
+    /// Returns the latest term in which the peer `member` is known to have acknowledged entries,
+    /// and the last index that it acknowledged in that term.
+    pub(super) fn acknowledged_by(&self, node: &Node, member: NodeId) -> EntryId {
+        let heard = self.heard.get(&member).copied().unwrap_or(EntryId::ZERO);
+        let seen = followers_indexes(node).find(|&(id, _)| id == member);
+        seen.map_or(heard, |(_, index)| heard.max(EntryId { term: node.current_term(), index }))
+    }
+
+    /// Records the leader's report that `member` has acknowledged the log up to `entry`.
+    pub(super) fn hear(&mut self, member: NodeId, entry: EntryId) {
+        let known = self.heard.entry(member).or_insert(EntryId::ZERO);
+        *known = entry.max(*known);
+    }
+
+    /// Forgets the servers that are no longer members.
+    pub(super) fn retain_members(&mut self, configuration: &Configuration) {
+        self.heard.retain(|&id, _| configuration.is_member(id));
+    }
+
+    /// As the leader, broadcasts the last durable index of each member, if the interval has passed
+    /// and the report has changed.
+    pub(super) fn send_if_due<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        archived: &BackupProgress,
+    ) {
+        if self.next_deadline(shared) > shared.now {
+            return;
+        }
+        self.checked_at = Some(shared.now);
+        let own_id = shared.node.id();
+        let own = (own_id, shared.durable().index);
+        let members = followers_indexes(&shared.node).chain([own]).collect();
+        let message = Acknowledged {
+            term: shared.node.current_term(),
+            members,
+            archived: archived.clone().into(),
+        };
+        if self.said.as_ref() == Some(&message) {
+            return;
+        }
+        shared.broadcast(&PeerMessage::Acknowledged(message.clone()));
+        self.said = Some(message);
+    }
+
+    /// The next time to check whether a report must be broadcast; `Time::NEVER` if this member does
+    /// not lead.
+    pub(super) fn next_deadline<M: StateMachine>(&self, shared: &Shared<M>) -> Time {
+        let interval_us = shared.options.acknowledged_us;
+        match self.checked_at {
+            _ if shared.node.role() != RoleKind::Leader => Time::NEVER,
+            Some(at) => at.after(interval_us),
+            None => shared.now,
+        }
+    }
+}
+
+/// As the leader, returns the match index of each follower that has acknowledged entries in
+/// this term. The other followers are omitted, because they may not have stored the term yet.
+fn followers_indexes(node: &Node) -> impl Iterator<Item = (NodeId, Index)> {
+    node.match_indexes().filter(|(_, index)| index.0 > 0)
+}

@@ -1,0 +1,109 @@
+//! The member's [record](MemberRecord) in memory, and the jobs that save its changes.
+
+use std::collections::BTreeSet;
+
+use tenure_raft::{EntryId, Node, NodeId};
+
+use crate::MemberRecord;
+use crate::identity::{Hello, HistoryId, IdentityFault, Pin};
+use crate::job::Job;
+use crate::machine::StateMachine;
+use crate::replica::shared::Shared;
+
+/// The number of pins at which the pins of servers that are no longer members are dropped.
+const MAX_PINS: usize = 256;
+
+/// The member's record, and the state of saving its changes.
+#[derive(Clone, Debug)]
+pub(super) struct RecordKeeper {
+    record: MemberRecord,
+    /// `Some` if the record has changes that no job is saving yet. The set has the peers with a new
+    /// pin, which must not be sent anything until it is saved.
+    unsaved: Option<BTreeSet<NodeId>>,
+    /// `Some` while a job is saving the record. The set has the peers that must not be sent
+    /// anything until that job is done.
+    saving: Option<BTreeSet<NodeId>>,
+}
+
+impl RecordKeeper {
+    pub(super) fn new(record: MemberRecord) -> RecordKeeper {
+        RecordKeeper { record, unsaved: None, saving: None }
+    }
+
+    /// The record, including changes that are not saved yet.
+    pub(super) fn record(&self) -> &MemberRecord {
+        &self.record
+    }
+
+    fn touch(&mut self) -> &mut BTreeSet<NodeId> {
+        self.unsaved.get_or_insert_default()
+    }
+
+    /// Pins the start that `peer` describes, unless that start or a later one is pinned already.
+    pub(super) fn pin(&mut self, node: &Node, peer: &Hello) {
+        let known =
+            self.record.pins.get(&peer.from).filter(|pin| pin.directory_id == peer.directory_id);
+        if known
+            .and_then(|pin| pin.incarnation)
+            .is_some_and(|seen| seen.boot >= peer.incarnation.boot)
+        {
+            return;
+        }
+        let acknowledged = known.map_or(EntryId::ZERO, |pin| pin.acknowledged);
+        let pins = &mut self.record.pins;
+        if pins.len() >= MAX_PINS {
+            pins.retain(|&id, _| node.knows(id));
+        }
+        pins.insert(
+            peer.from,
+            Pin {
+                directory_id: peer.directory_id,
+                incarnation: Some(peer.incarnation),
+                acknowledged,
+            },
+        );
+        self.touch().insert(peer.from);
+    }
+
+    /// Whether the pin for the peer's most recently connected boot is durable.
+    pub(super) fn is_pinned(&self, peer: NodeId) -> bool {
+        ![&self.unsaved, &self.saving].into_iter().flatten().any(|waiting| waiting.contains(&peer))
+    }
+
+    /// Replaces the pin of `peer`. The peer need not wait until this change is saved.
+    pub(super) fn update_pin(&mut self, peer: NodeId, pin: Pin) {
+        if self.record.pins.insert(peer, pin) != Some(pin) {
+            self.touch();
+        }
+    }
+
+    pub(super) fn set_history_id(&mut self, id: Option<HistoryId>) {
+        if std::mem::replace(&mut self.record.history_id, id) != id {
+            self.touch();
+        }
+    }
+
+    pub(super) fn set_fault(&mut self, fault: IdentityFault) {
+        self.record.fault = Some(fault);
+        self.touch();
+    }
+
+    /// Queues a job that saves the record, if it has changed and no such job is in flight.
+    pub(super) fn save_when_idle<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+        if self.saving.is_none() && self.unsaved.is_some() {
+            self.saving = self.unsaved.take();
+            shared.push(Job::SaveRecord(Box::new(self.record.clone())));
+        }
+    }
+
+    /// Queues a job that saves the record if it has changed, even if another one is in flight.
+    pub(super) fn save_now<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+        if self.unsaved.take().is_some() {
+            shared.push(Job::SaveRecord(Box::new(self.record.clone())));
+        }
+    }
+
+    pub(super) fn on_saved(&mut self) {
+        self.saving = None;
+    }
+}

@@ -1,0 +1,162 @@
+//! The checks after a start that decide whether this member may take part in Raft.
+//!
+//! A member that has lost its data cannot distinguish itself from a member of a new cluster. Only
+//! its peers can. A new founder therefore takes no part in Raft until it has had a handshake with
+//! every other founder, or the bootstrap timeout has expired.
+
+use std::collections::BTreeSet;
+
+use tenure_raft::{EntryId, Index, Message, Node, NodeId, Restored, Time};
+
+use crate::Options;
+use crate::identity::is_first;
+use crate::machine::StateMachine;
+use crate::message::PeerMessage;
+use crate::replica::shared::Shared;
+
+/// The handshakes of the current start, and a new founder's wait for them.
+#[derive(Clone, Debug)]
+pub(super) struct StartState {
+    /// The wait for the other founders, if it is in progress. Raft gets no input until it ends.
+    bootstrap: Option<Bootstrap>,
+    /// The members that this member has accepted in a handshake, which shows that they know of no
+    /// data that it has lost.
+    accepted: BTreeSet<NodeId>,
+}
+
+/// A new founder's wait for the other founders.
+#[derive(Clone, Debug)]
+struct Bootstrap {
+    silent: BTreeSet<NodeId>,
+    earliest: Time,
+    latest: Time,
+    /// The recovered data with which Raft is started, using `seed`, when the wait ends.
+    restored: Restored,
+    seed: u64,
+}
+
+impl Bootstrap {
+    /// The time at which the wait ends: `earliest` once all other founders have responded,
+    /// otherwise `latest`.
+    fn deadline(&self) -> Time {
+        if self.silent.is_empty() { self.earliest } else { self.latest }
+    }
+}
+
+/// Whether a log with the last index `last`, after a checkpoint at `last_included`, holds only the
+/// initial state: an empty state or a restored backup.
+fn is_initial(last_included: EntryId, last: Index) -> bool {
+    last == last_included.index && (last <= Index(1) || is_first(last_included))
+}
+
+/// Whether the recovered data is that of a member that has neither voted nor followed a leader.
+pub(super) fn starts_as_new(restored: &Restored) -> bool {
+    let Restored { hard_state, snapshot, entries, .. } = restored;
+    let last = entries.last().map_or(snapshot.last_included, |entry| entry.id);
+    is_initial(snapshot.last_included, last.index) && hard_state.current_term == last.term
+}
+
+/// Whether this member has no entries beyond the cluster's initial state.
+fn is_empty(node: &Node) -> bool {
+    is_initial(node.log().snapshot().last_included, node.log().last_index())
+}
+
+/// Whether this member has neither voted nor followed a leader.
+pub(super) fn is_new(node: &Node) -> bool {
+    is_empty(node) && node.current_term() == node.log().snapshot().last_included.term
+}
+
+impl StartState {
+    pub(super) fn new(
+        id: NodeId,
+        restored: &Restored,
+        seed: u64,
+        options: &Options,
+        now: Time,
+    ) -> StartState {
+        let founders = &restored.snapshot.configuration;
+        let waits =
+            starts_as_new(restored) && options.bootstrap_timeout_us > 0 && founders.is_voter(id);
+        let bootstrap = waits.then(|| Bootstrap {
+            silent: founders.members().filter(|&other| other != id).collect(),
+            earliest: now.after(options.bootstrap_listen_us),
+            latest: now.after(options.bootstrap_timeout_us),
+            restored: restored.clone(),
+            seed,
+        });
+        StartState { bootstrap, accepted: BTreeSet::new() }
+    }
+
+    /// Records a handshake with `peer`, in which the peer had the chance to object to this member.
+    pub(super) fn hear(&mut self, peer: NodeId, is_accepted_member: bool) {
+        if let Some(bootstrap) = &mut self.bootstrap {
+            bootstrap.silent.remove(&peer);
+        }
+        if is_accepted_member {
+            self.accepted.insert(peer);
+        }
+    }
+
+    /// The time at which the wait for the other founders ends; `None` if there is no such wait.
+    pub(super) fn bootstrap_deadline(&self) -> Option<Time> {
+        self.bootstrap.as_ref().map(Bootstrap::deadline)
+    }
+
+    /// Ends a new founder's wait if it is due, and recreates the Raft node, so that its election
+    /// timeout begins now.
+    pub(super) fn end_bootstrap_if_due<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+        let is_due = |bootstrap: &mut Bootstrap| bootstrap.deadline() <= shared.now;
+        if let Some(bootstrap) = self.bootstrap.take_if(is_due) {
+            let restored = bootstrap.restored;
+            let seed = bootstrap.seed;
+            shared.node = Node::new(
+                shared.node.id(),
+                shared.options.raft.clone(),
+                seed,
+                restored,
+                shared.now,
+            );
+        }
+    }
+
+    /// Whether a message belongs to an election in which this member must not take part, because
+    /// its log is empty and its data may have been wiped. Its vote could elect a candidate that
+    /// lacks entries which this member had acknowledged (paper §5.4.1 relies on every voter's log).
+    pub(super) fn is_unsafe_election(
+        &self,
+        node: &Node,
+        options: &Options,
+        has_history: bool,
+        message: &PeerMessage,
+    ) -> bool {
+        // A predecessor adds voters with empty logs, and may need their votes before it can send
+        // them entries.
+        let is_guarded = options.bootstrap_timeout_us > 0 && !node.follows_predecessor();
+        let PeerMessage::Raft(envelope) = message else { return false };
+        if !is_guarded || !is_empty(node) {
+            return false;
+        }
+        let founders = node.configuration();
+        match envelope.message {
+            Message::PreVote { last, .. } | Message::RequestVote { last, .. }
+                if last.index > node.log().last_index() =>
+            {
+                // A founder knows that it was not wiped once it has had a handshake with all other
+                // founders. A joining server begins as a learner, so its vote is not needed before
+                // it has entries.
+                let is_met = |id| id == node.id() || self.accepted.contains(&id);
+                let is_known_new = !founders.is_empty() && founders.members().all(is_met);
+                // A member that has already voted took part in the first election, whose winner may
+                // have failed after its first entry.
+                !is_known_new && node.voted_for().is_none()
+            }
+            // A cluster with a history has entries, so an empty candidate could only begin a second
+            // one.
+            Message::PreVote { .. }
+            | Message::RequestVote { .. }
+            | Message::PreVoteReply { .. }
+            | Message::RequestVoteReply { .. } => has_history,
+            _ => false,
+        }
+    }
+}
