@@ -11,19 +11,18 @@
 mod applying;
 mod catch_up;
 mod checkpoints;
-mod consistency_check;
 mod disk_space;
 mod extension;
 mod files;
 mod halt;
 mod inputs;
+mod integrity;
 mod levels;
-mod log_check;
 mod membership;
+mod pause;
 mod peers;
 mod proposals;
 mod reads;
-mod repair;
 mod shared;
 mod status;
 mod takeover;
@@ -42,15 +41,14 @@ use tenure_raft::{
 use self::applying::ApplyQueue;
 use self::catch_up::CatchUp;
 use self::checkpoints::ChunkReads;
-use self::consistency_check::ConsistencyCheck;
 use self::extension::Extensions;
 use self::files::Upkeep;
 pub use self::halt::Halt;
+use self::integrity::Integrity;
 use self::levels::Levels;
-use self::log_check::LogCheck;
 use self::membership::Membership;
+use self::pause::Pause;
 use self::peers::Peers;
-use self::repair::Repairs;
 use self::shared::Shared;
 pub use self::status::{Lag, ReplicaStatus};
 use self::takeover::Takeover;
@@ -100,10 +98,7 @@ pub struct Replica<M: StateMachine> {
     held_checkpoint: Option<EntryId>,
     install: Option<Install<M>>,
     upkeep: Upkeep<M>,
-    repairs: Repairs,
     space: DiskSpace,
-    log_check: LogCheck,
-    comparison: ConsistencyCheck,
     applying: ApplyQueue,
     /// The last cursor passed to
     /// [`Incremental::forget_changes`](crate::capability::Incremental::forget_changes). The call is
@@ -116,6 +111,8 @@ pub struct Replica<M: StateMachine> {
     membership: Membership,
     peers: Peers,
     catch_up: CatchUp,
+    integrity: Integrity,
+    pause: Pause,
     /// Makes the derived `Clone` and `Debug` require the same of the outputs in the queued jobs.
     outputs: PhantomData<M::Output>,
 }
@@ -167,8 +164,7 @@ impl<M: StateMachine> Replica<M> {
             takeover: Takeover::new(state.cluster.inheritance),
             extensions: Extensions::new(node.current_term()),
             writes: PendingProposals::new(identity.member_id, identity.boot),
-            upkeep: Upkeep::new(now, &options),
-            repairs: Repairs::default(),
+            upkeep: Upkeep::new(),
             early_writes: VecDeque::new(),
             failure_reasons: BTreeMap::new(),
             slot: Slot::Present(state),
@@ -185,8 +181,6 @@ impl<M: StateMachine> Replica<M> {
             held_checkpoint: None,
             install: None,
             space: DiskSpace::default(),
-            log_check: LogCheck::new(now),
-            comparison: ConsistencyCheck::default(),
             applying: ApplyQueue::default(),
             forgotten_through: 0,
             next_request: 1,
@@ -197,6 +191,8 @@ impl<M: StateMachine> Replica<M> {
             membership: Membership::default(),
             peers,
             catch_up,
+            integrity: Integrity::new(now, &options),
+            pause: Pause::default(),
             shared: Shared::new(identity, options, node, now),
             outputs: PhantomData,
         };

@@ -204,11 +204,14 @@ impl<M: StateMachine> Replica<M> {
             changes_cluster,
         } = outcome;
         self.catch_up.on_applied(id);
-        if let Some(hash) = state_hash {
-            self.note_state(id.index.0, hash);
+        // The states after the entries that were recovered at the start are not compared.
+        if let Some(hash) = state_hash
+            && !self.catch_up.is_recovered(id.index)
+        {
+            self.integrity.note_state_hash(&mut self.shared, self.slot.cluster(), id.index, hash);
         }
         if let Some(hash) = log_hash {
-            self.log_check.on_applied(id.index, hash);
+            self.integrity.note_log_hash(id.index, hash);
         }
         self.checkpoint.on_applied(entry_bytes as u64, state_bytes);
         self.log_size.add(id.index.0, entry_bytes as u64);

@@ -94,7 +94,7 @@ impl<M: StateMachine> Replica<M> {
                 self.shared.node.on_snapshot_unavailable(self.shared.now, to, last_included);
             }
             CheckpointDone::Stored { last_included } => {
-                self.prolong_pause();
+                self.pause.prolong(self.shared.now, &self.shared.options);
                 self.shared.node.on_snapshot_chunk_stored(self.shared.now, last_included);
             }
             CheckpointDone::Installed { last_included } => {
@@ -129,9 +129,12 @@ impl<M: StateMachine> Replica<M> {
             }
             CheckpointDone::Reserved { bytes } => self.on_reserved(bytes),
             CheckpointDone::Scrubbed { is_complete, damage } => {
-                self.on_scrubbed(is_complete, damage.is_some());
+                self.integrity.on_scrubbed(self.shared.now, &self.shared.options, is_complete);
+                self.upkeep.needs_checkpoint |= damage.is_some();
             }
-            CheckpointDone::RepairServed { to, response } => self.on_repair_served(to, response),
+            CheckpointDone::RepairServed { to, response } => {
+                self.integrity.on_repair_served(&mut self.shared, to, response);
+            }
         }
     }
 
@@ -257,7 +260,7 @@ impl<M: StateMachine> Replica<M> {
         let sent = self.shared.node.snapshots_sent().chain(self.held_checkpoint).collect();
         self.upkeep.needs_checkpoint = false;
         let damaged = std::mem::take(&mut self.upkeep.damaged).into_iter().collect();
-        let withholds_damaged = self.is_repair_hopeless();
+        let withholds_damaged = self.integrity.is_repair_hopeless(&self.shared.node);
         let job = CheckpointJob::Take { snapshot, state, sent, damaged, withholds_damaged };
         self.shared.push(Job::Checkpoint(job));
     }

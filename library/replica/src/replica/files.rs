@@ -6,20 +6,12 @@ use std::collections::BTreeSet;
 use tenure_raft::Time;
 
 use super::Replica;
-use crate::Options;
-use crate::checkpoint::job::CheckpointJob;
 use crate::job::Job;
 use crate::machine::{FileId, Garbage, StateMachine};
 use crate::message::Repair;
 use crate::state::State;
 
-/// The maximum delay of the scrub's first pass after the start, in microseconds. It is short
-/// because recovery does not verify the data files.
-const FIRST_SCRUB_US: u64 = 10_000_000;
-/// The pause between two steps of the scrub, which read 1 MiB each, in microseconds.
-const SCRUB_PAUSE_US: u64 = 50_000;
-
-/// The pending maintenance of checkpoint files, and the schedule of the scrub.
+/// The pending maintenance of checkpoint files.
 #[derive(Clone, Debug)]
 pub(super) struct Upkeep<M> {
     /// The fork that the last checkpoint has saved, until the state machine has adopted its files.
@@ -31,25 +23,15 @@ pub(super) struct Upkeep<M> {
     /// The next time to request a new entry from the leader, while a needed checkpoint waits for
     /// one.
     ask_at: Option<Time>,
-    scrub_at: Time,
 }
 
 impl<M> Upkeep<M> {
-    pub(super) fn new(now: Time, options: &Options) -> Self {
-        let interval_us = options.scrub_interval_us;
-        let scrub_at =
-            if interval_us == 0 { Time::NEVER } else { now.after(interval_us.min(FIRST_SCRUB_US)) };
-        Upkeep {
-            saved: None,
-            needs_checkpoint: false,
-            damaged: BTreeSet::new(),
-            ask_at: None,
-            scrub_at,
-        }
+    pub(super) fn new() -> Self {
+        Upkeep { saved: None, needs_checkpoint: false, damaged: BTreeSet::new(), ask_at: None }
     }
 
     pub(super) fn next_deadline(&self) -> Time {
-        self.ask_at.unwrap_or(Time::NEVER).min(self.scrub_at)
+        self.ask_at.unwrap_or(Time::NEVER)
     }
 }
 
@@ -91,10 +73,7 @@ impl<M: StateMachine> Replica<M> {
     /// Starts the next step of the scrub when it is due, and requests a checkpoint if the files
     /// need one. Returns whether an entry may have been proposed.
     pub(super) fn maintain_files(&mut self) -> bool {
-        if self.upkeep.scrub_at <= self.shared.now {
-            self.upkeep.scrub_at = Time::NEVER;
-            self.shared.push(Job::Checkpoint(CheckpointJob::Scrub));
-        }
+        self.integrity.scrub_if_due(&mut self.shared);
         let applied = self.shared.node.log().last_applied();
         let is_wanted = !self.is_saving() && self.needs_upkeep();
         if is_wanted {
@@ -108,15 +87,5 @@ impl<M: StateMachine> Replica<M> {
             return true;
         }
         false
-    }
-
-    pub(super) fn on_scrubbed(&mut self, is_complete: bool, is_damaged: bool) {
-        let interval_us = self.shared.options.scrub_interval_us;
-        self.upkeep.scrub_at = self.shared.now.after(if is_complete {
-            interval_us
-        } else {
-            SCRUB_PAUSE_US.min(interval_us)
-        });
-        self.upkeep.needs_checkpoint |= is_damaged;
     }
 }

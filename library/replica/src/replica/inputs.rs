@@ -75,12 +75,12 @@ impl<M: StateMachine> Replica<M> {
             self.membership.next_deadline(&self.shared.node, &self.shared.options),
             self.space.next_deadline(&self.shared.options),
             self.peers.next_deadline(&self.shared),
-            self.next_log_check(),
+            self.integrity.next_deadline(&self.shared, &self.slot),
             self.next_timer_deadline(),
             self.extensions.next_deadline(),
             self.next_apply_deadline(),
             self.upkeep.next_deadline(),
-            self.repairs.next_deadline(),
+            self.pause.next_deadline(),
             self.takeover.next_deadline(),
         ];
         deadlines.into_iter().min().unwrap_or(Time::NEVER)
@@ -149,8 +149,17 @@ impl<M: StateMachine> Replica<M> {
                 self.space.on_report(self.shared.now, from, is_short, &self.shared.options);
             }
             PeerMessage::Acknowledged(acknowledged) => self.on_acknowledged(from, acknowledged),
-            PeerMessage::LogHash(report) => self.on_log_hash(from, report),
-            PeerMessage::StateHash { index, hash } => self.on_state_hash(from, index, hash),
+            PeerMessage::LogHash(report) => {
+                let checked =
+                    self.integrity.on_log_report(&mut self.shared, &self.slot, from, report);
+                if let Err(fault) = checked {
+                    self.halt_permanently(fault);
+                }
+            }
+            PeerMessage::StateHash { index, hash } => {
+                let cluster = self.slot.cluster();
+                self.integrity.on_state_hash(&mut self.shared, cluster, from, index, hash);
+            }
             PeerMessage::StateQuery(query) => {
                 self.takeover.on_state_query(&mut self.shared, &self.slot, from, query);
             }
@@ -187,7 +196,7 @@ impl<M: StateMachine> Replica<M> {
         self.shared.node.on_unreachable(self.shared.now, peer);
         if self.shared.node.leader_id() == Some(peer) {
             self.writes.on_unreachable();
-            self.log_check.on_leader_unreachable();
+            self.integrity.on_leader_unreachable();
         }
     }
 
@@ -197,7 +206,7 @@ impl<M: StateMachine> Replica<M> {
         match message {
             PeerMessage::Forward(forward) => self.on_forward_not_sent(&forward),
             PeerMessage::Raft(envelope) => self.shared.node.on_not_sent(self.shared.now, &envelope),
-            PeerMessage::LogHash(_) => self.log_check.on_leader_unreachable(),
+            PeerMessage::LogHash(_) => self.integrity.on_leader_unreachable(),
             // These messages need no action: requests are retried, and reports are repeated.
             PeerMessage::ForwardRefused(_)
             | PeerMessage::ForwardProbe(_)

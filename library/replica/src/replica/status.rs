@@ -163,6 +163,12 @@ impl<M: StateMachine> Replica<M> {
         self.space.is_short()
     }
 
+    /// Whether the state machine's [repair requests](crate::capability::Repair::repair_request)
+    /// have repaired nothing for several seconds.
+    pub fn is_repair_overdue(&self) -> bool {
+        self.integrity.is_repair_overdue()
+    }
+
     // ---- Membership -----------------------------------------------------------------------------
 
     /// The configuration as of the last entry that this member has applied.

@@ -3,7 +3,7 @@
 //!
 //! The order of the steps determines the order of the jobs.
 
-use tenure_raft::{Effect, Envelope, Event, Index};
+use tenure_raft::{Effect, Envelope, Event, Index, NodeId};
 
 use super::{Halt, Install, Replica};
 use crate::checkpoint::job::CheckpointJob;
@@ -12,7 +12,7 @@ use crate::job::Job;
 use crate::log::job::LogJob;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterCommand;
-use crate::message::PeerMessage;
+use crate::message::{PeerMessage, Repair};
 
 impl<M: StateMachine> Replica<M> {
     /// Returns the next job. After one or more inputs, call it until it returns `None`.
@@ -64,7 +64,9 @@ impl<M: StateMachine> Replica<M> {
         self.membership.respond_to_done_changes(&mut self.shared, self.slot.cluster());
         self.maintain_disk_space();
         self.peers.send_acknowledged(&mut self.shared, &self.archived);
-        self.check_log();
+        if let Err(fault) = self.integrity.check_log(&mut self.shared, &self.slot) {
+            self.halt_permanently(fault);
+        }
         self.maintain_record();
         self.release_held_log();
         self.give_log_work();
@@ -127,6 +129,13 @@ impl<M: StateMachine> Replica<M> {
         admission.is_admitted
     }
 
+    /// Pauses apply because the next entry cannot be applied.
+    pub(super) fn pause_apply(&mut self) {
+        if let Some(request) = self.pause.begin(&mut self.shared) {
+            self.ask_leader(request);
+        }
+    }
+
     // ---- Requests -------------------------------------------------------------------------------
 
     pub(super) fn is_settling(&self) -> bool {
@@ -153,6 +162,48 @@ impl<M: StateMachine> Replica<M> {
 
     // ---- Maintenance ----------------------------------------------------------------------------
 
+    /// Repairs the state with the peers' responses, resumes a paused apply, and requests the data
+    /// that is still damaged.
+    fn maintain_repairs(&mut self) {
+        // A fork that is about to replace the state, or its files, would undo the repair.
+        let is_settled = !self.applying.is_running && !self.is_saving() && self.install.is_none();
+        let is_repaired = is_settled && self.integrity.repair(&mut self.slot);
+        self.pause.end_if_due(&mut self.shared, is_repaired);
+        self.integrity.request_repair_if_due(&mut self.shared, &self.slot, is_repaired);
+    }
+
+    /// Sends a repair message to the leader, or handles it directly if this member leads.
+    pub(super) fn ask_leader(&mut self, request: Repair) {
+        match self.shared.node.leader_id() {
+            Some(to) if to == self.shared.node.id() => self.on_repair(to, request),
+            Some(to) => {
+                self.shared.send(to, PeerMessage::Repair(request));
+            }
+            None => {}
+        }
+    }
+
+    pub(super) fn on_repair(&mut self, from: NodeId, message: Repair) {
+        let log = self.shared.node.log();
+        match message {
+            Repair::Request(request) => {
+                self.integrity.on_repair_request(&mut self.shared, &mut self.slot, from, request);
+            }
+            Repair::Response(response) => self.integrity.on_repair_response(from, response),
+            Repair::NeedsSnapshot(index) if index <= log.snapshot().last_included.index => {
+                self.shared.node.send_snapshot(self.shared.now, from);
+            }
+            Repair::NeedsSnapshot(index) if index <= log.last_applied() => {
+                self.checkpoint.request();
+            }
+            // An error means that this member no longer leads, and the sender retries.
+            Repair::NeedsEntry(index) if index == log.last_index() => {
+                let _ = self.shared.node.propose_nothing(self.shared.now);
+            }
+            Repair::NeedsSnapshot(_) | Repair::NeedsEntry(_) => {}
+        }
+    }
+
     /// Keeps the member's record up to date with the applied state.
     pub(super) fn maintain_record(&mut self) {
         let history_id = self.history_id();
@@ -168,6 +219,16 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn check_level(&mut self) {
         if let Err(incompatible) = self.levels.check(self.slot.cluster()) {
             self.halt = Some(Halt::Incompatible(incompatible));
+        }
+    }
+
+    /// Halts this member if the cluster state marks it as diverged, or records that no quorum
+    /// agrees on a state.
+    pub(super) fn check_consistency(&mut self) {
+        if self.slot.cluster().has_diverged(self.shared.node.id()) {
+            self.halt = Some(Halt::Diverged);
+        } else if self.slot.cluster().disagrees {
+            self.halt = Some(Halt::Disagreement);
         }
     }
 

@@ -10,12 +10,12 @@
 use std::collections::BTreeMap;
 
 use tenure_raft::quorum::quorum_value;
-use tenure_raft::{Configuration, Index, NodeId, Quorum, RoleKind};
+use tenure_raft::{Configuration, NodeId, Quorum, RoleKind};
 
-use super::{Halt, Replica};
 use crate::machine::StateMachine;
-use crate::membership::cluster_state::{ClusterCommand, Inheritance};
+use crate::membership::cluster_state::{ClusterCommand, ClusterState, Inheritance};
 use crate::message::PeerMessage;
+use crate::replica::shared::Shared;
 
 /// The maximum number of indexes for which hashes are kept. Old indexes are needed because the
 /// reports of a lagging follower arrive late.
@@ -76,67 +76,63 @@ impl ConsistencyCheck {
         }
         if is_complete { Verdict::Disagreement } else { Verdict::Nothing }
     }
-}
 
-impl<M: StateMachine> Replica<M> {
     /// Records this member's state hash after the entry at `index`, and reports it to the leader.
-    /// Entries from the log that was recovered at the start are skipped.
-    pub(super) fn note_state(&mut self, index: u64, hash: u64) {
-        if self.catch_up.is_recovered(Index(index)) {
-            return;
-        }
-        let own_id = self.shared.node.id();
-        self.comparison.note(own_id, index, hash);
-        match self.shared.node.leader_id() {
+    pub(super) fn note_state<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        cluster: &ClusterState,
+        index: u64,
+        hash: u64,
+    ) {
+        let own_id = shared.node.id();
+        self.note(own_id, index, hash);
+        match shared.node.leader_id() {
             Some(to) if to != own_id => {
-                self.shared.send(to, PeerMessage::StateHash { index, hash });
+                shared.send(to, PeerMessage::StateHash { index, hash });
             }
-            _ => self.compare(index),
+            _ => self.compare(shared, cluster, index),
         }
     }
 
     /// Handles a peer's report of its state hash.
-    pub(super) fn on_state_hash(&mut self, from: NodeId, index: u64, hash: u64) {
-        self.comparison.hear(from, index, hash);
-        self.compare(index);
+    pub(super) fn on_state_hash<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        cluster: &ClusterState,
+        from: NodeId,
+        index: u64,
+        hash: u64,
+    ) {
+        self.hear(from, index, hash);
+        self.compare(shared, cluster, index);
     }
 
     /// As the leader, compares the state hashes at `index`, and proposes a cluster command if they
     /// differ, or if they confirm an inherited state.
-    fn compare(&mut self, index: u64) {
-        if self.shared.node.role() != RoleKind::Leader {
+    fn compare<M: StateMachine>(&self, shared: &mut Shared<M>, cluster: &ClusterState, index: u64) {
+        if shared.node.role() != RoleKind::Leader {
             return;
         }
         // While an inherited state is unconfirmed, the quorum may consist of copies of one wrong
         // state, so it cannot overrule a member.
-        let is_unconfirmed =
-            matches!(self.slot.cluster().inheritance, Inheritance::Unconfirmed { .. });
+        let is_unconfirmed = matches!(cluster.inheritance, Inheritance::Unconfirmed { .. });
         // If a proposal is lost, the states are compared again soon.
-        match self.comparison.verdict_of(index, self.shared.node.configuration()) {
+        match self.verdict_of(index, shared.node.configuration()) {
             Verdict::Unanimous if is_unconfirmed => {
-                self.shared.propose_for_cluster(ClusterCommand::Confirm);
+                shared.propose_for_cluster(ClusterCommand::Confirm);
             }
             Verdict::Nothing | Verdict::Unanimous => {}
             Verdict::Diverged(members) if !is_unconfirmed => {
                 for id in members {
-                    if !self.slot.cluster().has_diverged(id) {
-                        self.shared.propose_for_cluster(ClusterCommand::Diverged(id));
+                    if !cluster.has_diverged(id) {
+                        shared.propose_for_cluster(ClusterCommand::Diverged(id));
                     }
                 }
             }
             Verdict::Diverged(_) | Verdict::Disagreement => {
-                self.shared.propose_for_cluster(ClusterCommand::Disagreement);
+                shared.propose_for_cluster(ClusterCommand::Disagreement);
             }
-        }
-    }
-
-    /// Halts this member if the cluster state marks it as diverged, or records that no quorum
-    /// agrees on a state.
-    pub(super) fn check_consistency(&mut self) {
-        if self.slot.cluster().has_diverged(self.shared.node.id()) {
-            self.halt = Some(Halt::Diverged);
-        } else if self.slot.cluster().disagrees {
-            self.halt = Some(Halt::Disagreement);
         }
     }
 }

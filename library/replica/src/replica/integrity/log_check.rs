@@ -12,17 +12,19 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use tenure_raft::{EntryId, Index, NodeId, Time};
+use tenure_raft::{EntryId, Index, Node, NodeId, Time};
 
-use super::Replica;
 use crate::identity::IdentityFault;
 use crate::machine::StateMachine;
 use crate::message::{LogHash, PeerMessage};
+use crate::replica::shared::Shared;
+use crate::state::Slot;
 
 /// The number of recent log hashes that are kept, which is how many entries a follower may lag for
 /// its report to be checked. A follower that lags further is checked when it catches up.
 const MAX_HASHES: usize = 4096;
 
+/// The recent hashes of this member's log, and the state of the reports.
 #[derive(Clone, Default, Debug)]
 pub(super) struct LogCheck {
     /// The log hashes after the most recently applied entries, ending at the index `last`.
@@ -63,74 +65,93 @@ impl LogCheck {
         let age = usize::try_from(self.last.0.checked_sub(index.0)?).ok()?;
         self.hashes.iter().rev().nth(age).copied()
     }
-}
-
-impl<M: StateMachine> Replica<M> {
-    /// Returns this member's report of the entries that it has applied. Returns `None` while the
-    /// state is lent to a worker, while a snapshot is being installed, or before the history has an
-    /// id.
-    fn log_hash(&self) -> Option<LogHash> {
-        let state = self.slot.state()?;
-        let log = self.shared.node.log();
-        let index = Some(state.applied_index).filter(|&index| index == log.last_applied())?;
-        let applied = EntryId::new(index, log.term_at(index)?);
-        let hash = state.cluster.log_hash?;
-        Some(LogHash { term: self.shared.node.current_term(), applied, hash })
-    }
 
     /// Returns the leader, the report that it has not received yet, and the time to send that
     /// report. Returns `None` if there is nothing to send.
-    fn next_report(&self) -> Option<(NodeId, LogHash, Time)> {
-        let leader = self.shared.node.leader_id().filter(|&id| id != self.shared.node.id())?;
-        let report = self.log_hash()?;
-        let LogCheck { sent, sent_at, is_lost, .. } = self.log_check;
+    fn next_report<M: StateMachine>(
+        &self,
+        shared: &Shared<M>,
+        slot: &Slot<M>,
+    ) -> Option<(NodeId, LogHash, Time)> {
+        let leader = shared.node.leader_id().filter(|&id| id != shared.node.id())?;
+        let report = log_hash(&shared.node, slot)?;
+        let LogCheck { sent, sent_at, is_lost, .. } = *self;
         (is_lost || sent != Some(report))
-            .then(|| (leader, report, sent_at.after(self.shared.options.acknowledged_us)))
+            .then(|| (leader, report, sent_at.after(shared.options.acknowledged_us)))
     }
 
-    pub(super) fn next_log_check(&self) -> Time {
-        self.next_report().map_or(Time::NEVER, |(_, _, at)| at)
+    pub(super) fn next_deadline<M: StateMachine>(
+        &self,
+        shared: &Shared<M>,
+        slot: &Slot<M>,
+    ) -> Time {
+        self.next_report(shared, slot).map_or(Time::NEVER, |(_, _, at)| at)
     }
 
-    pub(super) fn check_log(&mut self) {
+    /// Sends this member's report if it is due, and checks the reports that had arrived early.
+    /// Fails like [`Self::on_log_hash`].
+    pub(super) fn check_log<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &Slot<M>,
+    ) -> Result<(), IdentityFault> {
         if let Some((to, report, _)) =
-            self.next_report().filter(|&(_, _, at)| at <= self.shared.now)
+            self.next_report(shared, slot).filter(|&(_, _, at)| at <= shared.now)
         {
-            let check = &mut self.log_check;
-            (check.sent, check.sent_at, check.is_lost) = (Some(report), self.shared.now, false);
-            self.shared.send(to, PeerMessage::LogHash(report));
+            (self.sent, self.sent_at, self.is_lost) = (Some(report), shared.now, false);
+            shared.send(to, PeerMessage::LogHash(report));
         }
-        for (from, report) in std::mem::take(&mut self.log_check.early) {
-            self.on_log_hash(from, report);
+        for (from, report) in std::mem::take(&mut self.early) {
+            self.on_log_hash(shared, slot, from, report)?;
         }
+        Ok(())
     }
 
     /// Handles a log hash report. A leader checks the follower's report against its own log. A
-    /// follower whose own report is sent back stops permanently.
-    pub(super) fn on_log_hash(&mut self, from: NodeId, report: LogHash) {
-        if report.term != self.shared.node.current_term() {
-            return;
+    /// follower whose own report is sent back gets the fault with which it must stop permanently.
+    pub(super) fn on_log_hash<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &Slot<M>,
+        from: NodeId,
+        report: LogHash,
+    ) -> Result<(), IdentityFault> {
+        if report.term != shared.node.current_term() {
+            return Ok(());
         }
-        let leader = self.shared.node.leader_id();
-        if leader == Some(from) && self.log_check.sent == Some(report) {
-            return self.halt_permanently(IdentityFault::OtherLog(from));
+        let leader = shared.node.leader_id();
+        if leader == Some(from) && self.sent == Some(report) {
+            return Err(IdentityFault::OtherLog(from));
         }
-        if leader != Some(self.shared.node.id()) {
-            return;
+        if leader != Some(shared.node.id()) {
+            return Ok(());
         }
         // The leader has every entry that a member of its term knows to be committed (Leader
         // Completeness, paper §5.4).
-        let log = self.shared.node.log();
+        let log = shared.node.log();
         let EntryId { index, term } = report.applied;
         let is_missing =
             index > log.last_index() || log.term_at(index).is_some_and(|own| own != term);
-        let current = self.log_hash().filter(|own| own.applied.index == index).map(|own| own.hash);
-        if is_missing
-            || current.or(self.log_check.hash_after(index)).is_some_and(|own| own != report.hash)
-        {
-            self.shared.send(from, PeerMessage::LogHash(report));
+        let current = log_hash(&shared.node, slot)
+            .filter(|own| own.applied.index == index)
+            .map(|own| own.hash);
+        if is_missing || current.or(self.hash_after(index)).is_some_and(|own| own != report.hash) {
+            shared.send(from, PeerMessage::LogHash(report));
         } else if index > log.last_applied() {
-            self.log_check.early.insert(from, report);
+            self.early.insert(from, report);
         }
+        Ok(())
     }
+}
+
+/// Returns this member's report of the entries that it has applied. Returns `None` while the
+/// state is lent to a worker, while a snapshot is being installed, or before the history has an
+/// id.
+fn log_hash<M: StateMachine>(node: &Node, slot: &Slot<M>) -> Option<LogHash> {
+    let state = slot.state()?;
+    let log = node.log();
+    let index = Some(state.applied_index).filter(|&index| index == log.last_applied())?;
+    let applied = EntryId::new(index, log.term_at(index)?);
+    let hash = state.cluster.log_hash?;
+    Some(LogHash { term: node.current_term(), applied, hash })
 }

@@ -1,0 +1,191 @@
+//! The checks that this member's data is intact and the same as its peers', and the repair of
+//! damage.
+//!
+//! - The scrub verifies the checksums of the newest checkpoint's files.
+//! - [`repair`] requests damaged data from the peers, and serves their requests.
+//! - [`consistency_check`] compares the members' states.
+//! - [`log_check`] compares the entries that the members have applied.
+
+mod consistency_check;
+mod log_check;
+mod repair;
+
+use bytes::Bytes;
+use tenure_raft::{Index, Node, NodeId, Time};
+
+use self::consistency_check::ConsistencyCheck;
+use self::log_check::LogCheck;
+use self::repair::Repairs;
+use super::shared::Shared;
+use crate::Options;
+use crate::checkpoint::job::CheckpointJob;
+use crate::identity::IdentityFault;
+use crate::job::Job;
+use crate::machine::StateMachine;
+use crate::membership::cluster_state::ClusterState;
+use crate::message::LogHash;
+use crate::state::Slot;
+
+/// The maximum delay of the scrub's first pass after the start, in microseconds. It is short
+/// because recovery does not verify the data files.
+const FIRST_SCRUB_US: u64 = 10_000_000;
+
+/// The pause between two steps of the scrub, which read 1 MiB each, in microseconds.
+const SCRUB_PAUSE_US: u64 = 50_000;
+
+/// The state of the integrity checks and of the repairs.
+#[derive(Clone, Debug)]
+pub(super) struct Integrity {
+    /// The time for the next step of the scrub; `Time::NEVER` while a step runs, or if the scrub is
+    /// disabled.
+    scrub_at: Time,
+    repairs: Repairs,
+    consistency_check: ConsistencyCheck,
+    log_check: LogCheck,
+}
+
+impl Integrity {
+    pub(super) fn new(now: Time, options: &Options) -> Integrity {
+        let interval_us = options.scrub_interval_us;
+        let scrub_at =
+            if interval_us == 0 { Time::NEVER } else { now.after(interval_us.min(FIRST_SCRUB_US)) };
+        Integrity {
+            scrub_at,
+            repairs: Repairs::default(),
+            consistency_check: ConsistencyCheck::default(),
+            log_check: LogCheck::new(now),
+        }
+    }
+
+    pub(super) fn next_deadline<M: StateMachine>(
+        &self,
+        shared: &Shared<M>,
+        slot: &Slot<M>,
+    ) -> Time {
+        self.scrub_at
+            .min(self.repairs.next_deadline())
+            .min(self.log_check.next_deadline(shared, slot))
+    }
+
+    // ---- The scrub ------------------------------------------------------------------------------
+
+    /// Starts the next step of the scrub when it is due.
+    pub(super) fn scrub_if_due<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+        if self.scrub_at <= shared.now {
+            self.scrub_at = Time::NEVER;
+            shared.push(Job::Checkpoint(CheckpointJob::Scrub));
+        }
+    }
+
+    /// Schedules the next step of the scrub, or the next pass if this one is complete.
+    pub(super) fn on_scrubbed(&mut self, now: Time, options: &Options, is_complete: bool) {
+        let interval_us = options.scrub_interval_us;
+        self.scrub_at =
+            now.after(if is_complete { interval_us } else { SCRUB_PAUSE_US.min(interval_us) });
+    }
+
+    // ---- Repairs --------------------------------------------------------------------------------
+
+    pub(super) fn is_repair_overdue(&self) -> bool {
+        self.repairs.is_overdue()
+    }
+
+    /// Whether no voter has the damaged data, so that snapshots may be sent without it.
+    pub(super) fn is_repair_hopeless(&self, node: &Node) -> bool {
+        self.repairs.is_hopeless(node)
+    }
+
+    /// Repairs the state with the responses received so far. Returns whether anything was repaired.
+    pub(super) fn repair<M: StateMachine>(&mut self, slot: &mut Slot<M>) -> bool {
+        self.repairs.use_responses(slot)
+    }
+
+    pub(super) fn request_repair_if_due<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &Slot<M>,
+        has_progressed: bool,
+    ) {
+        self.repairs.request_if_due(shared, slot, has_progressed);
+    }
+
+    pub(super) fn on_repair_request<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &mut Slot<M>,
+        from: NodeId,
+        request: Bytes,
+    ) {
+        self.repairs.on_request(shared, slot, from, request);
+    }
+
+    pub(super) fn on_repair_served<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        to: NodeId,
+        response: Option<Bytes>,
+    ) {
+        self.repairs.on_served(shared, to, response);
+    }
+
+    pub(super) fn on_repair_response(&mut self, from: NodeId, response: Bytes) {
+        self.repairs.on_response(from, response);
+    }
+
+    // ---- Comparing states -----------------------------------------------------------------------
+
+    /// Records this member's state hash after the entry at `index`, and has it compared.
+    pub(super) fn note_state_hash<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        cluster: &ClusterState,
+        index: Index,
+        hash: u64,
+    ) {
+        self.consistency_check.note_state(shared, cluster, index.0, hash);
+    }
+
+    pub(super) fn on_state_hash<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        cluster: &ClusterState,
+        from: NodeId,
+        index: u64,
+        hash: u64,
+    ) {
+        self.consistency_check.on_state_hash(shared, cluster, from, index, hash);
+    }
+
+    // ---- Comparing logs -------------------------------------------------------------------------
+
+    /// Records the hash of this member's log up to the entry at `index`, which it has applied.
+    pub(super) fn note_log_hash(&mut self, index: Index, hash: u64) {
+        self.log_check.on_applied(index, hash);
+    }
+
+    /// Reports this member's log hash when that is due, and checks the reports that had arrived
+    /// early. After an error the member must stop permanently.
+    pub(super) fn check_log<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &Slot<M>,
+    ) -> Result<(), IdentityFault> {
+        self.log_check.check_log(shared, slot)
+    }
+
+    /// Handles a peer's message with a log hash. After an error the member must stop permanently.
+    pub(super) fn on_log_report<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &Slot<M>,
+        from: NodeId,
+        report: LogHash,
+    ) -> Result<(), IdentityFault> {
+        self.log_check.on_log_hash(shared, slot, from, report)
+    }
+
+    /// Records that the last log hash may not have reached the leader.
+    pub(super) fn on_leader_unreachable(&mut self) {
+        self.log_check.on_leader_unreachable();
+    }
+}

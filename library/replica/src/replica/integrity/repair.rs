@@ -1,0 +1,137 @@
+//! Repairs a damaged state from the other members. The state machine detects the damage, and
+//! defines the repair requests.
+//!
+//! If no voter has the data, the member keeps requesting it. But it then sends snapshots without
+//! the damaged files, so that followers can still catch up, and request the missing data
+//! themselves.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use tenure_raft::{Node, NodeId, Time};
+
+use crate::checkpoint::job::CheckpointJob;
+use crate::job::Job;
+use crate::machine::StateMachine;
+use crate::message::{PeerMessage, Repair};
+use crate::replica::shared::Shared;
+use crate::state::Slot;
+
+/// The number of consecutive fruitless repair requests beyond which a repair is overdue.
+const OVERDUE_REQUESTS: u64 = 10;
+
+/// The state of this member's repairs, and of the repair requests that it serves for peers.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Repairs {
+    attempt: u64,
+    /// The number of repair requests that were sent since anything was last repaired.
+    failed_requests: u64,
+    /// The members that have responded without data, each with the value of `failed_requests` at
+    /// its last such response.
+    responders: BTreeMap<NodeId, u64>,
+    /// The time to send the next repair request; `None` if nothing is damaged.
+    request_at: Option<Time>,
+    /// The latest response from each member, kept until the state machine is available to process
+    /// it.
+    responses: BTreeMap<NodeId, Bytes>,
+    /// The members whose repair requests the checkpoint worker is serving.
+    serving: BTreeSet<NodeId>,
+}
+
+impl Repairs {
+    pub(super) fn next_deadline(&self) -> Time {
+        self.request_at.unwrap_or(Time::NEVER)
+    }
+
+    pub(super) fn is_overdue(&self) -> bool {
+        self.failed_requests > OVERDUE_REQUESTS
+    }
+
+    /// Whether the repair is overdue, and all other voters have recently responded that they lack
+    /// the data too. Until then, a snapshot without the data could overwrite the last good copy.
+    pub(super) fn is_hopeless(&self, node: &Node) -> bool {
+        let Repairs { responders, failed_requests, .. } = self;
+        let configuration = node.configuration();
+        let mut others =
+            configuration.members().filter(|&id| id != node.id() && configuration.is_voter(id));
+        self.is_overdue()
+            && others.all(|id| responders.get(&id).is_some_and(|at| at + 1 >= *failed_requests))
+    }
+
+    /// Passes the peers' responses to the state machine, unless it is lent. Returns whether that
+    /// has repaired anything.
+    pub(super) fn use_responses<M: StateMachine>(&mut self, slot: &mut Slot<M>) -> bool {
+        let Some(state) = slot.state_mut() else { return false };
+        let mut is_repaired = false;
+        while let Some((_, response)) = self.responses.pop_first() {
+            is_repaired |= (M::CAPABILITIES.repair)(&mut state.machine, &response);
+        }
+        is_repaired
+    }
+
+    /// Sends the state machine's next repair request to all peers, if it has one. Waits between two
+    /// requests, unless the repair has progressed.
+    pub(super) fn request_if_due<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &Slot<M>,
+        has_progressed: bool,
+    ) {
+        if !has_progressed && self.request_at.is_some_and(|at| at > shared.now) {
+            return;
+        }
+        let request = slot
+            .machine()
+            .and_then(|machine| (M::CAPABILITIES.repair_request)(machine, self.attempt));
+        self.request_at =
+            request.is_some().then(|| shared.now.after(shared.options.forward_repeat_us));
+        if has_progressed || request.is_none() {
+            self.failed_requests = 0;
+            self.responders.clear();
+        }
+        let Some(request) = request else { return };
+        self.attempt += 1;
+        self.failed_requests += 1;
+        shared.broadcast(&PeerMessage::Repair(Repair::Request(request)));
+    }
+
+    /// Has the checkpoint worker serve a peer's request, unless it is serving one from that peer
+    /// already, or the state is lent.
+    pub(super) fn on_request<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &mut Slot<M>,
+        from: NodeId,
+        request: Bytes,
+    ) {
+        if !self.serving.contains(&from)
+            && let Some(state) = slot.lend()
+        {
+            self.serving.insert(from);
+            shared.push(Job::Checkpoint(CheckpointJob::ServeRepair { to: from, request, state }));
+        }
+    }
+
+    pub(super) fn on_served<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        to: NodeId,
+        response: Option<Bytes>,
+    ) {
+        self.serving.remove(&to);
+        let message = PeerMessage::Repair(Repair::Response(response.unwrap_or_default()));
+        shared.send(to, message);
+    }
+
+    /// Handles a peer's response, which is empty if the peer lacks the data.
+    pub(super) fn on_response(&mut self, from: NodeId, response: Bytes) {
+        if self.request_at.is_none() {
+            return;
+        }
+        if response.is_empty() {
+            self.responders.insert(from, self.failed_requests);
+        } else {
+            self.responses.insert(from, response);
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Pauses apply while the next entry cannot be applied, because it needs damaged data or this
+//! member's inherited state was rejected.
+//!
+//! If the pause lasts, the peers may have discarded the data as obsolete. A snapshot from the
+//! leader then takes this member past the entry that it cannot apply.
+
+use tenure_raft::{Index, Node, NodeId, RoleKind, Time};
+
+use super::shared::Shared;
+use crate::Options;
+use crate::machine::StateMachine;
+use crate::message::Repair;
+
+/// The minimum time between two leadership transfers by a member that cannot apply an entry, in
+/// election timeouts. If no member can apply the entry, leadership would otherwise move constantly.
+const TRANSFER_INTERVAL: u64 = 4;
+
+/// The state of a pause of apply.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Pause {
+    /// The time to resume apply; `None` unless apply is paused.
+    resume_at: Option<Time>,
+    /// The index of the last entry that could not be applied, and the time of its first failure.
+    blocked: Option<(Index, Time)>,
+    /// The earliest time for the next leadership transfer.
+    transfer_at: Time,
+}
+
+impl Pause {
+    /// Pauses apply because the next entry cannot be applied, and schedules a retry. If the failure
+    /// persists, a leader transfers its leadership, and a follower returns a request for a
+    /// snapshot, which must be sent to the leader.
+    pub(super) fn begin<M: StateMachine>(&mut self, shared: &mut Shared<M>) -> Option<Repair> {
+        let now = shared.now;
+        let index = shared.node.log().last_applied().next();
+        shared.node.pause_apply(now);
+        let since = self.blocked.filter(|&(at, _)| at == index).map_or(now, |(_, since)| since);
+        self.blocked = Some((index, since));
+        let timeout_us = shared.options.raft.election_timeout_us;
+        let is_lasting = now.since_us(since) >= timeout_us;
+        self.resume_at = Some(now.after(if is_lasting {
+            timeout_us
+        } else {
+            shared.options.raft.heartbeat_interval_us
+        }));
+        if shared.node.role() != RoleKind::Leader {
+            return is_lasting.then_some(Repair::NeedsSnapshot(index));
+        }
+        if since < now && self.transfer_at <= now {
+            self.transfer_at = now.after(TRANSFER_INTERVAL * timeout_us);
+            // If there is no successor, this member stays the leader.
+            let _ = shared.transfer_leadership(next_voter(&shared.node));
+        }
+        None
+    }
+
+    /// Extends a pause of apply after a snapshot chunk has arrived. If apply resumed now, Raft
+    /// might reject the remaining chunks.
+    pub(super) fn prolong(&mut self, now: Time, options: &Options) {
+        let until = now.after(options.raft.election_timeout_us);
+        self.resume_at = self.resume_at.map(|_| until);
+    }
+
+    /// Resumes a paused apply if the retry is due, or something has been repaired.
+    pub(super) fn end_if_due<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        is_repaired: bool,
+    ) {
+        if self.resume_at.take_if(|at| is_repaired || *at <= shared.now).is_some() {
+            shared.node.resume_apply(shared.now);
+        }
+    }
+
+    pub(super) fn next_deadline(&self) -> Time {
+        self.resume_at.unwrap_or(Time::NEVER)
+    }
+}
+
+/// Returns the next caught-up voter after this member, in the cyclic order of ids.
+///
+/// Two members that cannot apply an entry may each be the other's best successor. With this
+/// order, leadership eventually reaches a member that can apply it.
+fn next_voter(node: &Node) -> Option<NodeId> {
+    let own = node.id();
+    let configuration = node.configuration();
+    let others = configuration.members().filter(|&id| id != own && configuration.is_voter(id));
+    others.filter(|&id| node.is_caught_up(id)).min_by_key(|&id| (id < own, id))
+}
