@@ -3,12 +3,13 @@
 //! A member needs space for the next segment of its log, and for its next checkpoint, which may
 //! have to contain the whole state. Both are reserved in advance. While either reservation fails,
 //! the member's disk is *short*. A short member reports that to its peers periodically, and the
-//! reports expire, so that a member that has gone down is not considered short forever. The module
-//! `replica::disk_space` decides which writes are rejected as a result.
+//! reports expire, so that a member that has gone down is not considered short forever. Commands
+//! that need space are rejected while the members with space do not form a quorum.
 
 use std::collections::BTreeMap;
 
-use tenure_raft::{NodeId, Time};
+use tenure_raft::quorum::quorum_value;
+use tenure_raft::{Node, NodeId, Quorum, Time};
 
 use crate::Options;
 
@@ -100,18 +101,39 @@ impl DiskSpace {
         self.in_flight.is_giving_up = false;
     }
 
+    /// Whether commands that need space are rejected, because the members that have space do not
+    /// form a quorum.
+    ///
+    /// A single member with a full disk is tolerated like a member that is down, and keeps running
+    /// as long as it can.
+    pub(crate) fn refuses_puts(&self, node: &Node) -> bool {
+        let own_id = node.id();
+        let has_space = |id: NodeId| {
+            if id == own_id { self.has_space() } else { !self.is_other_short(id) }
+        };
+        self.is_anybody_short() && !quorum_value(node.configuration(), Quorum::Commit, has_space)
+    }
+
+    /// Returns the members that are known to lack space, including this member, ascending by id.
+    pub(crate) fn short_members(&self, own_id: NodeId) -> Vec<NodeId> {
+        let own = (!self.has_space()).then_some(own_id);
+        let mut short: Vec<NodeId> = own.into_iter().chain(self.others()).collect();
+        short.sort_unstable();
+        short
+    }
+
     /// Whether any member lacks space.
-    pub(crate) fn is_anybody_short(&self) -> bool {
+    fn is_anybody_short(&self) -> bool {
         !self.has_space() || !self.others.is_empty()
     }
 
     /// Whether the peer `other` has reported a lack of space.
-    pub(crate) fn is_other_short(&self, other: NodeId) -> bool {
+    fn is_other_short(&self, other: NodeId) -> bool {
         self.others.contains_key(&other)
     }
 
     /// The peers that have reported a lack of space.
-    pub(crate) fn others(&self) -> impl Iterator<Item = NodeId> + '_ {
+    fn others(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.others.keys().copied()
     }
 

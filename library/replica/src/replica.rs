@@ -10,10 +10,7 @@
 
 mod applying;
 mod catch_up;
-mod checkpoints;
-mod disk_space;
 mod extension;
-mod files;
 mod halt;
 mod inputs;
 mod integrity;
@@ -25,6 +22,7 @@ mod proposals;
 mod reads;
 mod shared;
 mod status;
+mod storage;
 mod takeover;
 mod timers;
 mod work;
@@ -34,15 +32,12 @@ use std::marker::PhantomData;
 
 use bytes::Bytes;
 use tenure_raft::{
-    ChangeError, Configuration, EntryId, Node, NodeId, Restored, Snapshot, Term, Time,
-    TransferError,
+    ChangeError, Configuration, EntryId, Index, Node, NodeId, Restored, Term, Time, TransferError,
 };
 
 use self::applying::ApplyQueue;
 use self::catch_up::CatchUp;
-use self::checkpoints::ChunkReads;
 use self::extension::Extensions;
-use self::files::Upkeep;
 pub use self::halt::Halt;
 use self::integrity::Integrity;
 use self::levels::Levels;
@@ -51,14 +46,12 @@ use self::pause::Pause;
 use self::peers::Peers;
 use self::shared::Shared;
 pub use self::status::{Lag, ReplicaStatus};
+use self::storage::Storage;
 use self::takeover::Takeover;
 pub use self::takeover::{Rejection, Settlement};
 use self::timers::Timers;
-use crate::checkpoint::schedule::CheckpointSchedule;
-use crate::disk_space::DiskSpace;
-use crate::log::queue::LogQueue;
 use crate::log::size::LogSize;
-use crate::machine::StateMachine;
+use crate::machine::{FileId, StateMachine};
 use crate::membership::changes::MemberChange;
 use crate::membership::requests::ChangeTask;
 use crate::message::BackupProgress;
@@ -87,18 +80,6 @@ pub struct Replica<M: StateMachine> {
     failure_reasons: BTreeMap<RequestId, String>,
     /// The last term in which this member proposed the state machine's `leader_command`.
     leader_command_in: Term,
-    log: LogQueue,
-    checkpoint: CheckpointSchedule,
-    log_size: LogSize,
-    /// Whether more of the log is kept than usual, because a lagging follower needs it.
-    is_log_held: bool,
-    archived: BackupProgress,
-    loads: ChunkReads<M>,
-    /// The last entry of the checkpoint that a backup is reading, which must not be deleted.
-    held_checkpoint: Option<EntryId>,
-    install: Option<Install<M>>,
-    upkeep: Upkeep<M>,
-    space: DiskSpace,
     applying: ApplyQueue,
     /// The last cursor passed to
     /// [`Incremental::forget_changes`](crate::capability::Incremental::forget_changes). The call is
@@ -113,6 +94,7 @@ pub struct Replica<M: StateMachine> {
     catch_up: CatchUp,
     integrity: Integrity,
     pause: Pause,
+    storage: Storage<M>,
     /// Makes the derived `Clone` and `Debug` require the same of the outputs in the queued jobs.
     outputs: PhantomData<M::Output>,
 }
@@ -125,20 +107,6 @@ pub(crate) struct RecoveredState<M> {
     pub(crate) log_size: LogSize,
     /// The state in the newest checkpoint.
     pub(crate) state: State<M>,
-}
-
-/// The stage of installing a received snapshot, which replaces the state and the log.
-#[derive(Clone, Debug)]
-enum Install<M> {
-    /// The snapshot has arrived, and waits until the state machine can be lent to the checkpoint
-    /// worker.
-    Received { snapshot: Snapshot },
-    /// The snapshot's state is loaded. Pending log writes must finish before the log is reset.
-    WaitsForLog { snapshot: Snapshot, state: Box<State<M>> },
-    /// The log is being reset.
-    ResetsLog { snapshot: Snapshot, state: Box<State<M>> },
-    /// The checkpoint worker is verifying and loading the snapshot.
-    Checking { snapshot: Snapshot },
 }
 
 impl<M: StateMachine> Replica<M> {
@@ -155,7 +123,8 @@ impl<M: StateMachine> Replica<M> {
             state.applied_index, restored.snapshot.last_included.index,
             "the state is the one that the snapshot stands for"
         );
-        let checkpoint = CheckpointSchedule::new(state.applied_index, state.size_bytes());
+        let levels = Levels::new::<M>(options.feature_level);
+        let storage = Storage::new(&state, log_size, levels.schema());
         let identity = record.identity;
         let catch_up = CatchUp::new(&restored, Peers::is_new_member(&restored));
         let peers = Peers::new(record, &restored, seed, &options, now);
@@ -164,7 +133,6 @@ impl<M: StateMachine> Replica<M> {
             takeover: Takeover::new(state.cluster.inheritance),
             extensions: Extensions::new(node.current_term()),
             writes: PendingProposals::new(identity.member_id, identity.boot),
-            upkeep: Upkeep::new(),
             early_writes: VecDeque::new(),
             failure_reasons: BTreeMap::new(),
             slot: Slot::Present(state),
@@ -172,27 +140,19 @@ impl<M: StateMachine> Replica<M> {
             forwards: ForwardDedup::default(),
             timers: Timers::default(),
             leader_command_in: Term(0),
-            log: LogQueue::default(),
-            checkpoint,
-            log_size,
-            is_log_held: false,
-            archived: BackupProgress::default(),
-            loads: ChunkReads::new(),
-            held_checkpoint: None,
-            install: None,
-            space: DiskSpace::default(),
             applying: ApplyQueue::default(),
             forgotten_through: 0,
             next_request: 1,
             halt: None,
 
-            levels: Levels::new::<M>(options.feature_level),
+            levels,
 
             membership: Membership::default(),
             peers,
             catch_up,
             integrity: Integrity::new(now, &options),
             pause: Pause::default(),
+            storage,
             shared: Shared::new(identity, options, node, now),
             outputs: PhantomData,
         };
@@ -318,6 +278,42 @@ impl<M: StateMachine> Replica<M> {
     }
 
     // ---- Storage --------------------------------------------------------------------------------
+
+    /// Requests a checkpoint, which is taken as soon as it would cover a new entry.
+    pub fn request_checkpoint(&mut self) {
+        self.storage.request_checkpoint();
+    }
+
+    /// Protects the newest checkpoint from deletion until
+    /// [`release_checkpoint`](Self::release_checkpoint), and returns its last entry. The checkpoint
+    /// can be read with [`CheckpointJob::Load`].
+    ///
+    /// Returns `None` if the newest checkpoint does not cover `index`. A new checkpoint is then
+    /// taken soon.
+    pub fn hold_checkpoint(&mut self, index: Index) -> Option<EntryId> {
+        self.storage.hold_checkpoint(&self.shared.node, index)
+    }
+
+    /// Allows the checkpoint that [`hold_checkpoint`](Self::hold_checkpoint) has protected to be
+    /// deleted again.
+    pub fn release_checkpoint(&mut self) {
+        self.storage.release_checkpoint();
+    }
+
+    /// Records the progress of the continuous backup, and compacts the entries that it no longer
+    /// needs.
+    ///
+    /// A leader passes the progress on to its followers, because any of them may become the next
+    /// leader. It uses a message, because a log entry would have to be backed up in turn.
+    pub fn on_archived(&mut self, archived: BackupProgress) {
+        self.storage.on_archived(&mut self.shared, &self.slot, archived);
+    }
+
+    /// Reports that the application could not read a data file of the state machine. A checkpoint
+    /// is taken soon, and lists the file as [damaged](crate::FileInfo::is_damaged).
+    pub fn report_damage(&mut self, id: FileId) {
+        self.storage.report_damage(id);
+    }
 
     /// Updates the pins of the peers, and queues a job that saves the record if it has changed.
     /// Call it when the member is about to stop.

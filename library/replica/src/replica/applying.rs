@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use tenure_raft::{Entry, Index, Payload, Time};
 
+use super::storage::unsaved_limit_bytes;
 use super::{Halt, Replica};
 use crate::apply::{self, ApplyDone, ApplyError, ApplyJob, Committed, Outcome, removed_between};
 use crate::job::Job;
@@ -53,7 +54,7 @@ impl<M: StateMachine> Replica<M> {
         while self.halt.is_none()
             && self.applying.slow_at.is_none()
             && !self.applying.is_running
-            && !self.awaits_checkpoint()
+            && !self.storage.blocks_apply(&self.shared, &self.slot)
             && !self.takeover.is_rejected()
             && let Some(machine) = self.slot.machine()
             && let Some(committed) = self.applying.entries.front()
@@ -113,7 +114,7 @@ impl<M: StateMachine> Replica<M> {
             (self.applying.slow_at, self.applying.is_running) = (None, true);
             let level = self.shared.options.feature_level;
             let compare_entries = self.shared.options.compare_entries;
-            let max_unsaved_bytes = self.unsaved_limit_bytes();
+            let max_unsaved_bytes = unsaved_limit_bytes(&self.shared.options);
             self.shared.push(Job::Apply(ApplyJob {
                 state,
                 entries,
@@ -126,20 +127,14 @@ impl<M: StateMachine> Replica<M> {
 
     pub(super) fn next_apply_deadline(&self) -> Time {
         match self.applying.slow_at {
-            Some(at) if self.slot.state().is_some() && !self.awaits_checkpoint() => at,
+            Some(at)
+                if self.slot.state().is_some()
+                    && !self.storage.blocks_apply(&self.shared, &self.slot) =>
+            {
+                at
+            }
             _ => Time::NEVER,
         }
-    }
-
-    /// Whether apply must wait for a checkpoint, as backpressure: the state machine has too many
-    /// unsaved bytes, which a running or due checkpoint will free.
-    fn awaits_checkpoint(&self) -> bool {
-        self.slot.unsaved_bytes() >= self.unsaved_limit_bytes()
-            && (self.is_saving() || self.is_checkpoint_due())
-    }
-
-    fn unsaved_limit_bytes(&self) -> u64 {
-        self.shared.options.max_unsaved_bytes.saturating_mul(3)
     }
 
     /// Handles the result of a [`Job::Apply`]. Entries that the worker has not applied are queued
@@ -213,8 +208,7 @@ impl<M: StateMachine> Replica<M> {
         if let Some(hash) = log_hash {
             self.integrity.note_log_hash(id.index, hash);
         }
-        self.checkpoint.on_applied(entry_bytes as u64, state_bytes);
-        self.log_size.add(id.index.0, entry_bytes as u64);
+        self.storage.on_applied(id.index, entry_bytes as u64, state_bytes);
         if changes_cluster {
             self.membership.advance_version();
             self.check_cluster_state();

@@ -3,9 +3,10 @@
 
 use tenure_raft::{NodeId, Time};
 
-use super::{Install, Replica};
+use super::Replica;
 use crate::Options;
-use crate::identity::{Hello, Verdict};
+use crate::checkpoint::job::{CheckpointDone, CheckpointOutcome};
+use crate::identity::{Hello, IdentityFault, Verdict};
 use crate::log::job::LogDone;
 use crate::machine::StateMachine;
 use crate::message::{Acknowledged, PeerMessage};
@@ -48,7 +49,7 @@ impl<M: StateMachine> Replica<M> {
         if self.extensions.next_deadline() <= self.shared.now {
             self.fail_extension();
         }
-        self.space.expire(self.shared.now);
+        self.storage.expire_space_reports(self.shared.now);
     }
 
     /// The time by which [`Replica::on_time`] must be called.
@@ -73,13 +74,12 @@ impl<M: StateMachine> Replica<M> {
             self.reads.next_deadline(read_retry_us),
             self.next_read_request(),
             self.membership.next_deadline(&self.shared.node, &self.shared.options),
-            self.space.next_deadline(&self.shared.options),
+            self.storage.next_deadline(&self.shared.options),
             self.peers.next_deadline(&self.shared),
             self.integrity.next_deadline(&self.shared, &self.slot),
             self.next_timer_deadline(),
             self.extensions.next_deadline(),
             self.next_apply_deadline(),
-            self.upkeep.next_deadline(),
             self.pause.next_deadline(),
             self.takeover.next_deadline(),
         ];
@@ -146,7 +146,7 @@ impl<M: StateMachine> Replica<M> {
                 self.membership.on_members_changed(&mut self.shared, changed);
             }
             PeerMessage::DiskSpace { is_short } => {
-                self.space.on_report(self.shared.now, from, is_short, &self.shared.options);
+                self.storage.on_space_report(&self.shared, from, is_short);
             }
             PeerMessage::Acknowledged(acknowledged) => self.on_acknowledged(from, acknowledged),
             PeerMessage::LogHash(report) => {
@@ -231,7 +231,7 @@ impl<M: StateMachine> Replica<M> {
         self.shared.observe(now);
         match done {
             LogDone::Written(token) => {
-                for envelope in self.log.complete(token) {
+                for envelope in self.storage.on_written(token) {
                     self.send_raft(envelope);
                 }
                 self.shared.node.on_persisted(self.shared.now, token);
@@ -240,14 +240,81 @@ impl<M: StateMachine> Replica<M> {
                 self.shared.node.on_entries_loaded(self.shared.now, to, entries);
             }
             LogDone::Compacted => {}
-            LogDone::GaveUpSpares => self.space.on_gave_up(),
-            LogDone::Space { is_lacking } => self.space.on_log_space(is_lacking),
+            LogDone::GaveUpSpares => self.storage.on_spares_deleted(),
+            LogDone::Space { is_lacking } => self.storage.on_log_space(is_lacking),
             LogDone::Reset { start } => {
-                let Some(Install::ResetsLog { snapshot, state }) = self.install.take() else {
-                    panic!("the log is reset for a snapshot only");
-                };
-                assert_eq!(snapshot.last_included, start, "the log is reset to the snapshot");
-                self.finish_install(&snapshot, *state);
+                let installed = self.storage.on_log_reset(start);
+                self.finish_install(installed);
+            }
+        }
+    }
+
+    /// Handles the result of a job of the checkpoint worker.
+    pub fn on_checkpoint_done(&mut self, now: Time, outcome: CheckpointOutcome<M>) {
+        self.shared.observe(now);
+        let CheckpointOutcome { done, mut state } = outcome;
+        if !matches!(done, CheckpointDone::Installed { .. })
+            && let Some(lent) = state.take_if(|state| !state.is_fork)
+        {
+            self.replace_state(*lent);
+        }
+        match done {
+            CheckpointDone::Taken { snapshot, base_cursor, holds_obsolete_files, .. } => {
+                if holds_obsolete_files {
+                    self.storage.request_upkeep();
+                }
+                self.peers.update_pins(&self.shared.node);
+                self.forget_changes(base_cursor);
+                self.storage.on_checkpoint_taken(&mut self.shared, &self.slot, snapshot, state);
+            }
+            CheckpointDone::NotTaken { .. } => {
+                self.storage.on_checkpoint_not_taken(self.shared.now, &self.shared.options);
+            }
+            CheckpointDone::Loaded { to, snapshot, chunk, .. } => {
+                self.storage.on_chunk_read(&mut self.shared, to);
+                self.shared.node.on_snapshot_chunk_loaded(self.shared.now, to, snapshot, chunk);
+            }
+            CheckpointDone::Unavailable { to, last_included, unreadable } => {
+                self.storage.on_chunk_read(&mut self.shared, to);
+                if unreadable.is_some() {
+                    self.storage.request_upkeep();
+                }
+                self.shared.node.on_snapshot_unavailable(self.shared.now, to, last_included);
+            }
+            CheckpointDone::Stored { last_included } => {
+                self.pause.prolong(self.shared.now, &self.shared.options);
+                self.shared.node.on_snapshot_chunk_stored(self.shared.now, last_included);
+            }
+            CheckpointDone::Installed { last_included } => {
+                let state = state.expect("an installed checkpoint has a state");
+                self.storage.on_snapshot_loaded(last_included, state);
+            }
+            CheckpointDone::Damaged { last_included }
+            | CheckpointDone::CannotFollow { last_included } => {
+                self.storage.abort_install(&mut self.shared, last_included);
+            }
+            CheckpointDone::OtherLog { last_included } => {
+                self.storage.abort_install(&mut self.shared, last_included);
+                // The fault must name a leader. If there is none, the next leader sends a snapshot
+                // again.
+                if let Some(leader) = self.shared.node.leader_id() {
+                    self.halt_permanently(IdentityFault::OtherLog(leader));
+                }
+            }
+            CheckpointDone::NotKept { last_included, .. } => {
+                self.storage.on_snapshot_not_kept(&mut self.shared, last_included);
+            }
+            CheckpointDone::Reserved { bytes } => {
+                self.storage.on_reserved(&mut self.shared, &self.slot, bytes);
+            }
+            CheckpointDone::Scrubbed { is_complete, damage } => {
+                self.integrity.on_scrubbed(self.shared.now, &self.shared.options, is_complete);
+                if damage.is_some() {
+                    self.storage.request_upkeep();
+                }
+            }
+            CheckpointDone::RepairServed { to, response } => {
+                self.integrity.on_repair_served(&mut self.shared, to, response);
             }
         }
     }

@@ -80,7 +80,9 @@ impl<M: StateMachine> Replica<M> {
         if conditions.term.is_some_and(|term| term != self.shared.node.current_term()) {
             return Err(Failure::LeaderChanged);
         }
-        let replacement = if (M::CAPABILITIES.needs_space)(command) && self.refuses_puts() {
+        let replacement = if (M::CAPABILITIES.needs_space)(command)
+            && self.storage.space().refuses_puts(&self.shared.node)
+        {
             let is_allowed =
                 |command: &M::Command| command::level_of::<M>(command) <= self.allowed_level();
             Some(
@@ -298,7 +300,7 @@ impl<M: StateMachine> Replica<M> {
                 // A command with a `without_space` substitute is accepted: the sender knows of full
                 // disks too, and has already substituted it if necessary (`take_write`).
                 let is_refused = (M::CAPABILITIES.needs_space)(&decoded)
-                    && self.refuses_puts()
+                    && self.storage.space().refuses_puts(&self.shared.node)
                     && (M::CAPABILITIES.without_space)(&decoded).is_none();
                 is_refused.then_some(ForwardRefusal::NoSpace)
             }

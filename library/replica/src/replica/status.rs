@@ -8,8 +8,9 @@ use super::Replica;
 use super::takeover::{Settlement, origin_of};
 use crate::identity::{Hello, HistoryId};
 use crate::machine::StateMachine;
-use crate::message::PeerMessage;
+use crate::message::{BackupProgress, PeerMessage};
 use crate::settlement::StateReport;
+use crate::state::Position;
 use crate::{Identity, MemberInfo, MemberRecord};
 
 /// A member's status, for display.
@@ -61,10 +62,10 @@ impl<M: StateMachine> Replica<M> {
     pub fn status(&self) -> ReplicaStatus {
         let (pending_writes, pending_reads) = self.pending();
         let log = self.shared.node.log();
-        let lag = |(follower, Index(matched))| Lag {
+        let lag = |(follower, matched): (NodeId, Index)| Lag {
             follower,
-            entries: log.last_index().0.saturating_sub(matched),
-            bytes: self.log_size.bytes_after(matched),
+            entries: log.last_index().0.saturating_sub(matched.0),
+            bytes: self.storage.log_bytes_after(matched),
         };
         let configuration = if self.has_caught_up() {
             self.shared.applied_configuration()
@@ -79,8 +80,8 @@ impl<M: StateMachine> Replica<M> {
             state_bytes: self.slot.size_bytes(),
             quota_bytes: self.shared.options.quota_bytes,
             recent_log_bytes: log.recent_bytes(),
-            short: self.short_members(),
-            refuses_puts: self.refuses_puts(),
+            short: self.storage.space().short_members(self.shared.node.id()),
+            refuses_puts: self.storage.space().refuses_puts(&self.shared.node),
             pending_writes,
             pending_reads,
         }
@@ -144,6 +145,13 @@ impl<M: StateMachine> Replica<M> {
         self.catch_up.has_caught_up() && !self.takeover.is_unusable()
     }
 
+    /// Returns the position of the applied state, and the current cluster time. Returns `None`
+    /// while the state machine is lent to a worker, and until the cluster has a history id and any
+    /// inherited state is settled.
+    pub fn position(&self) -> Option<(Position, ClusterTime)> {
+        Some((self.slot.state()?.position()?, self.shared.cluster_time()))
+    }
+
     /// The cluster's feature level, as of the last applied entry; 0 before the first leader has set
     /// it.
     pub fn feature_level(&self) -> u8 {
@@ -160,7 +168,17 @@ impl<M: StateMachine> Replica<M> {
 
     /// Whether this member's disk is low on space.
     pub fn is_low_on_space(&self) -> bool {
-        self.space.is_short()
+        self.storage.space().is_short()
+    }
+
+    /// The progress of the continuous backup, as far as this member knows.
+    pub fn archived(&self) -> &BackupProgress {
+        self.storage.archived()
+    }
+
+    /// Whether a checkpoint is needed to maintain the state machine's files.
+    pub fn needs_upkeep(&self) -> bool {
+        self.storage.needs_upkeep(&self.slot)
     }
 
     /// Whether the state machine's [repair requests](crate::capability::Repair::repair_request)

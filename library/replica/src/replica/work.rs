@@ -5,14 +5,16 @@
 
 use tenure_raft::{Effect, Envelope, Event, Index, NodeId};
 
-use super::{Halt, Install, Replica};
+use super::storage::Installed;
+use super::{Halt, Replica};
 use crate::checkpoint::job::CheckpointJob;
 use crate::identity::IdentityFault;
 use crate::job::Job;
 use crate::log::job::LogJob;
-use crate::machine::StateMachine;
+use crate::machine::{Notice, StateMachine, StateReplaced};
 use crate::membership::cluster_state::ClusterCommand;
 use crate::message::{PeerMessage, Repair};
+use crate::request::{Failure, Reply};
 
 impl<M: StateMachine> Replica<M> {
     /// Returns the next job. After one or more inputs, call it until it returns `None`.
@@ -25,7 +27,7 @@ impl<M: StateMachine> Replica<M> {
         // taken all other jobs: it needs the machine to serve the read replies.
         if !self.shared.has_jobs() && self.halt.is_none() {
             self.checkpoint_if_due();
-            self.begin_install();
+            self.storage.begin_install(&mut self.shared, &mut self.slot);
             self.apply_slow_entries();
         }
         self.shared.pop_job()
@@ -34,7 +36,10 @@ impl<M: StateMachine> Replica<M> {
     /// Processes the inputs received so far, and queues the resulting jobs.
     fn work(&mut self) {
         self.publish_if_needed();
-        self.adopt_files();
+        // This waits while the apply worker has a fork, which is about to replace the state.
+        if !self.applying.is_running {
+            self.storage.adopt_files(&mut self.shared, &mut self.slot);
+        }
         self.apply_fast_entries();
         self.maintain_repairs();
         self.offer_writes();
@@ -62,20 +67,22 @@ impl<M: StateMachine> Replica<M> {
             }
         }
         self.membership.respond_to_done_changes(&mut self.shared, self.slot.cluster());
-        self.maintain_disk_space();
-        self.peers.send_acknowledged(&mut self.shared, &self.archived);
+        self.storage.maintain_disk_space(&mut self.shared, &self.slot);
+        self.peers.send_acknowledged(&mut self.shared, self.storage.archived());
         if let Err(fault) = self.integrity.check_log(&mut self.shared, &self.slot) {
             self.halt_permanently(fault);
         }
         self.maintain_record();
-        self.release_held_log();
-        self.give_log_work();
+        self.storage.release_held_log(&mut self.shared, &self.slot);
+        if let Some(installed) = self.storage.give_log_work(&mut self.shared) {
+            self.finish_install(installed);
+        }
         self.peers.follow_leader(&self.shared.node, self.shared.now);
     }
 
     fn on_effect(&mut self, effect: Effect) {
         match effect {
-            Effect::Persist(write) => self.log.push(write),
+            Effect::Persist(write) => self.storage.persist(write),
             Effect::Send(envelope) => self.send_raft(envelope),
             Effect::Apply(entries) => self.on_committed(entries),
             Effect::ReadReady { read, index } => self.reads.on_ready(read, index),
@@ -92,15 +99,13 @@ impl<M: StateMachine> Replica<M> {
                     );
                 }
                 let job = CheckpointJob::Load { to, last_included, above, offset, max_bytes };
-                self.shared.push_all(self.loads.begin(to, job).map(Job::Checkpoint));
+                self.storage.read_chunk(&mut self.shared, to, job);
             }
             Effect::StoreSnapshotChunk { snapshot, chunk } => {
                 self.shared
                     .push(Job::Checkpoint(CheckpointJob::Store { snapshot: *snapshot, chunk }));
             }
-            Effect::InstallSnapshot(snapshot) => {
-                self.install = Some(Install::Received { snapshot: *snapshot });
-            }
+            Effect::InstallSnapshot(snapshot) => self.storage.on_snapshot_received(*snapshot),
             Effect::Event(event) => {
                 if let Event::ConfigurationChanged { .. } = event {
                     self.membership.advance_version();
@@ -124,7 +129,7 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn admits(&mut self, index: Index, command: &ClusterCommand) -> bool {
         let admission = self.takeover.admit(&mut self.shared, &self.slot, index, command);
         if admission.needs_checkpoint {
-            self.checkpoint.request();
+            self.storage.request_checkpoint();
         }
         admission.is_admitted
     }
@@ -133,6 +138,25 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn pause_apply(&mut self) {
         if let Some(request) = self.pause.begin(&mut self.shared) {
             self.ask_leader(request);
+        }
+    }
+
+    /// Replaces the state with that of a received snapshot.
+    pub(super) fn finish_install(&mut self, installed: Installed<M>) {
+        let Installed { last_included, state } = installed;
+        assert!(
+            !self.applying.is_running,
+            "a snapshot is installed while nothing is being executed"
+        );
+        self.takeover.on_state_replaced(state.cluster.inheritance);
+        self.replace_state(*state);
+        self.shared.push(Job::Notice(Notice::new(last_included.index, StateReplaced)));
+        self.catch_up.on_applied(last_included);
+        self.storage.on_state_replaced(&self.shared.options, &self.slot, last_included.index);
+        self.membership.advance_version();
+        self.shared.node.on_snapshot_installed(self.shared.now, last_included);
+        for request in self.writes.on_snapshot_installed(last_included.term) {
+            self.shared.reply(request, Reply::Write(Err(Failure::TimedOutLeaderFailed)));
         }
     }
 
@@ -162,18 +186,37 @@ impl<M: StateMachine> Replica<M> {
 
     // ---- Maintenance ----------------------------------------------------------------------------
 
+    fn checkpoint_if_due(&mut self) {
+        if self.storage.is_checkpoint_due(&self.shared, &self.slot) {
+            let withholds_damaged = self.integrity.is_repair_hopeless(&self.shared.node);
+            self.storage.begin_checkpoint(&mut self.shared, &mut self.slot, withholds_damaged);
+        }
+    }
+
+    /// Starts the next step of the scrub when it is due, and requests a checkpoint if the files
+    /// need one. Returns whether an entry may have been proposed.
+    fn maintain_files(&mut self) -> bool {
+        self.integrity.scrub_if_due(&mut self.shared);
+        let Some(request) = self.storage.maintain_files(&self.shared, &self.slot) else {
+            return false;
+        };
+        self.ask_leader(request);
+        true
+    }
+
     /// Repairs the state with the peers' responses, resumes a paused apply, and requests the data
     /// that is still damaged.
     fn maintain_repairs(&mut self) {
         // A fork that is about to replace the state, or its files, would undo the repair.
-        let is_settled = !self.applying.is_running && !self.is_saving() && self.install.is_none();
+        let is_settled =
+            !self.applying.is_running && !self.storage.is_saving() && !self.storage.is_installing();
         let is_repaired = is_settled && self.integrity.repair(&mut self.slot);
         self.pause.end_if_due(&mut self.shared, is_repaired);
         self.integrity.request_repair_if_due(&mut self.shared, &self.slot, is_repaired);
     }
 
     /// Sends a repair message to the leader, or handles it directly if this member leads.
-    pub(super) fn ask_leader(&mut self, request: Repair) {
+    fn ask_leader(&mut self, request: Repair) {
         match self.shared.node.leader_id() {
             Some(to) if to == self.shared.node.id() => self.on_repair(to, request),
             Some(to) => {
@@ -194,7 +237,7 @@ impl<M: StateMachine> Replica<M> {
                 self.shared.node.send_snapshot(self.shared.now, from);
             }
             Repair::NeedsSnapshot(index) if index <= log.last_applied() => {
-                self.checkpoint.request();
+                self.storage.request_checkpoint();
             }
             // An error means that this member no longer leads, and the sender retries.
             Repair::NeedsEntry(index) if index == log.last_index() => {

@@ -1,0 +1,389 @@
+//! The member's disks: the writes to the log, checkpoints, snapshots from and for other members,
+//! and disk space.
+//!
+//! [`checkpoints`] decides when a checkpoint is taken, and [`retention`] how much of the log is
+//! kept after it. This module connects them, installs received snapshots, and handles low disk
+//! space by reserving space in advance and by freeing it.
+
+mod checkpoints;
+mod chunk_reads;
+mod retention;
+
+use tenure_raft::{EntryId, Envelope, Index, Node, NodeId, Snapshot, Time, Write, WriteToken};
+
+use self::checkpoints::Checkpoints;
+use self::chunk_reads::ChunkReads;
+use self::retention::Retention;
+use super::shared::Shared;
+use crate::Options;
+use crate::checkpoint::job::CheckpointJob;
+use crate::disk_space::DiskSpace;
+use crate::job::Job;
+use crate::log::job::LogJob;
+use crate::log::queue::LogQueue;
+use crate::log::size::LogSize;
+use crate::machine::schema::Schema;
+use crate::machine::{FileId, StateMachine};
+use crate::message::{BackupProgress, PeerMessage, Repair};
+use crate::state::{Slot, State};
+
+/// The state of the log, the checkpoints and the disk space.
+#[derive(Clone, Debug)]
+pub(super) struct Storage<M> {
+    log: LogQueue,
+    retention: Retention,
+    checkpoints: Checkpoints<M>,
+    chunk_reads: ChunkReads<M>,
+    install: Option<Install<M>>,
+    space: DiskSpace,
+}
+
+/// The stage of installing a received snapshot, which replaces the state and the log.
+#[derive(Clone, Debug)]
+enum Install<M> {
+    /// The snapshot has arrived, and waits until the state machine can be lent to the checkpoint
+    /// worker.
+    Received { snapshot: Snapshot },
+    /// The snapshot's state is loaded. Pending log writes must finish before the log is reset.
+    WaitsForLog { snapshot: Snapshot, state: Box<State<M>> },
+    /// The log is being reset.
+    ResetsLog { snapshot: Snapshot, state: Box<State<M>> },
+    /// The checkpoint worker is verifying and loading the snapshot.
+    Checking { snapshot: Snapshot },
+}
+
+/// A received snapshot that is durable, and that the log continues. Its state must now replace the
+/// current one, followed by [`Storage::on_state_replaced`].
+#[must_use]
+pub(super) struct Installed<M> {
+    pub(super) last_included: EntryId,
+    pub(super) state: Box<State<M>>,
+}
+
+impl<M: StateMachine> Storage<M> {
+    /// Creates the storage of a member whose newest checkpoint contains `state`. `schema` is that
+    /// of this release.
+    pub(super) fn new(state: &State<M>, log_size: LogSize, schema: &Schema) -> Self {
+        Storage {
+            log: LogQueue::default(),
+            retention: Retention::new(log_size),
+            checkpoints: Checkpoints::new(state, schema),
+            chunk_reads: ChunkReads::new(),
+            install: None,
+            space: DiskSpace::default(),
+        }
+    }
+
+    pub(super) fn next_deadline(&self, options: &Options) -> Time {
+        self.space.next_deadline(options).min(self.checkpoints.next_deadline())
+    }
+
+    /// Records an applied entry, with the size of the state before and after it.
+    pub(super) fn on_applied(&mut self, index: Index, entry_bytes: u64, state_bytes: (u64, u64)) {
+        self.checkpoints.on_applied(entry_bytes, state_bytes);
+        self.retention.on_applied(index, entry_bytes);
+    }
+
+    // ---- The log --------------------------------------------------------------------------------
+
+    pub(super) fn persist(&mut self, write: Write) {
+        self.log.push(write);
+    }
+
+    /// Completes the write in flight. Returns the messages that waited for it.
+    pub(super) fn on_written(&mut self, token: WriteToken) -> Vec<Envelope> {
+        self.log.complete(token)
+    }
+
+    /// Gives the log worker its next write, or the reset that a received snapshot needs. Returns
+    /// that snapshot if it needs no reset.
+    pub(super) fn give_log_work(&mut self, shared: &mut Shared<M>) -> Option<Installed<M>> {
+        if let Some(write) = self.log.next_write(shared.options.max_write_bytes) {
+            shared.push(Job::Log(write));
+            return None;
+        }
+        // The log is reset after all writes have finished: no earlier write may follow the reset.
+        if self.log.is_idle() && matches!(self.install, Some(Install::WaitsForLog { .. })) {
+            let Some(Install::WaitsForLog { snapshot, state }) = self.install.take() else {
+                return None;
+            };
+            let start = snapshot.last_included;
+            if shared.node.log().matches(start) {
+                // The log has the snapshot's last entry, so the snapshot was sent because apply was
+                // paused. The entries after it are acknowledged, and must stay.
+                shared.push(Job::Log(LogJob::Compact { through: start }));
+                return Some(Installed { last_included: start, state });
+            }
+            self.install = Some(Install::ResetsLog { snapshot, state });
+            shared.push(Job::Log(LogJob::Reset { start }));
+        }
+        None
+    }
+
+    /// Compacts the part of the log that was held for a lagging follower, once no follower needs
+    /// it.
+    pub(super) fn release_held_log(&mut self, shared: &mut Shared<M>, slot: &Slot<M>) {
+        self.retention.release_held_log(shared, slot, &self.space);
+    }
+
+    /// Compacts the log as far as the newest checkpoint allows.
+    fn compact_log(&mut self, shared: &mut Shared<M>, slot: &Slot<M>) {
+        let covered = shared.node.log().snapshot().last_included.index.0;
+        self.retention.compact_log(shared, slot, &self.space, covered);
+    }
+
+    /// Estimates the size of the applied entries after `index`, in bytes.
+    pub(super) fn log_bytes_after(&self, index: Index) -> u64 {
+        self.retention.bytes_after(index)
+    }
+
+    pub(super) fn archived(&self) -> &BackupProgress {
+        self.retention.archived()
+    }
+
+    pub(super) fn on_archived(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &Slot<M>,
+        archived: BackupProgress,
+    ) {
+        let has_advanced = self.retention.set_archived(archived);
+        if has_advanced && !self.is_installing() {
+            self.compact_log(shared, slot);
+        }
+    }
+
+    // ---- Checkpoints ----------------------------------------------------------------------------
+
+    /// Requests a checkpoint, which is due as soon as it would cover a new entry.
+    pub(super) fn request_checkpoint(&mut self) {
+        self.checkpoints.request();
+    }
+
+    pub(super) fn is_checkpoint_due(&self, shared: &Shared<M>, slot: &Slot<M>) -> bool {
+        !self.is_installing() && self.checkpoints.is_due(shared, slot, &self.space)
+    }
+
+    /// Starts the checkpoint that is due. With `withholds_damaged`, followers may be sent that
+    /// checkpoint without its damaged files.
+    pub(super) fn begin_checkpoint(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &mut Slot<M>,
+        withholds_damaged: bool,
+    ) {
+        if self.space.is_urgent(shared.now) {
+            self.space.on_urgent(shared.now, &shared.options);
+        }
+        self.checkpoints.take_checkpoint(shared, slot, withholds_damaged);
+    }
+
+    /// Reports a durable checkpoint to Raft, and compacts the log. `saved` is the fork that the
+    /// checkpoint has saved.
+    pub(super) fn on_checkpoint_taken(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &Slot<M>,
+        snapshot: Snapshot,
+        saved: Option<Box<State<M>>>,
+    ) {
+        self.checkpoints.on_taken(saved);
+        self.space.on_reserve_used();
+        let covered = snapshot.last_included.index.0;
+        shared.node.on_snapshot_taken(shared.now, snapshot);
+        self.retention.compact_log(shared, slot, &self.space, covered);
+    }
+
+    pub(super) fn on_checkpoint_not_taken(&mut self, now: Time, options: &Options) {
+        self.checkpoints.on_not_taken(now, options);
+        self.space.on_reserve_used();
+    }
+
+    /// Whether a checkpoint is being written, or the state machine has not adopted its files yet.
+    pub(super) fn is_saving(&self) -> bool {
+        self.checkpoints.is_saving()
+    }
+
+    /// Whether apply must wait for a checkpoint, as backpressure: the state machine has too many
+    /// unsaved bytes, which a running or due checkpoint will free.
+    pub(super) fn blocks_apply(&self, shared: &Shared<M>, slot: &Slot<M>) -> bool {
+        slot.unsaved_bytes() >= unsaved_limit_bytes(&shared.options)
+            && (self.is_saving() || self.is_checkpoint_due(shared, slot))
+    }
+
+    pub(super) fn hold_checkpoint(&mut self, node: &Node, index: Index) -> Option<EntryId> {
+        self.checkpoints.hold(node, index)
+    }
+
+    pub(super) fn release_checkpoint(&mut self) {
+        self.checkpoints.release();
+    }
+
+    // ---- The checkpoints' files -----------------------------------------------------------------
+
+    /// Records that a checkpoint is needed to replace damaged files or delete obsolete files.
+    pub(super) fn request_upkeep(&mut self) {
+        self.checkpoints.request_upkeep();
+    }
+
+    pub(super) fn report_damage(&mut self, id: FileId) {
+        self.checkpoints.report_damage(id);
+    }
+
+    pub(super) fn needs_upkeep(&self, slot: &Slot<M>) -> bool {
+        self.checkpoints.needs_upkeep(slot)
+    }
+
+    pub(super) fn adopt_files(&mut self, shared: &mut Shared<M>, slot: &mut Slot<M>) {
+        self.checkpoints.adopt_files(shared, slot);
+    }
+
+    /// Requests a checkpoint if the files need one. May return a request for the leader.
+    pub(super) fn maintain_files(&mut self, shared: &Shared<M>, slot: &Slot<M>) -> Option<Repair> {
+        self.checkpoints.maintain_files(shared, slot)
+    }
+
+    // ---- Sending snapshots ----------------------------------------------------------------------
+
+    /// Runs `job`, which reads a chunk for the follower `to`, once no other read for that follower
+    /// is in flight.
+    pub(super) fn read_chunk(&mut self, shared: &mut Shared<M>, to: NodeId, job: CheckpointJob<M>) {
+        shared.push_all(self.chunk_reads.begin(to, job).map(Job::Checkpoint));
+    }
+
+    /// Records that the read for the follower `to` has ended, with or without a chunk.
+    pub(super) fn on_chunk_read(&mut self, shared: &mut Shared<M>, to: NodeId) {
+        shared.push_all(self.chunk_reads.end(to).map(Job::Checkpoint));
+    }
+
+    // ---- Installing a snapshot ------------------------------------------------------------------
+
+    pub(super) fn is_installing(&self) -> bool {
+        self.install.is_some()
+    }
+
+    pub(super) fn on_snapshot_received(&mut self, snapshot: Snapshot) {
+        self.install = Some(Install::Received { snapshot });
+    }
+
+    /// Hands a completely received snapshot to the checkpoint worker for installation, once the
+    /// state machine is available.
+    pub(super) fn begin_install(&mut self, shared: &mut Shared<M>, slot: &mut Slot<M>) {
+        if let Some(Install::Received { snapshot }) = &self.install
+            && !self.is_saving()
+            && let Some(state) = slot.lend()
+        {
+            shared.push(Job::Checkpoint(CheckpointJob::Install {
+                snapshot: snapshot.clone(),
+                state,
+            }));
+            self.install = Some(Install::Checking { snapshot: snapshot.clone() });
+        }
+    }
+
+    /// Records that the checkpoint worker has verified the snapshot, and loaded `state` from it.
+    pub(super) fn on_snapshot_loaded(&mut self, last_included: EntryId, state: Box<State<M>>) {
+        let Some(Install::Checking { snapshot }) = self.install.take() else {
+            panic!("a checkpoint is installed when Raft asks for it only");
+        };
+        assert_eq!(snapshot.last_included, last_included, "the snapshot that was asked for");
+        self.install = Some(Install::WaitsForLog { snapshot, state });
+    }
+
+    /// Gives up a received snapshot, and reports that to Raft.
+    pub(super) fn abort_install(&mut self, shared: &mut Shared<M>, last_included: EntryId) {
+        self.install = None;
+        shared.node.on_snapshot_damaged(shared.now, last_included);
+    }
+
+    /// Gives up a received snapshot for which the disk had no space.
+    pub(super) fn on_snapshot_not_kept(&mut self, shared: &mut Shared<M>, last_included: EntryId) {
+        self.space.on_reserve_used();
+        self.abort_install(shared, last_included);
+    }
+
+    /// Returns the snapshot for which the log has been reset to `start`.
+    pub(super) fn on_log_reset(&mut self, start: EntryId) -> Installed<M> {
+        let Some(Install::ResetsLog { snapshot, state }) = self.install.take() else {
+            panic!("the log is reset for a snapshot only");
+        };
+        assert_eq!(snapshot.last_included, start, "the log is reset to the snapshot");
+        Installed { last_included: start, state }
+    }
+
+    /// Records that a snapshot which ends at `index` has replaced the state.
+    pub(super) fn on_state_replaced(&mut self, options: &Options, slot: &Slot<M>, index: Index) {
+        self.checkpoints.reset(index, slot.size_bytes());
+        self.retention.reset(index, options);
+    }
+
+    // ---- Disk space -----------------------------------------------------------------------------
+
+    /// The disk space status of this member and its peers.
+    pub(super) fn space(&self) -> &DiskSpace {
+        &self.space
+    }
+
+    /// Reserves space for the next checkpoint, and reports a lack of space to the peers.
+    pub(super) fn maintain_disk_space(&mut self, shared: &mut Shared<M>, slot: &Slot<M>) {
+        let needed_bytes = needed_bytes(slot, &shared.options);
+        if let Some(bytes) = self.space.next_reservation(shared.now, needed_bytes, &shared.options)
+        {
+            shared.push(Job::Checkpoint(CheckpointJob::Reserve { bytes }));
+        }
+        let is_news = self.space.reassess(needed_bytes);
+        if is_news && self.space.is_short() {
+            if self.retention.holds_log_for_archive(&shared.node, &shared.options) {
+                self.space.tolerate(shared.now, &shared.options);
+            }
+            // Free the entries that are usually kept for followers.
+            self.compact_log(shared, slot);
+        }
+        let is_news = self.space.end_tolerance(shared.now) || is_news;
+        let is_news = self.space.assess_quota(slot.size_bytes(), &shared.options) || is_news;
+        if let Some(is_short) = self.space.next_report(shared.now, is_news, &shared.options) {
+            shared.broadcast(&PeerMessage::DiskSpace { is_short });
+        }
+    }
+
+    /// Handles the checkpoint worker's report that it has reserved `bytes`. If that is too little,
+    /// the log's spare files are deleted.
+    pub(super) fn on_reserved(&mut self, shared: &mut Shared<M>, slot: &Slot<M>, bytes: u64) {
+        let needed_bytes = needed_bytes(slot, &shared.options);
+        let is_too_little =
+            self.space.on_reserved(shared.now, bytes, needed_bytes, &shared.options);
+        if is_too_little && self.space.begin_giving_up() {
+            shared.push(Job::Log(LogJob::GiveUpSpares));
+        }
+        if bytes >= needed_bytes {
+            self.checkpoints.on_space();
+        }
+    }
+
+    pub(super) fn on_spares_deleted(&mut self) {
+        self.space.on_gave_up();
+    }
+
+    pub(super) fn on_log_space(&mut self, is_lacking: bool) {
+        self.space.on_log_space(is_lacking);
+    }
+
+    pub(super) fn on_space_report(&mut self, shared: &Shared<M>, from: NodeId, is_short: bool) {
+        self.space.on_report(shared.now, from, is_short, &shared.options);
+    }
+
+    pub(super) fn expire_space_reports(&mut self, now: Time) {
+        self.space.expire(now);
+    }
+}
+
+/// The maximum disk space that the next checkpoint needs, in bytes, including the margin for
+/// writes that are still accepted during a shortage.
+fn needed_bytes<M: StateMachine>(slot: &Slot<M>, options: &Options) -> u64 {
+    slot.snapshot_bytes() + options.reserve_bytes
+}
+
+/// The number of unsaved bytes at which apply waits for a checkpoint.
+pub(super) fn unsaved_limit_bytes(options: &Options) -> u64 {
+    options.max_unsaved_bytes.saturating_mul(3)
+}

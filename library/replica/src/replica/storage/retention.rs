@@ -1,0 +1,140 @@
+//! Decides how much of the log is kept, and compacts the entries that a checkpoint covers and no
+//! follower or continuous backup needs.
+
+use tenure_raft::{EntryId, Index, Node};
+
+use crate::Options;
+use crate::disk_space::DiskSpace;
+use crate::job::Job;
+use crate::log::job::LogJob;
+use crate::log::size::LogSize;
+use crate::machine::StateMachine;
+use crate::message::BackupProgress;
+use crate::replica::shared::Shared;
+use crate::state::Slot;
+
+/// The size of the log, and the reasons for keeping entries that a checkpoint covers.
+#[derive(Clone, Debug)]
+pub(super) struct Retention {
+    log_size: LogSize,
+    /// Whether more of the log is kept than usual, because a lagging follower needs it.
+    is_log_held: bool,
+    archived: BackupProgress,
+}
+
+impl Retention {
+    pub(super) fn new(log_size: LogSize) -> Retention {
+        Retention { log_size, is_log_held: false, archived: BackupProgress::default() }
+    }
+
+    pub(super) fn on_applied(&mut self, index: Index, entry_bytes: u64) {
+        self.log_size.add(index.0, entry_bytes);
+    }
+
+    /// Restarts with an empty log after a snapshot that ends at `index`.
+    pub(super) fn reset(&mut self, index: Index, options: &Options) {
+        self.log_size = LogSize::new(index.0, options.log_mark_bytes());
+        self.is_log_held = false;
+    }
+
+    /// Estimates the size of the applied entries after `index`, in bytes.
+    pub(super) fn bytes_after(&self, index: Index) -> u64 {
+        self.log_size.bytes_after(index.0)
+    }
+
+    /// Compacts the log, given that a checkpoint covers it up to `covered`. Some covered entries
+    /// are kept: a few for followers that are slightly behind, and more, within limits, for a
+    /// lagging follower or the continuous backup.
+    pub(super) fn compact_log<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &Slot<M>,
+        space: &DiskSpace,
+        covered: u64,
+    ) {
+        let usual = self.usual_start(&shared.options, space, covered);
+        let needed = shared
+            .node
+            .oldest_needed_index()
+            .map_or(usual, |needed| needed.previous().0.min(usual));
+        let is_short = space.is_short();
+        let max_held_bytes =
+            if is_short { 0 } else { shared.options.held_log_bytes(slot.size_bytes()) };
+        let through = Index(self.log_size.start_of(covered, max_held_bytes).max(needed));
+        self.is_log_held = through.0 < usual;
+        let through = through.min(self.unneeded_by_archive(&shared.options, space, covered));
+        let log = shared.node.log();
+        if through <= log.start().index {
+            return;
+        }
+        let Some(term) = log.term_at(through) else { return };
+        shared.node.compact_log(through);
+        self.log_size.forget_through(through.0);
+        let through = EntryId::new(through, term);
+        shared.push(Job::Log(LogJob::Compact { through }));
+    }
+
+    /// Compacts the part of the log that was held for a lagging follower, once no follower needs
+    /// it.
+    pub(super) fn release_held_log<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &Slot<M>,
+        space: &DiskSpace,
+    ) {
+        let covered = shared.node.log().snapshot().last_included.index.0;
+        let usual = self.usual_start(&shared.options, space, covered);
+        let is_needed = shared.node.oldest_needed_index().is_some_and(|needed| needed.0 <= usual);
+        if self.is_log_held && !is_needed {
+            self.compact_log(shared, slot, space, covered);
+        }
+    }
+
+    /// Returns the index through which the log is compacted after a checkpoint at `covered`, if no
+    /// follower is far behind. If the disk is low on space, that is `covered` itself.
+    fn usual_start(&self, options: &Options, space: &DiskSpace, covered: u64) -> u64 {
+        if space.is_short() {
+            return covered;
+        }
+        let Options { catch_up_entries, catch_up_bytes, .. } = *options;
+        covered
+            .saturating_sub(catch_up_entries)
+            .max(self.log_size.start_of(covered, catch_up_bytes))
+    }
+
+    // ---- The continuous backup ------------------------------------------------------------------
+
+    pub(super) fn archived(&self) -> &BackupProgress {
+        &self.archived
+    }
+
+    /// Records the progress of the continuous backup. Returns whether it needs fewer entries now.
+    pub(super) fn set_archived(&mut self, archived: BackupProgress) -> bool {
+        let has_advanced = self.archived.index < archived.index;
+        self.archived = archived;
+        has_advanced
+    }
+
+    /// Returns the last index that may be compacted without losing entries that the continuous
+    /// backup needs, given a checkpoint at `covered`.
+    ///
+    /// Writes take priority: the backup gets a gap rather than letting the log exceed
+    /// `max_unarchived_bytes` or fill the disk.
+    fn unneeded_by_archive(&self, options: &Options, space: &DiskSpace, covered: u64) -> Index {
+        let max_bytes = if space.is_short() { 0 } else { options.max_unarchived_bytes };
+        if max_bytes == 0 {
+            return Index(covered);
+        }
+        self.archived.index.max(Index(self.log_size.start_of(covered, max_bytes)))
+    }
+
+    /// Whether the entries that are kept only for the continuous backup are larger than
+    /// `reserve_bytes`. Discarding them then ends a shortage, so clients' writes need not be
+    /// rejected.
+    pub(super) fn holds_log_for_archive(&self, node: &Node, options: &Options) -> bool {
+        let log = node.log();
+        let start =
+            self.log_size.start_of(log.snapshot().last_included.index.0, options.reserve_bytes);
+        options.max_unarchived_bytes > 0 && log.start().index.max(self.archived.index).0 < start
+    }
+}
