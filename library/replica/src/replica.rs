@@ -8,15 +8,13 @@
 //! A follower does the same, but forwards writes to the leader, and requests the read index from
 //! it.
 
-mod applying;
-mod catch_up;
+mod applier;
 mod extension;
 mod halt;
 mod inputs;
 mod integrity;
 mod levels;
 mod membership;
-mod pause;
 mod peers;
 mod proposals;
 mod reads;
@@ -35,14 +33,12 @@ use tenure_raft::{
     ChangeError, Configuration, EntryId, Index, Node, NodeId, Restored, Term, Time, TransferError,
 };
 
-use self::applying::ApplyQueue;
-use self::catch_up::CatchUp;
+use self::applier::Applier;
 use self::extension::Extensions;
 pub use self::halt::Halt;
 use self::integrity::Integrity;
 use self::levels::Levels;
 use self::membership::Membership;
-use self::pause::Pause;
 use self::peers::Peers;
 use self::shared::Shared;
 pub use self::status::{Lag, ReplicaStatus};
@@ -80,21 +76,15 @@ pub struct Replica<M: StateMachine> {
     failure_reasons: BTreeMap<RequestId, String>,
     /// The last term in which this member proposed the state machine's `leader_command`.
     leader_command_in: Term,
-    applying: ApplyQueue,
-    /// The last cursor passed to
-    /// [`Incremental::forget_changes`](crate::capability::Incremental::forget_changes). The call is
-    /// repeated on a fork that returns from the apply worker.
-    forgotten_through: u128,
     next_request: u64,
     halt: Option<Halt>,
     levels: Levels,
     takeover: Takeover,
     membership: Membership,
     peers: Peers,
-    catch_up: CatchUp,
     integrity: Integrity,
-    pause: Pause,
     storage: Storage<M>,
+    applier: Applier,
     /// Makes the derived `Clone` and `Debug` require the same of the outputs in the queued jobs.
     outputs: PhantomData<M::Output>,
 }
@@ -126,7 +116,7 @@ impl<M: StateMachine> Replica<M> {
         let levels = Levels::new::<M>(options.feature_level);
         let storage = Storage::new(&state, log_size, levels.schema());
         let identity = record.identity;
-        let catch_up = CatchUp::new(&restored, Peers::is_new_member(&restored));
+        let applier = Applier::new(&restored, Peers::is_new_member(&restored));
         let peers = Peers::new(record, &restored, seed, &options, now);
         let node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
         let mut replica = Replica {
@@ -140,8 +130,6 @@ impl<M: StateMachine> Replica<M> {
             forwards: ForwardDedup::default(),
             timers: Timers::default(),
             leader_command_in: Term(0),
-            applying: ApplyQueue::default(),
-            forgotten_through: 0,
             next_request: 1,
             halt: None,
 
@@ -149,10 +137,9 @@ impl<M: StateMachine> Replica<M> {
 
             membership: Membership::default(),
             peers,
-            catch_up,
             integrity: Integrity::new(now, &options),
-            pause: Pause::default(),
             storage,
+            applier,
             shared: Shared::new(identity, options, node, now),
             outputs: PhantomData,
         };

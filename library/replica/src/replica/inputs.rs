@@ -3,8 +3,9 @@
 
 use tenure_raft::{NodeId, Time};
 
-use super::Replica;
+use super::{Halt, Replica};
 use crate::Options;
+use crate::apply::{ApplyDone, ApplyError};
 use crate::checkpoint::job::{CheckpointDone, CheckpointOutcome};
 use crate::identity::{Hello, IdentityFault, Verdict};
 use crate::log::job::LogDone;
@@ -80,7 +81,7 @@ impl<M: StateMachine> Replica<M> {
             self.next_timer_deadline(),
             self.extensions.next_deadline(),
             self.next_apply_deadline(),
-            self.pause.next_deadline(),
+            self.applier.resume_at(),
             self.takeover.next_deadline(),
         ];
         deadlines.into_iter().min().unwrap_or(Time::NEVER)
@@ -264,7 +265,7 @@ impl<M: StateMachine> Replica<M> {
                     self.storage.request_upkeep();
                 }
                 self.peers.update_pins(&self.shared.node);
-                self.forget_changes(base_cursor);
+                self.applier.forget_changes(&mut self.slot, base_cursor);
                 self.storage.on_checkpoint_taken(&mut self.shared, &self.slot, snapshot, state);
             }
             CheckpointDone::NotTaken { .. } => {
@@ -282,7 +283,7 @@ impl<M: StateMachine> Replica<M> {
                 self.shared.node.on_snapshot_unavailable(self.shared.now, to, last_included);
             }
             CheckpointDone::Stored { last_included } => {
-                self.pause.prolong(self.shared.now, &self.shared.options);
+                self.applier.prolong_pause(self.shared.now, &self.shared.options);
                 self.shared.node.on_snapshot_chunk_stored(self.shared.now, last_included);
             }
             CheckpointDone::Installed { last_included } => {
@@ -316,6 +317,27 @@ impl<M: StateMachine> Replica<M> {
             CheckpointDone::RepairServed { to, response } => {
                 self.integrity.on_repair_served(&mut self.shared, to, response);
             }
+        }
+    }
+
+    /// Handles the result of a [`Job::Apply`]. Entries that the worker has not applied are queued
+    /// again.
+    pub fn on_apply_done(&mut self, now: Time, done: ApplyDone<M>) {
+        self.shared.observe(now);
+        let ApplyDone { state, outcomes, effects, remaining, error } = done;
+        self.replace_state(*state);
+        self.applier.end_job(&mut self.shared, &mut self.slot, effects, remaining);
+        let last_applied = outcomes.last().map(|outcome| outcome.id.index);
+        for outcome in outcomes {
+            self.on_applied(outcome);
+        }
+        if let Some(index) = last_applied {
+            self.shared.node.on_applied(self.shared.now, index);
+        }
+        match error {
+            Some(ApplyError::NotUnderstood(error)) => self.halt = Some(Halt::NotUnderstood(error)),
+            Some(ApplyError::Unreadable { .. }) => self.pause_apply(),
+            None => {}
         }
     }
 

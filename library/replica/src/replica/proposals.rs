@@ -65,7 +65,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn knows_level(&self) -> bool {
-        let has_caught_up = self.catch_up.has_caught_up();
+        let has_caught_up = self.applier.has_caught_up();
         self.levels.knows_level::<M>(self.slot.cluster(), has_caught_up) || self.is_inheriting()
     }
 

@@ -45,7 +45,7 @@ impl<M: StateMachine> Replica<M> {
         if ready.is_empty() {
             return;
         }
-        self.catch_up.on_read();
+        self.applier.on_read();
         for request in ready {
             if !self.membership.begin_change(&mut self.shared, self.slot.cluster(), request) {
                 self.shared.reply(request, Reply::Read(Ok(())));

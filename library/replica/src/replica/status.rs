@@ -142,7 +142,7 @@ impl<M: StateMachine> Replica<M> {
     /// this start. The commit index is not stored, so a member that starts without a quorum has
     /// only the state of its last checkpoint.
     pub fn has_caught_up(&self) -> bool {
-        self.catch_up.has_caught_up() && !self.takeover.is_unusable()
+        self.applier.has_caught_up() && !self.takeover.is_unusable()
     }
 
     /// Returns the position of the applied state, and the current cluster time. Returns `None`

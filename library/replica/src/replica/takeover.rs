@@ -8,7 +8,7 @@
 //! Between the no-op and `Settle`, no member proposes a command or serves a linearizable read, so
 //! all members report their state at the same point of the log. A member does not apply a `Settle`
 //! that overrules its own state. It pauses apply there, and gets a snapshot like any member that
-//! cannot apply an entry.
+//! [cannot apply an entry](super::applier).
 
 mod late_reports;
 

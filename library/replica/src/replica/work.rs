@@ -3,18 +3,22 @@
 //!
 //! The order of the steps determines the order of the jobs.
 
-use tenure_raft::{Effect, Envelope, Event, Index, NodeId};
+use tenure_raft::{Effect, Entry, Envelope, Event, Index, NodeId, Time};
 
-use super::storage::Installed;
+use super::applier::FastEntry;
+use super::storage::{Installed, unsaved_limit_bytes};
 use super::{Halt, Replica};
+use crate::apply::Outcome;
 use crate::checkpoint::job::CheckpointJob;
 use crate::identity::IdentityFault;
 use crate::job::Job;
 use crate::log::job::LogJob;
-use crate::machine::{Notice, StateMachine, StateReplaced};
+use crate::machine::{Effects, Garbage, Notice, StateMachine, StateReplaced};
 use crate::membership::cluster_state::ClusterCommand;
 use crate::message::{PeerMessage, Repair};
+use crate::proposal::command::Body;
 use crate::request::{Failure, Reply};
+use crate::state::State;
 
 impl<M: StateMachine> Replica<M> {
     /// Returns the next job. After one or more inputs, call it until it returns `None`.
@@ -37,7 +41,7 @@ impl<M: StateMachine> Replica<M> {
     fn work(&mut self) {
         self.publish_if_needed();
         // This waits while the apply worker has a fork, which is about to replace the state.
-        if !self.applying.is_running {
+        if !self.applier.is_running() {
             self.storage.adopt_files(&mut self.shared, &mut self.slot);
         }
         self.apply_fast_entries();
@@ -125,8 +129,63 @@ impl<M: StateMachine> Replica<M> {
 
     // ---- Applying -------------------------------------------------------------------------------
 
+    /// Queues committed entries, and applies as many as possible.
+    fn on_committed(&mut self, entries: Vec<Entry>) {
+        if entries.first().is_some_and(|first| first.id.index == Index(1)) {
+            self.takeover.inherit_empty_state(&self.shared, &mut self.slot);
+        }
+        self.applier.enqueue(&self.shared.node, entries, |id| self.writes.awaits(id));
+        self.apply_fast_entries();
+    }
+
+    /// Applies committed entries in the event loop, up to the first slow entry.
+    fn apply_fast_entries(&mut self) {
+        let mut last_applied = None;
+        let mut effects = Effects::default();
+        while let Some(entry) = self.next_fast_entry() {
+            if let Some((_, Body::Cluster(command))) = &entry.decoded
+                && !self.admits(entry.index, command)
+            {
+                break;
+            }
+            last_applied = Some(entry.index);
+            let outcome = self.applier.apply_fast_entry(
+                &mut self.shared,
+                &mut self.slot,
+                entry,
+                &mut effects,
+            );
+            self.on_applied(outcome);
+        }
+        if let Some(index) = last_applied {
+            self.shared.node.on_applied(self.shared.now, index);
+        }
+        if self.takeover.is_rejected() && !self.applier.is_running() && self.applier.has_entries() {
+            self.pause_apply();
+        }
+    }
+
+    /// Returns the next entry to apply in the event loop, unless a component holds it back. Halts
+    /// this member if it cannot execute the entry.
+    fn next_fast_entry(&mut self) -> Option<FastEntry<M::Command>> {
+        if self.halt.is_some()
+            || !self.applier.is_ready()
+            || self.storage.blocks_apply(&self.shared, &self.slot)
+            || self.takeover.is_rejected()
+        {
+            return None;
+        }
+        match self.applier.next_fast_entry(&self.shared, &self.slot) {
+            Ok(entry) => entry,
+            Err(not_understood) => {
+                self.halt = Some(Halt::NotUnderstood(not_understood));
+                None
+            }
+        }
+    }
+
     /// Whether the cluster command at `index`, which is the next entry, may be applied.
-    pub(super) fn admits(&mut self, index: Index, command: &ClusterCommand) -> bool {
+    fn admits(&mut self, index: Index, command: &ClusterCommand) -> bool {
         let admission = self.takeover.admit(&mut self.shared, &self.slot, index, command);
         if admission.needs_checkpoint {
             self.storage.request_checkpoint();
@@ -134,24 +193,82 @@ impl<M: StateMachine> Replica<M> {
         admission.is_admitted
     }
 
+    /// Hands a slow entry, and all entries queued after it, to the apply worker.
+    fn apply_slow_entries(&mut self) {
+        if self.next_apply_deadline() <= self.shared.now {
+            let max_unsaved_bytes = unsaved_limit_bytes(&self.shared.options);
+            self.applier.begin_job(&mut self.shared, &mut self.slot, max_unsaved_bytes);
+        }
+    }
+
+    /// The time at which a slow entry can be handed to the apply worker.
+    pub(super) fn next_apply_deadline(&self) -> Time {
+        let Some(at) = self.applier.slow_at() else { return Time::NEVER };
+        let must_wait =
+            self.slot.state().is_none() || self.storage.blocks_apply(&self.shared, &self.slot);
+        if must_wait { Time::NEVER } else { at }
+    }
+
+    /// Passes the outcome of an applied entry to each component that it concerns.
+    pub(super) fn on_applied(&mut self, outcome: Outcome<M::Output>) {
+        let Outcome {
+            id,
+            entry_bytes,
+            state_bytes,
+            state_hash,
+            log_hash,
+            proposal,
+            output,
+            changes_cluster,
+        } = outcome;
+        self.applier.on_applied(id);
+        // The states after the entries that were recovered at the start are not compared.
+        if let Some(hash) = state_hash
+            && !self.applier.is_recovered(id.index)
+        {
+            self.integrity.note_state_hash(&mut self.shared, self.slot.cluster(), id.index, hash);
+        }
+        if let Some(hash) = log_hash {
+            self.integrity.note_log_hash(id.index, hash);
+        }
+        self.storage.on_applied(id.index, entry_bytes as u64, state_bytes);
+        if changes_cluster {
+            self.membership.advance_version();
+            self.check_cluster_state();
+        }
+        let request = self.writes.on_applied(self.shared.now, id.term, proposal);
+        // If the request has timed out, its client already has a response.
+        if let (Some(request), Some(output)) = (request, output) {
+            self.shared.push(Job::Reply { request, reply: Reply::Write(output), index: id.index });
+        }
+    }
+
     /// Pauses apply because the next entry cannot be applied.
     pub(super) fn pause_apply(&mut self) {
-        if let Some(request) = self.pause.begin(&mut self.shared) {
+        if let Some(request) = self.applier.pause(&mut self.shared) {
             self.ask_leader(request);
         }
+    }
+
+    /// Replaces the state; the old one is freed in the background.
+    pub(super) fn replace_state(&mut self, state: State<M>) {
+        if let Some(before) = self.slot.replace(state) {
+            self.shared.push(Job::Discard(Garbage::new(before)));
+        }
+        self.check_cluster_state();
     }
 
     /// Replaces the state with that of a received snapshot.
     pub(super) fn finish_install(&mut self, installed: Installed<M>) {
         let Installed { last_included, state } = installed;
         assert!(
-            !self.applying.is_running,
+            !self.applier.is_running(),
             "a snapshot is installed while nothing is being executed"
         );
         self.takeover.on_state_replaced(state.cluster.inheritance);
         self.replace_state(*state);
         self.shared.push(Job::Notice(Notice::new(last_included.index, StateReplaced)));
-        self.catch_up.on_applied(last_included);
+        self.applier.on_applied(last_included);
         self.storage.on_state_replaced(&self.shared.options, &self.slot, last_included.index);
         self.membership.advance_version();
         self.shared.node.on_snapshot_installed(self.shared.now, last_included);
@@ -208,10 +325,11 @@ impl<M: StateMachine> Replica<M> {
     /// that is still damaged.
     fn maintain_repairs(&mut self) {
         // A fork that is about to replace the state, or its files, would undo the repair.
-        let is_settled =
-            !self.applying.is_running && !self.storage.is_saving() && !self.storage.is_installing();
+        let is_settled = !self.applier.is_running()
+            && !self.storage.is_saving()
+            && !self.storage.is_installing();
         let is_repaired = is_settled && self.integrity.repair(&mut self.slot);
-        self.pause.end_if_due(&mut self.shared, is_repaired);
+        self.applier.resume_if_due(&mut self.shared, is_repaired);
         self.integrity.request_repair_if_due(&mut self.shared, &self.slot, is_repaired);
     }
 

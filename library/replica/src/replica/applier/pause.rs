@@ -6,10 +6,10 @@
 
 use tenure_raft::{Index, Node, NodeId, RoleKind, Time};
 
-use super::shared::Shared;
 use crate::Options;
 use crate::machine::StateMachine;
 use crate::message::Repair;
+use crate::replica::shared::Shared;
 
 /// The minimum time between two leadership transfers by a member that cannot apply an entry, in
 /// election timeouts. If no member can apply the entry, leadership would otherwise move constantly.

@@ -1,0 +1,254 @@
+//! Applies committed entries to the state: fast ones in the event loop, slow ones on the apply
+//! worker.
+//!
+//! The applier does not know who waits for an entry, or whether the other components allow it to be
+//! applied. The replica asks them before each entry, and passes each [`Outcome`] on to them.
+
+mod catch_up;
+mod pause;
+
+use std::collections::VecDeque;
+
+use tenure_raft::{Entry, EntryId, Index, Node, Payload, Restored, Time};
+
+use self::catch_up::CatchUp;
+use self::pause::Pause;
+use super::shared::Shared;
+use crate::Options;
+use crate::apply::{self, ApplyJob, Committed, Decoded, NotUnderstood, Outcome, removed_between};
+use crate::job::Job;
+use crate::machine::{Effects, StateMachine};
+use crate::membership::cluster_state::ClusterCommand;
+use crate::message::Repair;
+use crate::proposal::command::{self, Body, ProposalId};
+use crate::state::Slot;
+
+/// The committed entries that are not applied yet, and the progress of applying them.
+#[derive(Clone, Debug)]
+pub(super) struct Applier {
+    entries: VecDeque<Committed>,
+    /// The time at which the first entry, which is slow, is handed to the apply worker; `None` if
+    /// that entry is not known to be slow.
+    slow_at: Option<Time>,
+    /// Whether the apply worker is running a job.
+    is_running: bool,
+    /// The last cursor passed to
+    /// [`Incremental::forget_changes`](crate::capability::Incremental::forget_changes). The call is
+    /// repeated on a fork that returns from the apply worker.
+    forgotten_through: u128,
+    pause: Pause,
+    catch_up: CatchUp,
+}
+
+/// The first queued entry, which can be applied in the event loop.
+pub(super) struct FastEntry<C> {
+    pub(super) index: Index,
+    pub(super) decoded: Decoded<C>,
+}
+
+impl Applier {
+    /// Creates the applier for a start from `restored`. A new member has neither voted nor followed
+    /// a leader.
+    pub(super) fn new(restored: &Restored, is_new: bool) -> Applier {
+        Applier {
+            entries: VecDeque::new(),
+            slow_at: None,
+            is_running: false,
+            forgotten_through: 0,
+            pause: Pause::default(),
+            catch_up: CatchUp::new(restored, is_new),
+        }
+    }
+
+    /// Queues committed entries. `awaits` returns whether a client of this member waits for a
+    /// proposal.
+    pub(super) fn enqueue(
+        &mut self,
+        node: &Node,
+        entries: Vec<Entry>,
+        awaits: impl Fn(ProposalId) -> bool,
+    ) {
+        for entry in entries {
+            let (removed, is_awaited) = match &entry.payload {
+                Payload::Configuration(configuration) => {
+                    let before = node.log().configuration_at(entry.id.index.previous());
+                    (removed_between(before, configuration), false)
+                }
+                Payload::Command(bytes) => {
+                    (Vec::new(), command::decode_id(bytes).is_some_and(&awaits))
+                }
+                Payload::Empty => (Vec::new(), false),
+            };
+            let is_replay = self.is_recovered(entry.id.index);
+            self.entries.push_back(Committed { entry, removed, is_awaited, is_replay });
+        }
+    }
+
+    pub(super) fn has_entries(&self) -> bool {
+        !self.entries.is_empty()
+    }
+
+    /// Lets the state machine forget its changes up to the cursor `through`, because no later
+    /// incremental snapshot begins before that cursor.
+    pub(super) fn forget_changes<M: StateMachine>(&mut self, slot: &mut Slot<M>, through: u128) {
+        self.forgotten_through = through;
+        if let Some(state) = slot.state_mut() {
+            (M::CAPABILITIES.forget_changes)(&mut state.machine, through);
+        }
+    }
+
+    // ---- Fast entries ---------------------------------------------------------------------------
+
+    /// Whether entries may be applied in the event loop: no slow entry waits or is being applied.
+    pub(super) fn is_ready(&self) -> bool {
+        self.slow_at.is_none() && !self.is_running
+    }
+
+    /// Decodes the first queued entry, which stays in the queue. Returns `None` if there is no
+    /// entry, the state is lent, or the entry is slow and now waits for the apply worker.
+    pub(super) fn next_fast_entry<M: StateMachine>(
+        &mut self,
+        shared: &Shared<M>,
+        slot: &Slot<M>,
+    ) -> Result<Option<FastEntry<M::Command>>, NotUnderstood> {
+        let (Some(machine), Some(committed)) = (slot.machine(), self.entries.front()) else {
+            return Ok(None);
+        };
+        let decoded = apply::decode::<M>(&committed.entry, shared.options.feature_level)?;
+        let is_slow = match &decoded {
+            Some((_, Body::Machine(command))) => (M::CAPABILITIES.is_slow)(machine, command),
+            // An upgrade is slow, because it saves and loads the whole state.
+            Some((_, Body::Cluster(ClusterCommand::RaiseLevel { .. }))) => {
+                slot.cluster().older_state::<M>().is_some()
+            }
+            Some((_, Body::Cluster(_))) | None => false,
+        };
+        if is_slow {
+            self.slow_at = Some(shared.now);
+            return Ok(None);
+        }
+        Ok(Some(FastEntry { index: committed.entry.id.index, decoded }))
+    }
+
+    /// Applies the entry that [`Self::next_fast_entry`] has returned. `effects` is a buffer, which
+    /// is empty again afterwards.
+    pub(super) fn apply_fast_entry<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &mut Slot<M>,
+        entry: FastEntry<M::Command>,
+        effects: &mut Effects,
+    ) -> Outcome<M::Output> {
+        let committed = self.entries.pop_front().expect("it is the first");
+        let state = slot.state_mut().expect("it has the machine");
+        let outcome =
+            state.apply(&committed, entry.decoded, shared.options.compare_entries, effects);
+        pass_on(shared, effects);
+        outcome
+    }
+
+    // ---- Slow entries ---------------------------------------------------------------------------
+
+    /// The time since which a slow entry has waited for the apply worker, if one waits.
+    pub(super) fn slow_at(&self) -> Option<Time> {
+        self.slow_at
+    }
+
+    /// Whether the apply worker is running a job.
+    pub(super) fn is_running(&self) -> bool {
+        self.is_running
+    }
+
+    /// Hands all queued entries to the apply worker, unless the state is lent. The worker stops
+    /// early once the state machine has `max_unsaved_bytes`.
+    pub(super) fn begin_job<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &mut Slot<M>,
+        max_unsaved_bytes: u64,
+    ) {
+        let Some(state) = slot.lend() else { return };
+        let entries = std::mem::take(&mut self.entries);
+        (self.slow_at, self.is_running) = (None, true);
+        let level = shared.options.feature_level;
+        let compare_entries = shared.options.compare_entries;
+        shared.push(Job::Apply(ApplyJob {
+            state,
+            entries,
+            level,
+            compare_entries,
+            max_unsaved_bytes,
+        }));
+    }
+
+    /// Ends the apply worker's job, once its state is in `slot`. The `remaining` entries, which the
+    /// worker has not applied, are queued again.
+    pub(super) fn end_job<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &mut Slot<M>,
+        mut effects: Effects,
+        mut remaining: VecDeque<Committed>,
+    ) {
+        assert!(self.is_running, "the worker applies what it was given");
+        self.is_running = false;
+        self.forget_changes(slot, self.forgotten_through);
+        pass_on(shared, &mut effects);
+        remaining.append(&mut self.entries);
+        self.entries = remaining;
+    }
+
+    // ---- Pausing --------------------------------------------------------------------------------
+
+    /// Drops the queued entries, because the first cannot be applied. Raft hands them out again
+    /// when the pause ends. May return a request for the leader.
+    pub(super) fn pause<M: StateMachine>(&mut self, shared: &mut Shared<M>) -> Option<Repair> {
+        self.entries.clear();
+        self.slow_at = None;
+        self.pause.begin(shared)
+    }
+
+    pub(super) fn prolong_pause(&mut self, now: Time, options: &Options) {
+        self.pause.prolong(now, options);
+    }
+
+    pub(super) fn resume_if_due<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        is_repaired: bool,
+    ) {
+        self.pause.end_if_due(shared, is_repaired);
+    }
+
+    /// The time at which a pause ends; `Time::NEVER` unless apply is paused.
+    pub(super) fn resume_at(&self) -> Time {
+        self.pause.next_deadline()
+    }
+
+    // ---- Catching up ----------------------------------------------------------------------------
+
+    pub(super) fn has_caught_up(&self) -> bool {
+        self.catch_up.has_caught_up()
+    }
+
+    /// Whether the entry at `index` may have been applied before this start.
+    pub(super) fn is_recovered(&self, index: Index) -> bool {
+        self.catch_up.is_recovered(index)
+    }
+
+    /// Records that the state now includes `entry`.
+    pub(super) fn on_applied(&mut self, entry: EntryId) {
+        self.catch_up.on_applied(entry);
+    }
+
+    /// Records that a linearizable read was served.
+    pub(super) fn on_read(&mut self) {
+        self.catch_up.on_read();
+    }
+}
+
+/// Turns the garbage and the notices in `effects` into jobs.
+fn pass_on<M: StateMachine>(shared: &mut Shared<M>, effects: &mut Effects) {
+    shared.push_all(effects.garbage.drain(..).map(Job::Discard));
+    shared.push_all(effects.notices.drain(..).map(Job::Notice));
+}
