@@ -9,52 +9,45 @@
 //! it.
 
 mod applier;
-mod extension;
 mod halt;
 mod inputs;
 mod integrity;
 mod levels;
 mod membership;
 mod peers;
-mod proposals;
-mod reads;
+mod proposal_rules;
+mod requests;
 mod shared;
 mod status;
 mod storage;
 mod takeover;
-mod timers;
 mod work;
 
-use std::collections::{BTreeMap, VecDeque};
 use std::marker::PhantomData;
 
 use bytes::Bytes;
 use tenure_raft::{
-    ChangeError, Configuration, EntryId, Index, Node, NodeId, Restored, Term, Time, TransferError,
+    ChangeError, Configuration, EntryId, Index, Node, NodeId, Restored, Time, TransferError,
 };
 
 use self::applier::Applier;
-use self::extension::Extensions;
 pub use self::halt::Halt;
 use self::integrity::Integrity;
 use self::levels::Levels;
 use self::membership::Membership;
 use self::peers::Peers;
+use self::requests::Requests;
 use self::shared::Shared;
 pub use self::status::{Lag, ReplicaStatus};
 use self::storage::Storage;
 use self::takeover::Takeover;
 pub use self::takeover::{Rejection, Settlement};
-use self::timers::Timers;
 use crate::log::size::LogSize;
 use crate::machine::{FileId, StateMachine};
 use crate::membership::changes::MemberChange;
 use crate::membership::requests::ChangeTask;
 use crate::message::BackupProgress;
-use crate::pending_reads::PendingReads;
-use crate::proposal::command::{self, Conditions};
-use crate::proposal::forward_dedup::ForwardDedup;
-use crate::proposal::pending::PendingProposals;
+use crate::proposal::command::Conditions;
 use crate::request::{Failure, Reply, RequestId};
 use crate::state::{Slot, State};
 use crate::{MemberInfo, MemberRecord, Options};
@@ -65,18 +58,6 @@ use crate::{MemberInfo, MemberRecord, Options};
 pub struct Replica<M: StateMachine> {
     shared: Shared<M>,
     slot: Slot<M>,
-    writes: PendingProposals,
-    reads: PendingReads,
-    forwards: ForwardDedup,
-    timers: Timers,
-    extensions: Extensions,
-    /// The writes that wait until the cluster's feature level is known.
-    early_writes: VecDeque<RequestId>,
-    /// The details of rejected writes, kept for [`Replica::take_failure_reason`].
-    failure_reasons: BTreeMap<RequestId, String>,
-    /// The last term in which this member proposed the state machine's `leader_command`.
-    leader_command_in: Term,
-    next_request: u64,
     halt: Option<Halt>,
     levels: Levels,
     takeover: Takeover,
@@ -85,6 +66,7 @@ pub struct Replica<M: StateMachine> {
     integrity: Integrity,
     storage: Storage<M>,
     applier: Applier,
+    requests: Requests,
     /// Makes the derived `Clone` and `Debug` require the same of the outputs in the queued jobs.
     outputs: PhantomData<M::Output>,
 }
@@ -121,16 +103,7 @@ impl<M: StateMachine> Replica<M> {
         let node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
         let mut replica = Replica {
             takeover: Takeover::new(state.cluster.inheritance),
-            extensions: Extensions::new(node.current_term()),
-            writes: PendingProposals::new(identity.member_id, identity.boot),
-            early_writes: VecDeque::new(),
-            failure_reasons: BTreeMap::new(),
             slot: Slot::Present(state),
-            reads: PendingReads::default(),
-            forwards: ForwardDedup::default(),
-            timers: Timers::default(),
-            leader_command_in: Term(0),
-            next_request: 1,
             halt: None,
 
             levels,
@@ -140,6 +113,7 @@ impl<M: StateMachine> Replica<M> {
             integrity: Integrity::new(now, &options),
             storage,
             applier,
+            requests: Requests::new(&identity, node.current_term()),
             shared: Shared::new(identity, options, node, now),
             outputs: PhantomData,
         };
@@ -165,11 +139,42 @@ impl<M: StateMachine> Replica<M> {
         conditions: Conditions,
     ) -> RequestId {
         self.shared.observe(now);
-        let request = self.next_request();
-        if let Err(failure) = self.take_write(request, command, conditions) {
-            self.shared.reply(request, Reply::Write(Err(failure)));
+        let rules = self.proposal_rules();
+        self.requests.propose(&mut self.shared, self.slot.cluster(), rules, command, conditions)
+    }
+
+    /// Removes and returns the details of why this member rejected a write with
+    /// [`Failure::Unsupported`] or [`Failure::Undecodable`], such as the path of a field. Call it
+    /// after polling the reply.
+    pub fn take_failure_reason(&mut self, request: RequestId) -> Option<String> {
+        self.requests.take_failure_reason(request)
+    }
+
+    /// Starts a linearizable read. The result always arrives as a [`Job::Reply`] with the
+    /// returned id.
+    pub fn read(&mut self, now: Time) -> RequestId {
+        self.shared.observe(now);
+        let request = self.requests.next_request();
+        if self.requests.accepts_reads(&self.shared.options) {
+            self.requests.add_read(&self.shared, request);
+        } else {
+            self.shared.reply(request, Reply::Read(Err(Failure::TooManyRequests)));
         }
         request
+    }
+
+    /// Proposes a command that extends timers, without waiting for any disk.
+    ///
+    /// This is useful only for a state machine that restarts those timers in each new term. The
+    /// command must be harmless if it is applied late or twice.
+    ///
+    /// The result always arrives as a [`Reply::Read`]. Success means that the command will be
+    /// applied or a new term begins after this call, and that this member's state is at most a few
+    /// seconds behind. A further call makes a pending call fail.
+    pub fn extend_timers(&mut self, now: Time, command: &M::Command) -> RequestId {
+        self.shared.observe(now);
+        let level = self.levels.allowed_level(self.slot.cluster());
+        self.requests.extend_timers(&mut self.shared, level, command)
     }
 
     /// Requests a membership change. The result always arrives as a [`Job::Reply`] with the
@@ -186,15 +191,14 @@ impl<M: StateMachine> Replica<M> {
         caller: Option<Bytes>,
     ) -> RequestId {
         self.shared.observe(now);
-        let request = self.next_request();
-        let deadline = self.shared.now.after(self.shared.options.request_timeout_us);
+        let request = self.requests.next_request();
         let task = ChangeTask { change, force, caller };
-        if self.reads.len() < self.shared.options.max_requests
+        if self.requests.accepts_reads(&self.shared.options)
             && self.membership.add_change(&self.shared, request, task)
         {
             // The change begins with a linearizable read. Otherwise the request could reach a
             // deposed leader, which would respond based on a stale configuration.
-            self.reads.insert(deadline, request);
+            self.requests.add_read(&self.shared, request);
         } else {
             self.shared.reply(request, Reply::Change(Err(Failure::TooManyRequests.into())));
         }
@@ -264,6 +268,13 @@ impl<M: StateMachine> Replica<M> {
         self.shared.node.reseed(seed);
     }
 
+    /// Returns how long the timer had been expired when this leader last acted on it, in
+    /// microseconds, or `None` if it has not acted since the last call. The delay keeps growing if
+    /// the timer's command is rejected, or does not move the timer.
+    pub fn take_timer_delay_us(&mut self) -> Option<u64> {
+        self.requests.take_timer_delay_us()
+    }
+
     // ---- Storage --------------------------------------------------------------------------------
 
     /// Requests a checkpoint, which is taken as soon as it would cover a new entry.
@@ -306,24 +317,5 @@ impl<M: StateMachine> Replica<M> {
     /// Call it when the member is about to stop.
     pub fn save_record(&mut self) {
         self.peers.save_record(&mut self.shared);
-    }
-
-    // ---- Internal -------------------------------------------------------------------------------
-
-    /// As the leader, proposes a state machine command that no client waits for. Returns the id of
-    /// its entry, or `None` if it was not appended.
-    fn propose_own(&mut self, command: &M::Command) -> Option<EntryId> {
-        let is_allowed = self.knows_level() && !self.is_settling();
-        let command = is_allowed.then(|| {
-            command::encode::<M>(self.shared.own_proposal(), command, Conditions::default())
-        })??;
-        let command = self.fit_to_level(command).ok()?;
-        self.shared.node.propose(self.shared.now, command).ok()
-    }
-
-    fn next_request(&mut self) -> RequestId {
-        let request = RequestId(self.next_request);
-        self.next_request += 1;
-        request
     }
 }

@@ -3,15 +3,14 @@
 
 use tenure_raft::{NodeId, Time};
 
+use super::shared::Shared;
 use super::{Halt, Replica};
-use crate::Options;
 use crate::apply::{ApplyDone, ApplyError};
 use crate::checkpoint::job::{CheckpointDone, CheckpointOutcome};
 use crate::identity::{Hello, IdentityFault, Verdict};
 use crate::log::job::LogDone;
 use crate::machine::StateMachine;
 use crate::message::{Acknowledged, PeerMessage};
-use crate::request::{Failure, Reply};
 
 impl<M: StateMachine> Replica<M> {
     // ---- Time -----------------------------------------------------------------------------------
@@ -29,59 +28,24 @@ impl<M: StateMachine> Replica<M> {
         if !self.peers.is_bootstrapping() && self.shared.node.next_deadline() <= self.shared.now {
             self.shared.node.on_time(self.shared.now);
         }
-        for (request, failure) in
-            self.writes.expire(self.shared.now, self.shared.node.leader_id().is_some())
-        {
-            self.shared.reply(request, Reply::Write(Err(failure)));
-        }
-        for request in self.reads.expire(self.shared.now, self.shared.options.read_retry_us) {
-            // This read precedes a membership change, which has the same deadline and fails below.
-            if self.membership.is_pending(request) {
-                continue;
-            }
-            let failure = if self.shared.node.leader_id().is_none() {
-                Failure::NoLeader
-            } else {
-                Failure::TimedOut
-            };
-            self.shared.reply(request, Reply::Read(Err(failure)));
-        }
+        self.requests.expire(&mut self.shared, |request| self.membership.is_pending(request));
         self.membership.expire(&mut self.shared);
-        if self.extensions.next_deadline() <= self.shared.now {
-            self.fail_extension();
-        }
+        self.requests.expire_extension(&mut self.shared);
         self.storage.expire_space_reports(self.shared.now);
     }
 
     /// The time by which [`Replica::on_time`] must be called.
     pub fn next_deadline(&self) -> Time {
-        let Options { read_retry_us, forward_repeat_us, max_forwarded_bytes, .. } =
-            self.shared.options;
-        let (offer, probe) = match self.leader_for_writes() {
-            None => (Time::NEVER, Time::NEVER),
-            Some(leader_id) if leader_id == self.shared.node.id() => {
-                (self.writes.next_offer(usize::MAX), Time::NEVER)
-            }
-            Some(_) => (
-                self.writes.next_offer(max_forwarded_bytes),
-                self.writes.next_probe(forward_repeat_us),
-            ),
-        };
+        let Shared { node, options, .. } = &self.shared;
         let deadlines = [
             self.next_raft_deadline(),
-            self.writes.next_deadline(),
-            offer,
-            probe,
-            self.reads.next_deadline(read_retry_us),
-            self.next_read_request(),
-            self.membership.next_deadline(&self.shared.node, &self.shared.options),
-            self.storage.next_deadline(&self.shared.options),
-            self.peers.next_deadline(&self.shared),
-            self.integrity.next_deadline(&self.shared, &self.slot),
-            self.next_timer_deadline(),
-            self.extensions.next_deadline(),
+            self.requests.next_deadline(&self.shared, &self.slot, self.proposal_rules()),
             self.next_apply_deadline(),
             self.applier.resume_at(),
+            self.storage.next_deadline(options),
+            self.integrity.next_deadline(&self.shared, &self.slot),
+            self.membership.next_deadline(node, options),
+            self.peers.next_deadline(&self.shared),
             self.takeover.next_deadline(),
         ];
         deadlines.into_iter().min().unwrap_or(Time::NEVER)
@@ -136,10 +100,25 @@ impl<M: StateMachine> Replica<M> {
                     self.shared.node.step(self.shared.now, envelope);
                 }
             }
-            PeerMessage::Forward(forward) => self.on_forward(from, forward),
-            PeerMessage::ForwardRefused(refused) => self.on_forward_refused(&refused),
-            PeerMessage::ForwardProbe(probe) => self.on_forward_probe(from, probe),
-            PeerMessage::ForwardMissing(lacked) => self.on_forward_missing(from, &lacked),
+            PeerMessage::Forward(forward) => {
+                let level = self.levels.allowed_level(self.slot.cluster());
+                self.requests.on_forward(
+                    &mut self.shared,
+                    self.storage.space(),
+                    level,
+                    from,
+                    forward,
+                );
+            }
+            PeerMessage::ForwardRefused(refused) => {
+                self.requests.on_forward_refused(&mut self.shared, &refused);
+            }
+            PeerMessage::ForwardProbe(probe) => {
+                self.requests.on_forward_probe(&mut self.shared, from, probe);
+            }
+            PeerMessage::ForwardMissing(lacked) => {
+                self.requests.on_forward_missing(&mut self.shared, from, &lacked);
+            }
             PeerMessage::ChangeMembers(asked) => {
                 self.membership.on_change_members(&mut self.shared, from, asked);
             }
@@ -168,8 +147,13 @@ impl<M: StateMachine> Replica<M> {
                 self.takeover.on_state_report(&mut self.shared, self.slot.cluster(), from, report);
             }
             PeerMessage::Repair(repair) => self.on_repair(from, repair),
-            PeerMessage::ExtendTimers(message) => self.on_extend_timers(from, message),
-            PeerMessage::ExtendTimersReply(reply) => self.on_extension_reply(from, reply),
+            PeerMessage::ExtendTimers(message) => {
+                let level = self.levels.allowed_level(self.slot.cluster());
+                self.requests.on_extend_timers(&mut self.shared, level, from, message);
+            }
+            PeerMessage::ExtendTimersReply(reply) => {
+                self.requests.on_extension_reply(&mut self.shared, from, reply);
+            }
         }
     }
 
@@ -196,7 +180,7 @@ impl<M: StateMachine> Replica<M> {
         self.peers.update_pins(&self.shared.node);
         self.shared.node.on_unreachable(self.shared.now, peer);
         if self.shared.node.leader_id() == Some(peer) {
-            self.writes.on_unreachable();
+            self.requests.on_leader_unreachable();
             self.integrity.on_leader_unreachable();
         }
     }
@@ -205,7 +189,9 @@ impl<M: StateMachine> Replica<M> {
     pub fn on_not_sent(&mut self, now: Time, message: PeerMessage) {
         self.shared.observe(now);
         match message {
-            PeerMessage::Forward(forward) => self.on_forward_not_sent(&forward),
+            PeerMessage::Forward(forward) => {
+                self.requests.on_forward_not_sent(&self.shared, &forward);
+            }
             PeerMessage::Raft(envelope) => self.shared.node.on_not_sent(self.shared.now, &envelope),
             PeerMessage::LogHash(_) => self.integrity.on_leader_unreachable(),
             // These messages need no action: requests are retried, and reports are repeated.

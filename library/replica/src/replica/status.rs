@@ -94,14 +94,13 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// Panics if an invariant is broken, with a message that names it.
     pub fn check_invariants(&self) {
-        self.writes.check_invariants();
-        self.reads.check_invariants();
+        self.requests.check_invariants();
         self.peers.check_invariants(&self.shared, self.halt.is_some());
     }
 
     /// The numbers of pending client writes and of pending client reads, in that order.
     pub fn pending(&self) -> (usize, usize) {
-        (self.writes.len(), self.reads.len())
+        self.requests.pending()
     }
 
     // ---- Raft -----------------------------------------------------------------------------------

@@ -6,6 +6,7 @@
 use tenure_raft::{Effect, Entry, Envelope, Event, Index, NodeId, Time};
 
 use super::applier::FastEntry;
+use super::proposal_rules::ProposalRules;
 use super::storage::{Installed, unsaved_limit_bytes};
 use super::{Halt, Replica};
 use crate::apply::Outcome;
@@ -17,7 +18,7 @@ use crate::machine::{Effects, Garbage, Notice, StateMachine, StateReplaced};
 use crate::membership::cluster_state::ClusterCommand;
 use crate::message::{PeerMessage, Repair};
 use crate::proposal::command::Body;
-use crate::request::{Failure, Reply};
+use crate::request::Reply;
 use crate::state::State;
 
 impl<M: StateMachine> Replica<M> {
@@ -47,7 +48,7 @@ impl<M: StateMachine> Replica<M> {
         self.apply_fast_entries();
         self.maintain_repairs();
         self.offer_writes();
-        self.ask_for_reads();
+        self.requests.ask_for_reads(&mut self.shared);
         loop {
             while let Some(effect) = self.shared.node.poll_effect() {
                 self.on_effect(effect);
@@ -56,7 +57,8 @@ impl<M: StateMachine> Replica<M> {
             self.membership.send_change_requests(&mut self.shared);
             // The entries just applied may have made the feature level known, which unblocks early
             // writes.
-            let has_early_writes = !self.early_writes.is_empty() && self.knows_level();
+            let has_early_writes =
+                self.requests.has_early_writes() && self.proposal_rules().knows_level;
             if has_early_writes {
                 self.offer_writes();
             }
@@ -89,8 +91,8 @@ impl<M: StateMachine> Replica<M> {
             Effect::Persist(write) => self.storage.persist(write),
             Effect::Send(envelope) => self.send_raft(envelope),
             Effect::Apply(entries) => self.on_committed(entries),
-            Effect::ReadReady { read, index } => self.reads.on_ready(read, index),
-            Effect::ReadFailed { read } => self.reads.on_failed(read),
+            Effect::ReadReady { read, index } => self.requests.on_read_ready(read, index),
+            Effect::ReadFailed { read } => self.requests.on_read_failed(read),
             Effect::LoadEntries { to, first, last, max_bytes } => {
                 self.shared.push(Job::Log(LogJob::Read { to, first, last, max_bytes }));
             }
@@ -115,7 +117,7 @@ impl<M: StateMachine> Replica<M> {
                     self.membership.advance_version();
                 }
                 if let Event::BecameLeader { term, .. } = event {
-                    self.extensions.on_elected(term);
+                    self.requests.on_elected(term);
                 }
                 self.shared.push(Job::Event(event));
             }
@@ -123,7 +125,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn send_raft(&mut self, envelope: Envelope) {
-        self.extensions.on_send(&envelope);
+        self.requests.on_raft_send(&envelope);
         self.shared.send(envelope.to, PeerMessage::Raft(envelope));
     }
 
@@ -134,7 +136,7 @@ impl<M: StateMachine> Replica<M> {
         if entries.first().is_some_and(|first| first.id.index == Index(1)) {
             self.takeover.inherit_empty_state(&self.shared, &mut self.slot);
         }
-        self.applier.enqueue(&self.shared.node, entries, |id| self.writes.awaits(id));
+        self.applier.enqueue(&self.shared.node, entries, |id| self.requests.awaits(id));
         self.apply_fast_entries();
     }
 
@@ -211,36 +213,23 @@ impl<M: StateMachine> Replica<M> {
 
     /// Passes the outcome of an applied entry to each component that it concerns.
     pub(super) fn on_applied(&mut self, outcome: Outcome<M::Output>) {
-        let Outcome {
-            id,
-            entry_bytes,
-            state_bytes,
-            state_hash,
-            log_hash,
-            proposal,
-            output,
-            changes_cluster,
-        } = outcome;
+        let id = outcome.id;
         self.applier.on_applied(id);
         // The states after the entries that were recovered at the start are not compared.
-        if let Some(hash) = state_hash
+        if let Some(hash) = outcome.state_hash
             && !self.applier.is_recovered(id.index)
         {
             self.integrity.note_state_hash(&mut self.shared, self.slot.cluster(), id.index, hash);
         }
-        if let Some(hash) = log_hash {
+        if let Some(hash) = outcome.log_hash {
             self.integrity.note_log_hash(id.index, hash);
         }
-        self.storage.on_applied(id.index, entry_bytes as u64, state_bytes);
-        if changes_cluster {
+        self.storage.on_applied(id.index, outcome.entry_bytes as u64, outcome.state_bytes);
+        if outcome.changes_cluster {
             self.membership.advance_version();
             self.check_cluster_state();
         }
-        let request = self.writes.on_applied(self.shared.now, id.term, proposal);
-        // If the request has timed out, its client already has a response.
-        if let (Some(request), Some(output)) = (request, output) {
-            self.shared.push(Job::Reply { request, reply: Reply::Write(output), index: id.index });
-        }
+        self.requests.on_applied(&mut self.shared, outcome);
     }
 
     /// Pauses apply because the next entry cannot be applied.
@@ -272,21 +261,57 @@ impl<M: StateMachine> Replica<M> {
         self.storage.on_state_replaced(&self.shared.options, &self.slot, last_included.index);
         self.membership.advance_version();
         self.shared.node.on_snapshot_installed(self.shared.now, last_included);
-        for request in self.writes.on_snapshot_installed(last_included.term) {
-            self.shared.reply(request, Reply::Write(Err(Failure::TimedOutLeaderFailed)));
-        }
+        self.requests.on_state_replaced(&mut self.shared, last_included.term);
     }
 
     // ---- Requests -------------------------------------------------------------------------------
 
-    pub(super) fn is_settling(&self) -> bool {
+    /// Collects the conditions for proposing a command from the components that determine them.
+    pub(super) fn proposal_rules(&self) -> ProposalRules {
+        let cluster = self.slot.cluster();
+        // A member that is still inheriting does not wait for the level, because the predecessor's
+        // log has no levels.
+        let knows_level = self.levels.knows_level::<M>(cluster, self.applier.has_caught_up())
+            || self.is_inheriting();
+        ProposalRules {
+            allowed_level: self.levels.allowed_level(cluster),
+            knows_level,
+            has_schema: !self.levels.schema().is_empty(),
+            lacks_space: self.storage.space().refuses_puts(&self.shared.node),
+            is_settling: self.is_settling(),
+        }
+    }
+
+    fn is_settling(&self) -> bool {
         self.takeover.is_settling(&self.shared.node, self.slot.cluster())
+    }
+
+    fn offer_writes(&mut self) {
+        let rules = self.proposal_rules();
+        self.requests.offer_writes(&mut self.shared, self.slot.cluster(), rules);
+    }
+
+    /// Responds to the reads whose read index is applied, or lets their membership changes begin.
+    fn serve_reads(&mut self) {
+        if self.slot.state().is_none() || self.is_settling() {
+            return;
+        }
+        let ready = self.requests.take_ready_reads(self.shared.node.log().last_applied());
+        if ready.is_empty() {
+            return;
+        }
+        self.applier.on_read();
+        for request in ready {
+            if !self.membership.begin_change(&mut self.shared, self.slot.cluster(), request) {
+                self.shared.reply(request, Reply::Read(Ok(())));
+            }
+        }
     }
 
     /// Requests a change that publishes this member's attributes, if that is due.
     fn publish_if_needed(&mut self) {
         if let Some(change) = self.membership.due_publication(&self.shared) {
-            let request = self.next_request();
+            let request = self.requests.next_request();
             self.membership.begin_publication(&self.shared, request, change);
         }
     }
@@ -299,6 +324,16 @@ impl<M: StateMachine> Replica<M> {
             own_info,
             self.peers.record(),
         )
+    }
+
+    fn run_timers(&mut self) -> bool {
+        let rules = self.proposal_rules();
+        self.requests.run_timers(&mut self.shared, &self.slot, rules)
+    }
+
+    fn propose_leader_command(&mut self) -> bool {
+        let rules = self.proposal_rules();
+        self.requests.propose_leader_command(&mut self.shared, &self.slot, rules)
     }
 
     // ---- Maintenance ----------------------------------------------------------------------------

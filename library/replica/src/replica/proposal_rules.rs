@@ -1,0 +1,47 @@
+//! The conditions under which a command may be proposed, which other components determine.
+
+use bytes::Bytes;
+
+use crate::FeatureLevel;
+use crate::machine::StateMachine;
+use crate::membership::cluster_state::ClusterState;
+use crate::proposal::command;
+
+/// The current conditions for proposing a state machine command. The replica computes them for each
+/// call that may propose one.
+#[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+pub(super) struct ProposalRules {
+    /// The highest feature level of a command that may be proposed.
+    pub(super) allowed_level: FeatureLevel,
+    /// Whether the cluster's feature level is known well enough to [re-encode commands for
+    /// it](Self::fit_to_level).
+    pub(super) knows_level: bool,
+    /// Whether this release has a schema of its commands or its state.
+    pub(super) has_schema: bool,
+    /// Whether commands that need space are rejected, because no quorum has space.
+    pub(super) lacks_space: bool,
+    /// Whether commands must wait for the settlement of an inherited state.
+    pub(super) is_settling: bool,
+}
+
+impl ProposalRules {
+    /// Re-encodes a command for the cluster's feature level, so that every member can execute it.
+    /// The error explains why the command needs a higher level.
+    pub(super) fn fit_to_level<M: StateMachine>(
+        self,
+        cluster: &ClusterState,
+        command: Bytes,
+    ) -> Result<Bytes, String> {
+        let (_, conditions) = command::decode_header(&command, self.allowed_level)
+            .map_err(|error| error.to_string())?;
+        let ClusterState { level, schema, .. } = cluster;
+        if *level == 0 || *level >= M::FEATURE_LEVEL {
+            return Ok(command);
+        }
+        if conditions.session.is_some() && !schema.has_sessions {
+            return Err("sessions are new".to_owned());
+        }
+        command::restrict::<M>(command, &schema.command).map_err(|error| error.to_string())
+    }
+}

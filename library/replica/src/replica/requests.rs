@@ -1,0 +1,338 @@
+//! The commands and reads that this member has been asked for, from their arrival to their
+//! response.
+//!
+//! - [`writes`] has the writes of this member's clients, and [`forwarded`] those that a leader
+//!   receives from other members.
+//! - Linearizable reads are handled here: all waiting reads share one read index, and are served
+//!   once that index is applied (thesis §6.4).
+//! - [`timers`] has the commands that the state machine itself asks for, and [`extension`] the
+//!   requests that extend its timers during a disk stall.
+
+mod extension;
+mod forwarded;
+mod timers;
+mod writes;
+
+use tenure_raft::{Envelope, Index, NodeId, ReadId, Term, Time};
+
+use self::extension::Extensions;
+use self::forwarded::ForwardedWrites;
+use self::timers::Timers;
+use self::writes::Writes;
+use super::proposal_rules::ProposalRules;
+use super::shared::Shared;
+use crate::apply::Outcome;
+use crate::disk_space::DiskSpace;
+use crate::machine::StateMachine;
+use crate::membership::cluster_state::ClusterState;
+use crate::message::{
+    ExtendTimers, ExtendTimersReply, Forward, ForwardMissing, ForwardProbe, ForwardRefused,
+};
+use crate::pending_reads::PendingReads;
+use crate::proposal::command::{Conditions, ProposalId};
+use crate::request::{Failure, Reply, RequestId};
+use crate::state::Slot;
+use crate::{FeatureLevel, Identity, Options};
+
+/// The pending writes, reads and timers.
+#[derive(Clone, Debug)]
+pub(super) struct Requests {
+    next_id: u64,
+    writes: Writes,
+    forwarded: ForwardedWrites,
+    reads: PendingReads,
+    timers: Timers,
+    extensions: Extensions,
+}
+
+impl Requests {
+    /// Creates the state for a member that starts in `term`.
+    pub(super) fn new(identity: &Identity, term: Term) -> Requests {
+        Requests {
+            next_id: 1,
+            writes: Writes::new(identity),
+            forwarded: ForwardedWrites::default(),
+            reads: PendingReads::default(),
+            timers: Timers::default(),
+            extensions: Extensions::new(term),
+        }
+    }
+
+    /// Assigns the id of a new request of any kind.
+    pub(super) fn next_request(&mut self) -> RequestId {
+        let request = RequestId(self.next_id);
+        self.next_id += 1;
+        request
+    }
+
+    /// The numbers of pending writes and of pending reads, in that order.
+    pub(super) fn pending(&self) -> (usize, usize) {
+        (self.writes.len(), self.reads.len())
+    }
+
+    pub(super) fn check_invariants(&self) {
+        self.writes.check_invariants();
+        self.reads.check_invariants();
+    }
+
+    pub(super) fn next_deadline<M: StateMachine>(
+        &self,
+        shared: &Shared<M>,
+        slot: &Slot<M>,
+        rules: ProposalRules,
+    ) -> Time {
+        let deadlines = [
+            self.writes.next_deadline(&shared.node, &shared.options, rules),
+            self.reads.next_deadline(shared.options.read_retry_us),
+            self.next_read_request(shared),
+            self.timers.next_deadline(shared, slot),
+            self.extensions.next_deadline(),
+        ];
+        deadlines.into_iter().min().unwrap_or(Time::NEVER)
+    }
+
+    /// Fails the writes and reads that have timed out. `is_change` returns whether a read precedes
+    /// a membership change, which has the same deadline, and gets its own response.
+    pub(super) fn expire<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        is_change: impl Fn(RequestId) -> bool,
+    ) {
+        self.writes.expire(shared);
+        for request in self.reads.expire(shared.now, shared.options.read_retry_us) {
+            if is_change(request) {
+                continue;
+            }
+            let failure = if shared.node.leader_id().is_none() {
+                Failure::NoLeader
+            } else {
+                Failure::TimedOut
+            };
+            shared.reply(request, Reply::Read(Err(failure)));
+        }
+    }
+
+    // ---- Writes of this member's clients --------------------------------------------------------
+
+    /// Accepts or rejects a client's write, and returns the id of its request.
+    pub(super) fn propose<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        cluster: &ClusterState,
+        rules: ProposalRules,
+        command: &M::Command,
+        conditions: Conditions,
+    ) -> RequestId {
+        let request = self.next_request();
+        let taken = self.writes.take_write(shared, cluster, rules, request, command, conditions);
+        if let Err(failure) = taken {
+            shared.reply(request, Reply::Write(Err(failure)));
+        }
+        request
+    }
+
+    pub(super) fn take_failure_reason(&mut self, request: RequestId) -> Option<String> {
+        self.writes.take_failure_reason(request)
+    }
+
+    /// Whether any write waits until the cluster's feature level is known.
+    pub(super) fn has_early_writes(&self) -> bool {
+        self.writes.has_early_writes()
+    }
+
+    /// Appends the waiting writes, or forwards them to the leader.
+    pub(super) fn offer_writes<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        cluster: &ClusterState,
+        rules: ProposalRules,
+    ) {
+        self.writes.offer_writes(shared, cluster, rules);
+    }
+
+    pub(super) fn on_forward_missing<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        from: NodeId,
+        lacked: &ForwardMissing,
+    ) {
+        self.writes.on_forward_missing(shared, from, lacked);
+    }
+
+    pub(super) fn on_forward_refused<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        refused: &ForwardRefused,
+    ) {
+        self.writes.on_forward_refused(shared, refused);
+    }
+
+    pub(super) fn on_forward_not_sent<M: StateMachine>(
+        &mut self,
+        shared: &Shared<M>,
+        forward: &Forward,
+    ) {
+        self.writes.on_forward_not_sent(shared, forward);
+    }
+
+    pub(super) fn on_leader_unreachable(&mut self) {
+        self.writes.on_leader_unreachable();
+    }
+
+    /// Whether a client of this member waits for the given proposal.
+    pub(super) fn awaits(&self, proposal: ProposalId) -> bool {
+        self.writes.awaits(proposal)
+    }
+
+    pub(super) fn on_applied<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        outcome: Outcome<M::Output>,
+    ) {
+        self.writes.on_applied(shared, outcome);
+    }
+
+    /// Records that a snapshot, whose last entry has `term`, has replaced the state.
+    pub(super) fn on_state_replaced<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        term: Term,
+    ) {
+        self.writes.on_state_replaced(shared, term);
+    }
+
+    // ---- Writes that other members forward ------------------------------------------------------
+
+    pub(super) fn on_forward<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        space: &DiskSpace,
+        allowed_level: FeatureLevel,
+        from: NodeId,
+        forward: Forward,
+    ) {
+        self.forwarded.on_forward(shared, space, allowed_level, from, forward);
+    }
+
+    pub(super) fn on_forward_probe<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        from: NodeId,
+        probe: ForwardProbe,
+    ) {
+        self.forwarded.on_forward_probe(shared, from, probe);
+    }
+
+    // ---- Reads ----------------------------------------------------------------------------------
+
+    /// Whether another read may be added.
+    pub(super) fn accepts_reads(&self, options: &Options) -> bool {
+        self.reads.len() < options.max_requests
+    }
+
+    pub(super) fn add_read<M: StateMachine>(&mut self, shared: &Shared<M>, request: RequestId) {
+        self.reads.insert(shared.now.after(shared.options.request_timeout_us), request);
+    }
+
+    /// Requests a read index for the waiting reads, if that is due.
+    pub(super) fn ask_for_reads<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+        if self.reads.next_request_at(&shared.options.raft) <= shared.now
+            && let Ok(read) = shared.node.read_index(shared.now)
+        {
+            self.reads.asked(shared.now, read);
+        }
+    }
+
+    /// The time at which the next read index request is due. A request that is already due was
+    /// rejected by Raft, and is retried after the next input, so it sets no deadline.
+    fn next_read_request<M: StateMachine>(&self, shared: &Shared<M>) -> Time {
+        let due = self.reads.next_request_at(&shared.options.raft);
+        if due > shared.now { due } else { Time::NEVER }
+    }
+
+    pub(super) fn on_read_ready(&mut self, read: ReadId, index: Index) {
+        self.reads.on_ready(read, index);
+    }
+
+    pub(super) fn on_read_failed(&mut self, read: ReadId) {
+        self.reads.on_failed(read);
+    }
+
+    /// Removes and returns the reads that a state at the index `applied` can serve.
+    pub(super) fn take_ready_reads(&mut self, applied: Index) -> Vec<RequestId> {
+        self.reads.take_ready(applied)
+    }
+
+    // ---- Timers ---------------------------------------------------------------------------------
+
+    /// As the leader, proposes the entry that a timer needs, if any. Returns whether it did.
+    pub(super) fn run_timers<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &Slot<M>,
+        rules: ProposalRules,
+    ) -> bool {
+        self.timers.run_timers(shared, slot, rules)
+    }
+
+    /// As the leader, proposes the state machine's `leader_command`. Returns whether it did.
+    pub(super) fn propose_leader_command<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &Slot<M>,
+        rules: ProposalRules,
+    ) -> bool {
+        self.timers.propose_leader_command(shared, slot, rules)
+    }
+
+    pub(super) fn take_timer_delay_us(&mut self) -> Option<u64> {
+        self.timers.take_delay_us()
+    }
+
+    // ---- Extending timers -----------------------------------------------------------------------
+
+    /// Begins to extend timers, and returns the id of the request.
+    pub(super) fn extend_timers<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        allowed_level: FeatureLevel,
+        command: &M::Command,
+    ) -> RequestId {
+        let request = self.next_request();
+        self.extensions.extend_timers(shared, allowed_level, request, command);
+        request
+    }
+
+    pub(super) fn on_extend_timers<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        allowed_level: FeatureLevel,
+        from: NodeId,
+        message: ExtendTimers,
+    ) {
+        self.extensions.on_extend_timers(shared, allowed_level, from, message);
+    }
+
+    pub(super) fn on_extension_reply<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        from: NodeId,
+        reply: ExtendTimersReply,
+    ) {
+        self.extensions.on_extension_reply(shared, from, reply);
+    }
+
+    pub(super) fn expire_extension<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+        self.extensions.expire(shared);
+    }
+
+    /// Notes any vote in an outgoing Raft message, because this member's responses to extensions
+    /// report its votes.
+    pub(super) fn on_raft_send(&mut self, envelope: &Envelope) {
+        self.extensions.on_send(envelope);
+    }
+
+    pub(super) fn on_elected(&mut self, term: Term) {
+        self.extensions.on_elected(term);
+    }
+}

@@ -1,0 +1,150 @@
+//! The commands that a leader proposes for its state machine: when a timer expires, and at the
+//! beginning of its term.
+//!
+//! A timer never fires early. The leader proposes a command when the timer is due by its clock, and
+//! the state machine checks that again with the entry's timestamp. A renewal that is earlier in the
+//! log therefore counts, whichever member proposed it. The entry of a deposed leader is never
+//! applied.
+
+use tenure_raft::{EntryId, Node, RoleKind, Term, Time};
+
+use crate::machine::StateMachine;
+use crate::membership::cluster_state::ClusterState;
+use crate::proposal::command::{self, Conditions};
+use crate::replica::proposal_rules::ProposalRules;
+use crate::replica::shared::Shared;
+use crate::state::Slot;
+
+/// The maximum time between two entries while a timer is set, in microseconds. A restart of all
+/// members loses the cluster time since the last entry.
+const CLOCK_INTERVAL_US: u64 = 1_000_000;
+/// The delay before a failed proposal is retried, in microseconds.
+const RETRY_US: u64 = 10_000;
+
+/// The leader's state for the commands that it proposes for its state machine.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Timers {
+    /// The last entry that was proposed for an expired timer. The timer does not fire again in this
+    /// term until the entry is applied.
+    proposed: EntryId,
+    /// The earliest time to retry after a failed proposal.
+    not_before: Time,
+    /// The lateness of the last firing, in microseconds, until it is taken.
+    delay_us: Option<u64>,
+    /// The last term in which this member proposed the state machine's `leader_command`.
+    leader_command_in: Term,
+}
+
+/// The kind of entry that the leader must propose next for timers.
+enum Due {
+    /// The state machine's command for its expired timer.
+    Timer,
+    /// An empty entry that records the current cluster time.
+    Clock,
+}
+
+impl Timers {
+    /// As the leader, proposes the command for an expired timer, or an empty entry with the current
+    /// time, if either is due. Returns whether an entry was appended.
+    pub(super) fn run_timers<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &Slot<M>,
+        rules: ProposalRules,
+    ) -> bool {
+        if self.not_before > shared.now {
+            return false;
+        }
+        let now = shared.cluster_time();
+        let is_proposed = match self.timer_due(&shared.node, slot) {
+            Some((at_us, Due::Timer)) if at_us <= now.0 => {
+                self.delay_us = Some(now.0 - at_us);
+                let command = slot.machine().and_then(|machine| machine.on_timer(now));
+                let proposed = command
+                    .and_then(|command| propose_own(shared, slot.cluster(), rules, &command));
+                proposed.map(|entry| self.proposed = entry).is_some()
+            }
+            Some((at_us, Due::Clock)) if at_us <= now.0 => {
+                shared.node.propose_nothing(shared.now).is_ok()
+            }
+            Some(_) | None => return false,
+        };
+        if !is_proposed {
+            self.not_before = shared.now.after(RETRY_US);
+        }
+        is_proposed
+    }
+
+    pub(super) fn take_delay_us(&mut self) -> Option<u64> {
+        self.delay_us.take()
+    }
+
+    /// The next time at which [`Self::run_timers`] has an entry to propose.
+    pub(super) fn next_deadline<M: StateMachine>(
+        &self,
+        shared: &Shared<M>,
+        slot: &Slot<M>,
+    ) -> Time {
+        let Some((at_us, _)) = self.timer_due(&shared.node, slot) else { return Time::NEVER };
+        shared.now.after(at_us.saturating_sub(shared.cluster_time().0)).max(self.not_before)
+    }
+
+    /// Returns the cluster time, in microseconds, and the kind of the next entry to propose for
+    /// timers. Returns `None` if this member does not lead, or no timer is set.
+    fn timer_due<M: StateMachine>(&self, node: &Node, slot: &Slot<M>) -> Option<(u64, Due)> {
+        if node.role() != RoleKind::Leader {
+            return None;
+        }
+        let timer_us = slot.machine()?.next_timer()?.0;
+        let clock_us = node.log().last_time().0 + CLOCK_INTERVAL_US;
+        let EntryId { term, index } = self.proposed;
+        let is_pending = term == node.current_term() && index > node.log().last_applied();
+        if is_pending || clock_us < timer_us {
+            Some((clock_us, Due::Clock))
+        } else {
+            Some((timer_us, Due::Timer))
+        }
+    }
+
+    /// As the leader, proposes the state machine's `leader_command`. Returns whether an entry was
+    /// appended.
+    pub(super) fn propose_leader_command<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        slot: &Slot<M>,
+        rules: ProposalRules,
+    ) -> bool {
+        let term = shared.node.current_term();
+        let log = shared.node.log();
+        if shared.node.role() != RoleKind::Leader || self.leader_command_in == term {
+            return false;
+        }
+        let Some(command) = slot.machine().and_then(|machine| {
+            (M::CAPABILITIES.leader_command)(machine, shared.options.quota_bytes)
+        }) else {
+            return false;
+        };
+        // Until an entry of this term is applied, the cluster's feature level may not be known.
+        let is_settled = log.term_at(log.last_applied()) == Some(term);
+        is_settled
+            && propose_own(shared, slot.cluster(), rules, &command)
+                .map(|_| self.leader_command_in = term)
+                .is_some()
+    }
+}
+
+/// As the leader, proposes a state machine command that no client waits for. Returns the id of its
+/// entry, or `None` if it was not appended.
+fn propose_own<M: StateMachine>(
+    shared: &mut Shared<M>,
+    cluster: &ClusterState,
+    rules: ProposalRules,
+    command: &M::Command,
+) -> Option<EntryId> {
+    if !rules.knows_level || rules.is_settling {
+        return None;
+    }
+    let command = command::encode::<M>(shared.own_proposal(), command, Conditions::default())?;
+    let command = rules.fit_to_level::<M>(cluster, command).ok()?;
+    shared.node.propose(shared.now, command).ok()
+}
