@@ -1,12 +1,40 @@
 //! The replica, which connects Raft, the state machine and clients' requests for one member.
 //!
-//! All decisions are made here or in the submodules. Work that takes time is returned as a [`Job`].
+//! All decisions are made here or in the submodules. Work that takes time is returned as a
+//! [`Job`](crate::Job).
 //!
 //! - A write: `propose (batched) → Log ∥ Send → quorum → apply → Reply`.
 //! - A linearizable read: `read → read index (one round per batch) → applied ≥ index → Reply`.
 //!
 //! A follower does the same, but forwards writes to the leader, and requests the read index from
 //! it.
+//!
+//! # Components
+//!
+//! A [`Replica`] consists of eight components, each in its own module and with private state:
+//!
+//! | component | owns |
+//! |---|---|
+//! | [`Requests`] | pending writes and reads, forwarded writes, the state machine's timers |
+//! | [`Applier`] | committed entries until they are applied, pauses of apply, catching up |
+//! | [`Storage`] | log writes and compaction, checkpoints, snapshots, disk space |
+//! | [`Integrity`] | the scrub, repairs, the comparisons of the members' states and logs |
+//! | [`Membership`] | pending membership changes, this member's published attributes |
+//! | [`Peers`] | the member's record, handshakes, the bootstrap, the failure detector |
+//! | [`Levels`] | this release's feature level and schema, raising the cluster's level |
+//! | [`Takeover`] | the status of an inherited state, the members' reports of theirs |
+//!
+//! No component imports or calls another. A method borrows [`Shared`] (the Raft node, the options,
+//! the identity, the time and the outbox of jobs) or a part of it, and the replicated state if it
+//! needs that. Facts from other components are passed as arguments. If another component must
+//! react, the method returns a value, and `Replica` passes it on.
+//!
+//! `Replica` itself only connects the components:
+//!
+//! - This file has the requests of clients and operators.
+//! - [`inputs`] routes the time, the peers' messages and the workers' results.
+//! - [`work`] has the loop that routes Raft's effects, and the steps that span components.
+//! - [`status`] has the getters, and [`halt`] the reasons to stop.
 
 mod applier;
 mod halt;
@@ -56,17 +84,20 @@ use crate::{MemberInfo, MemberRecord, Options};
 /// runs the jobs that [`Replica::poll_job`] returns.
 #[derive(Clone, Debug)]
 pub struct Replica<M: StateMachine> {
+    /// The Raft node, the options, the identity, the time and the outbox of jobs.
     shared: Shared<M>,
+    /// The replicated state, unless it is lent to a worker.
     slot: Slot<M>,
-    halt: Option<Halt>,
-    levels: Levels,
-    takeover: Takeover,
+    requests: Requests,
+    applier: Applier,
+    storage: Storage<M>,
+    integrity: Integrity,
     membership: Membership,
     peers: Peers,
-    integrity: Integrity,
-    storage: Storage<M>,
-    applier: Applier,
-    requests: Requests,
+    levels: Levels,
+    takeover: Takeover,
+    /// The reason why this member must stop, once there is one.
+    halt: Option<Halt>,
     /// Makes the derived `Clone` and `Debug` require the same of the outputs in the queued jobs.
     outputs: PhantomData<M::Output>,
 }
@@ -95,26 +126,27 @@ impl<M: StateMachine> Replica<M> {
             state.applied_index, restored.snapshot.last_included.index,
             "the state is the one that the snapshot stands for"
         );
+        let identity = record.identity;
         let levels = Levels::new::<M>(options.feature_level);
         let storage = Storage::new(&state, log_size, levels.schema());
-        let identity = record.identity;
         let applier = Applier::new(&restored, Peers::is_new_member(&restored));
         let peers = Peers::new(record, &restored, seed, &options, now);
         let node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
+        let requests = Requests::new(&identity, node.current_term());
+        let integrity = Integrity::new(now, &options);
+        let takeover = Takeover::new(state.cluster.inheritance);
         let mut replica = Replica {
-            takeover: Takeover::new(state.cluster.inheritance),
+            shared: Shared::new(identity, options, node, now),
             slot: Slot::Present(state),
-            halt: None,
-
-            levels,
-
+            requests,
+            applier,
+            storage,
+            integrity,
             membership: Membership::default(),
             peers,
-            integrity: Integrity::new(now, &options),
-            storage,
-            applier,
-            requests: Requests::new(&identity, node.current_term()),
-            shared: Shared::new(identity, options, node, now),
+            levels,
+            takeover,
+            halt: None,
             outputs: PhantomData,
         };
         replica.check_cluster_state();
@@ -126,7 +158,7 @@ impl<M: StateMachine> Replica<M> {
     // ---- Clients --------------------------------------------------------------------------------
 
     /// Proposes a command, and forwards it if another member leads. The result always arrives as a
-    /// [`Job::Reply`] with the returned id.
+    /// [`Job::Reply`](crate::Job::Reply) with the returned id.
     pub fn propose(&mut self, now: Time, command: &M::Command) -> RequestId {
         self.propose_if(now, command, Conditions::default())
     }
@@ -150,8 +182,8 @@ impl<M: StateMachine> Replica<M> {
         self.requests.take_failure_reason(request)
     }
 
-    /// Starts a linearizable read. The result always arrives as a [`Job::Reply`] with the
-    /// returned id.
+    /// Starts a linearizable read. The result always arrives as a [`Job::Reply`](crate::Job::Reply)
+    /// with the returned id.
     pub fn read(&mut self, now: Time) -> RequestId {
         self.shared.observe(now);
         let request = self.requests.next_request();
@@ -177,8 +209,8 @@ impl<M: StateMachine> Replica<M> {
         self.requests.extend_timers(&mut self.shared, level, command)
     }
 
-    /// Requests a membership change. The result always arrives as a [`Job::Reply`] with the
-    /// returned id.
+    /// Requests a membership change. The result always arrives as a
+    /// [`Job::Reply`](crate::Job::Reply) with the returned id.
     ///
     /// With `force`, the change is made even if the reachable members would not form a quorum
     /// afterwards. The leader passes the credentials `caller` to the state machine's
@@ -284,7 +316,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Protects the newest checkpoint from deletion until
     /// [`release_checkpoint`](Self::release_checkpoint), and returns its last entry. The checkpoint
-    /// can be read with [`CheckpointJob::Load`].
+    /// can be read with [`CheckpointJob::Load`](crate::CheckpointJob::Load).
     ///
     /// Returns `None` if the newest checkpoint does not cover `index`. A new checkpoint is then
     /// taken soon.

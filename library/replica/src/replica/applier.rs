@@ -1,8 +1,9 @@
 //! Applies committed entries to the state: fast ones in the event loop, slow ones on the apply
 //! worker.
 //!
-//! The applier does not know who waits for an entry, or whether the other components allow it to be
-//! applied. The replica asks them before each entry, and passes each [`Outcome`] on to them.
+//! The applier does not know which client waits for an entry, or whether the other components allow
+//! it to be applied. The replica asks them before each entry, and passes each [`Outcome`] on to
+//! them.
 
 mod catch_up;
 mod pause;

@@ -306,8 +306,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Handles the result of a [`Job::Apply`]. Entries that the worker has not applied are queued
-    /// again.
+    /// Handles the result of a [`Job::Apply`](crate::Job::Apply). Entries that the worker has not
+    /// applied are queued again.
     pub fn on_apply_done(&mut self, now: Time, done: ApplyDone<M>) {
         self.shared.observe(now);
         let ApplyDone { state, outcomes, effects, remaining, error } = done;
@@ -327,7 +327,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Reports that a [`Job::SaveRecord`] has finished.
+    /// Reports that a [`Job::SaveRecord`](crate::Job::SaveRecord) has finished.
     pub fn on_record_saved(&mut self) {
         self.peers.on_record_saved();
     }

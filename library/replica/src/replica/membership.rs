@@ -314,8 +314,8 @@ fn is_stale_noop(
     }
 }
 
-/// Runs the next step of a membership change. Returns the response once the change is complete
-/// or rejected.
+/// Runs the next step of a membership change. Returns the response once the change is complete or
+/// rejected.
 fn advance<M: StateMachine>(
     shared: &mut Shared<M>,
     slot: &Slot<M>,

@@ -1,5 +1,4 @@
-//! The commands and reads that this member has been asked for, from their arrival to their
-//! response.
+//! Clients' requests from their arrival to their response, and the state machine's timers.
 //!
 //! - [`writes`] has the writes of this member's clients, and [`forwarded`] those that a leader
 //!   receives from other members.

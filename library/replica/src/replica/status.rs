@@ -120,8 +120,8 @@ impl<M: StateMachine> Replica<M> {
         self.shared.durable()
     }
 
-    /// The number of times that this member has [suspected](Options::suspect_silent_leader) its
-    /// leader since its start.
+    /// The number of times that this member has [suspected](crate::Options::suspect_silent_leader)
+    /// its leader since its start.
     pub fn suspicions(&self) -> u64 {
         self.peers.suspicions()
     }

@@ -377,8 +377,8 @@ impl<M: StateMachine> Storage<M> {
     }
 }
 
-/// The maximum disk space that the next checkpoint needs, in bytes, including the margin for
-/// writes that are still accepted during a shortage.
+/// The maximum disk space that the next checkpoint needs, in bytes, including the margin for writes
+/// that are still accepted during a shortage.
 fn needed_bytes<M: StateMachine>(slot: &Slot<M>, options: &Options) -> u64 {
     slot.snapshot_bytes() + options.reserve_bytes
 }

@@ -283,9 +283,7 @@ impl Takeover {
             Some(to) if to == shared.node.id() => {
                 self.on_state_report(shared, cluster, to, Some(report));
             }
-            Some(to) => {
-                shared.send(to, PeerMessage::StateReport(Some(report)));
-            }
+            Some(to) => shared.send(to, PeerMessage::StateReport(Some(report))),
             None => {}
         }
     }

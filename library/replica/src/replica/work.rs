@@ -372,9 +372,7 @@ impl<M: StateMachine> Replica<M> {
     fn ask_leader(&mut self, request: Repair) {
         match self.shared.node.leader_id() {
             Some(to) if to == self.shared.node.id() => self.on_repair(to, request),
-            Some(to) => {
-                self.shared.send(to, PeerMessage::Repair(request));
-            }
+            Some(to) => self.shared.send(to, PeerMessage::Repair(request)),
             None => {}
         }
     }

@@ -79,8 +79,8 @@ impl Pause {
 
 /// Returns the next caught-up voter after this member, in the cyclic order of ids.
 ///
-/// Two members that cannot apply an entry may each be the other's best successor. With this
-/// order, leadership eventually reaches a member that can apply it.
+/// Two members that cannot apply an entry may each be the other's best successor. With this order,
+/// leadership eventually reaches a member that can apply it.
 fn next_voter(node: &Node) -> Option<NodeId> {
     let own = node.id();
     let configuration = node.configuration();

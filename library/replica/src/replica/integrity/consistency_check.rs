@@ -88,9 +88,7 @@ impl ConsistencyCheck {
         let own_id = shared.node.id();
         self.note(own_id, index, hash);
         match shared.node.leader_id() {
-            Some(to) if to != own_id => {
-                shared.send(to, PeerMessage::StateHash { index, hash });
-            }
+            Some(to) if to != own_id => shared.send(to, PeerMessage::StateHash { index, hash }),
             _ => self.compare(shared, cluster, index),
         }
     }

@@ -144,9 +144,8 @@ impl LogCheck {
     }
 }
 
-/// Returns this member's report of the entries that it has applied. Returns `None` while the
-/// state is lent to a worker, while a snapshot is being installed, or before the history has an
-/// id.
+/// Returns this member's report of the entries that it has applied. Returns `None` while the state
+/// is lent to a worker, while a snapshot is being installed, or before the history has an id.
 fn log_hash<M: StateMachine>(node: &Node, slot: &Slot<M>) -> Option<LogHash> {
     let state = slot.state()?;
     let log = node.log();

@@ -82,8 +82,8 @@ impl Acknowledgements {
     }
 }
 
-/// As the leader, returns the match index of each follower that has acknowledged entries in
-/// this term. The other followers are omitted, because they may not have stored the term yet.
+/// As the leader, returns the match index of each follower that has acknowledged entries in this
+/// term. The other followers are omitted, because they may not have stored the term yet.
 fn followers_indexes(node: &Node) -> impl Iterator<Item = (NodeId, Index)> {
     node.match_indexes().filter(|(_, index)| index.0 > 0)
 }

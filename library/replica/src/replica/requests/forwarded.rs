@@ -139,8 +139,8 @@ impl ForwardedWrites {
     }
 }
 
-/// Validates a forwarded command, and returns the reason if the leader must reject it. The
-/// sender has validated it too, but may run another release or have other limits.
+/// Validates a forwarded command, and returns the reason if the leader must reject it. The sender
+/// has validated it too, but may run another release or have other limits.
 fn validate_forwarded<M: StateMachine>(
     node: &Node,
     space: &DiskSpace,

@@ -162,8 +162,7 @@ impl Writes {
         self.failure_reasons.remove(&request)
     }
 
-    /// Stores the details of a failure for [`Self::take_failure_reason`], and returns the
-    /// failure.
+    /// Stores the details of a failure for [`Self::take_failure_reason`], and returns the failure.
     fn explain(
         &mut self,
         options: &Options,
