@@ -2,6 +2,7 @@
 
 use crate::replication::progress::{Progress, ProgressState};
 use crate::role::{Leader, Role, RoleKind};
+use crate::takeover::TERM_FENCE;
 use crate::{
     ClusterTime, Configuration, EntryId, HardState, Index, Node, NodeId, RaftLog, Term, Time,
 };
@@ -115,7 +116,7 @@ impl Node {
         }
         // A server that joins must be able to reach the terms above the fence, and those after a
         // restore.
-        let fence = if self.options.inherit_log { Term::FENCE } else { Term(0) };
+        let fence = if self.has_inherited_log { TERM_FENCE } else { Term(0) };
         let base = current.max(fence).max(self.options.min_term).max(self.options.plausible_term);
         let most = if self.knows(from) { term } else { Term(base.0 + MAX_UNKNOWN_PEER_TERM_JUMP) };
         Some(term.min(most))

@@ -14,7 +14,6 @@
 mod configuration;
 mod effect;
 mod entry;
-mod fence;
 mod message;
 mod options;
 pub mod quorum;
@@ -35,6 +34,8 @@ mod persistence;
 mod read;
 mod replication;
 mod snapshot;
+#[doc(hidden)]
+pub mod takeover;
 mod transfer;
 
 // Optional extras.

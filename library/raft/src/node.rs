@@ -119,8 +119,12 @@ pub struct Node {
     pub(crate) is_apply_paused: bool,
     /// Whether this server accepts only full snapshots. See [`Node::require_whole_snapshots`].
     pub(crate) requires_whole_snapshots: bool,
+    /// Whether another Raft implementation created the cluster. See
+    /// [`inherit_log`](crate::takeover::inherit_log).
+    pub(crate) has_inherited_log: bool,
     /// Whether this server may take part in taking over leadership from the other Raft
-    /// implementation that created the cluster. See [`Node::allow_switch`].
+    /// implementation that created the cluster. See
+    /// [`allow_switch`](crate::takeover::allow_switch).
     pub(crate) is_switch_allowed: bool,
     /// The last time at which this server received a message from a leader or was the leader.
     /// Initially its start time.
@@ -159,6 +163,7 @@ impl Node {
             incoming: None,
             is_apply_paused: false,
             requires_whole_snapshots: false,
+            has_inherited_log: false,
             is_switch_allowed: false,
             leader_seen_at: now,
             next_read,

@@ -56,10 +56,6 @@ pub struct Options {
     pub snapshot_chunk_bytes: usize,
     /// The maximum number of linearizable reads that wait for the leader to confirm its leadership.
     pub max_waiting_reads: usize,
-    /// Whether the cluster was created by another Raft implementation, which leads the terms below
-    /// [`Term::FENCE`](crate::Term::FENCE). It must be the same on all servers. See
-    /// [`Node::allow_switch`](crate::Node::allow_switch).
-    pub inherit_log: bool,
     /// The lowest term in which this server campaigns. A cluster that was restored from a backup
     /// sets it to continue above the terms of the lost cluster. It may differ between servers, and
     /// must be at most [`Term::MAX_START`](crate::Term::MAX_START).
@@ -94,7 +90,6 @@ impl Default for Options {
             max_out_of_order_bytes: 4 << 20,
             snapshot_chunk_bytes: 256 << 10,
             max_waiting_reads: 1 << 16,
-            inherit_log: false,
             min_term: crate::Term(0),
             plausible_term: crate::Term(0),
         }

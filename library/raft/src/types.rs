@@ -95,12 +95,6 @@ impl Term {
     /// The highest allowed value of [`Options::min_term`](crate::Options::min_term).
     pub const MAX_START: Term = Term(1 << 47);
 
-    /// The term that separates two Raft implementations in an [inherited
-    /// log](crate::Options::inherit_log): leaders of the previous implementation use the terms
-    /// below it, and leaders of this crate those above. It is a power of ten, so that the previous
-    /// implementation's last term is still recognizable in the digits of later terms.
-    pub const FENCE: Term = Term(1_000_000_000);
-
     /// Returns the following term.
     #[must_use]
     pub fn next(self) -> Term {

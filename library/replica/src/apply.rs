@@ -9,7 +9,8 @@ use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
-use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Term};
+use tenure_raft::takeover::TERM_FENCE;
+use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload};
 
 use crate::FeatureLevel;
 use crate::identity::HistoryId;
@@ -164,7 +165,7 @@ impl<M: StateMachine> State<M> {
         self.applied_index = index;
         self.cluster.hash_entry(entry);
         if let Inheritance::Unsettled { last, .. } = &mut self.cluster.inheritance
-            && id.term < Term::FENCE
+            && id.term < TERM_FENCE
         {
             *last = id;
         }

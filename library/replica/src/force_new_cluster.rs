@@ -10,6 +10,7 @@
 //! and from then on the other members are removed, so the survivor never accepts their messages.
 
 use tenure_disk::Disk;
+use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Snapshot, Term};
 
 use crate::identity::{HistoryId, InitialState};
@@ -89,7 +90,7 @@ impl<D: Disk> Recovery<D> {
         let mut term = Term(self.restored.hard_state.current_term.0 + TERM_JUMP);
         term = term.max(first_term(start.options.unix_time));
         if start.record.initial_state == InitialState::Inherited {
-            term = term.max(Term(Term::FENCE.0 + TERM_JUMP));
+            term = term.max(Term(TERM_FENCE.0 + TERM_JUMP));
         }
         let last_included = EntryId::new(self.last().index.next(), term);
         let time =

@@ -1,5 +1,5 @@
 //! Writes the files of a member that continues the log of another Raft implementation, its
-//! *predecessor* (see [`tenure_raft::Options::inherit_log`]).
+//! *predecessor* (see [`tenure_raft::takeover`]).
 //!
 //! Each function that writes replaces the files of an earlier attempt, and is not atomic. The
 //! caller must keep the predecessor's data until the function has returned.

@@ -270,7 +270,6 @@ impl<D: Disk> Recovery<D> {
         let Recovery { restored, log_size, wal, checkpoints, torn_tail } = self;
         let level = start.feature_level::<M>();
         let Start { record, mut options, seed, .. } = start;
-        options.raft.inherit_log = record.initial_state == InitialState::Inherited;
         options.feature_level = level;
         let has_begun = !restored.entries.is_empty() || state.cluster.history_id.is_some();
         let is_restored = matches!(record.initial_state, InitialState::Restored(_));

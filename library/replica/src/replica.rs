@@ -54,6 +54,7 @@ mod work;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
+use tenure_raft::takeover::{allow_switch, inherit_log};
 use tenure_raft::{
     ChangeError, Configuration, EntryId, Index, Node, NodeId, Restored, Time, TransferError,
 };
@@ -70,6 +71,7 @@ pub use self::status::{Lag, ReplicaStatus};
 use self::storage::Storage;
 use self::takeover::Takeover;
 pub use self::takeover::{Rejection, Settlement};
+use crate::identity::InitialState;
 use crate::log::size::LogSize;
 use crate::machine::{FileId, StateMachine};
 use crate::membership::changes::MemberChange;
@@ -127,11 +129,15 @@ impl<M: StateMachine> Replica<M> {
             "the state is the one that the snapshot stands for"
         );
         let identity = record.identity;
+        let is_inherited = record.initial_state == InitialState::Inherited;
         let levels = Levels::new::<M>(options.feature_level);
         let storage = Storage::new(&state, log_size, levels.schema());
         let applier = Applier::new(&restored, Peers::is_new_member(&restored));
         let peers = Peers::new(record, &restored, seed, &options, now);
-        let node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
+        let mut node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
+        if is_inherited {
+            inherit_log(&mut node);
+        }
         let requests = Requests::new(&identity, node.current_term());
         let integrity = Integrity::new(now, &options);
         let takeover = Takeover::new(state.cluster.inheritance);
@@ -281,10 +287,10 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Sets whether this member may campaign, and grant pre-votes, for the switch from the
-    /// predecessor's protocol. See [`Node::allow_switch`].
+    /// predecessor's protocol. See [`allow_switch`].
     pub fn allow_switch(&mut self, now: Time, is_allowed: bool) {
         self.shared.observe(now);
-        self.shared.node.allow_switch(self.shared.now, is_allowed);
+        allow_switch(&mut self.shared.node, self.shared.now, is_allowed);
     }
 
     /// Reports that this member's state differs from the predecessor's.

@@ -1,5 +1,5 @@
 //! Hooks for taking over a running cluster from another Raft implementation, the predecessor: see
-//! [`Node::allow_switch`](tenure_raft::Node::allow_switch).
+//! [`tenure_raft::takeover`].
 
 use std::pin::Pin;
 use std::sync::Arc;

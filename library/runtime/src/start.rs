@@ -128,7 +128,7 @@ impl<M: StateMachine> Recovered<M> {
     }
 
     /// Sets the transport that a member needs while it [migrates from another Raft
-    /// implementation](tenure_raft::Node::follows_predecessor).
+    /// implementation](tenure_raft::takeover).
     pub fn follow(&mut self, predecessor: Box<dyn Predecessor<M>>) {
         self.predecessor = Some(predecessor);
     }

@@ -4,6 +4,7 @@
 //! Both roles keep their requests in [`ChangeRequests`]. The module
 //! [`changes`](crate::membership::changes) computes the next configuration.
 
+use tenure_raft::takeover::follows_predecessor;
 use tenure_raft::{ChangeError, Configuration, Node, NodeId, RoleKind, Time};
 
 use super::shared::Shared;
@@ -81,7 +82,7 @@ impl Membership {
             return None;
         }
         let mut info = info.clone();
-        if shared.node.follows_predecessor() {
+        if follows_predecessor(&shared.node) {
             // The predecessor's log cannot store these attributes.
             (info.directory_id, info.feature_level, info.schema_hash) = (None, None, None);
         }

@@ -270,7 +270,7 @@ impl<M: StateMachine> Replica<M> {
     /// predecessor, has applied nothing of an inherited log yet, or has a state that is pending,
     /// rejected or replaced.
     pub fn is_inheriting(&self) -> bool {
-        self.takeover.is_inheriting(&self.shared.node, &self.shared.options)
+        self.takeover.is_inheriting(&self.shared.node)
     }
 
     /// Whether another member has requested a pre-vote for a term above the fence, to switch from

@@ -14,13 +14,13 @@ mod late_reports;
 
 use std::collections::BTreeMap;
 
+use tenure_raft::takeover::{TERM_FENCE, follows_predecessor, has_inherited_log};
 use tenure_raft::{
     EntryId, Envelope, Index, LogSlice, Message, Node, NodeId, RoleKind, Term, Time,
 };
 
 use self::late_reports::LateReports;
 use super::shared::Shared;
-use crate::Options;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::{ClusterCommand, ClusterState, Inheritance};
 use crate::message::{PeerMessage, StateQuery};
@@ -135,15 +135,15 @@ impl Takeover {
     }
 
     /// Whether the inheritance from a predecessor is still in progress.
-    pub(super) fn is_inheriting(&self, node: &Node, options: &Options) -> bool {
-        let is_empty = options.raft.inherit_log && node.log().last_applied() == Index(0);
+    pub(super) fn is_inheriting(&self, node: &Node) -> bool {
+        let is_empty = has_inherited_log(node) && node.log().last_applied() == Index(0);
         let is_settled = matches!(self.status, Settlement::Settled | Settlement::Disputed);
-        node.follows_predecessor() || is_empty || !is_settled
+        follows_predecessor(node) || is_empty || !is_settled
     }
 
     /// Whether commands and linearizable reads must wait for the settlement.
     pub(super) fn is_settling(&self, node: &Node, cluster: &ClusterState) -> bool {
-        self.is_unusable() || origin_of(cluster).is_some() && !node.follows_predecessor()
+        self.is_unusable() || origin_of(cluster).is_some() && !follows_predecessor(node)
     }
 
     pub(super) fn has_seen_candidate(&self) -> bool {
@@ -153,7 +153,7 @@ impl Takeover {
     /// Notes whether a peer's Raft message requests a pre-vote for a term above the fence.
     pub(super) fn on_raft_message(&mut self, message: &Message) {
         if let Message::PreVote { proposed_term, .. } = *message {
-            self.has_candidate |= proposed_term >= Term::FENCE;
+            self.has_candidate |= proposed_term >= TERM_FENCE;
         }
     }
 
@@ -171,7 +171,7 @@ impl Takeover {
         shared: &Shared<M>,
         slot: &mut Slot<M>,
     ) {
-        if shared.options.raft.inherit_log
+        if has_inherited_log(&shared.node)
             && let Some(state) = slot.state_mut()
         {
             state.cluster.inheritance =
@@ -243,7 +243,7 @@ impl Takeover {
         let origin = origin_of(slot.cluster());
         // An incremental snapshot would preserve any errors in this member's own state.
         shared.node.require_whole_snapshots(origin.is_some());
-        if origin.is_none() || shared.node.follows_predecessor() {
+        if origin.is_none() || follows_predecessor(&shared.node) {
             self.next_at = None;
             return false;
         }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{Configuration, EntryId, Index, NodeId};
 use tenure_replica::identity::InitialState;
 use tenure_replica::inherit::{self, InheritedLog, InheritedState};
@@ -110,7 +111,6 @@ pub fn read_stopped<M: StateMachine>(
     let last = recovery.last();
     let is_unsettled = state.is_unsettled();
     recovery.apply_log(&mut state)?;
-    let follows_predecessor =
-        is_inherited && (is_unsettled || last.term < tenure_raft::Term::FENCE);
+    let follows_predecessor = is_inherited && (is_unsettled || last.term < TERM_FENCE);
     Ok(Stopped { identity, state, configuration, last, follows_predecessor })
 }

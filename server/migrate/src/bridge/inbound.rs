@@ -1,6 +1,7 @@
 //! Translates Raft messages from etcd members, and passes them to the replica.
 
 use tenure_kv::{KvReplica, Replica};
+use tenure_raft::takeover::{TERM_FENCE, follows_predecessor};
 use tenure_raft::{
     ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, Payload, ReadId,
     Round, Term, Time,
@@ -149,9 +150,9 @@ impl Bridge {
     /// A member that has switched to Tenure's protocol ignores all such messages: a response would
     /// reveal its much higher term, and etcd would campaign above that term.
     fn sender_of(&self, replica: &Replica, message: &raftpb::Message) -> Option<NodeId> {
-        let is_for_us = message.to == replica.node().id().as_u64()
-            && (1..Term::FENCE.0).contains(&message.term);
-        if !is_for_us || !replica.node().follows_predecessor() || self.is_installing {
+        let is_for_us =
+            message.to == replica.node().id().as_u64() && (1..TERM_FENCE.0).contains(&message.term);
+        if !is_for_us || !follows_predecessor(replica.node()) || self.is_installing {
             return None;
         }
         NodeId::new(message.from)

@@ -2,7 +2,7 @@
 //! peer protocols, and decides when to switch to Tenure's protocol. It does no I/O.
 //!
 //! Only the translation matters for safety, because the terms keep the two protocols apart (see
-//! [`Term::FENCE`]). The rest of this module keeps an etcd member as the leader for as long as one
+//! `TERM_FENCE`). The rest of this module keeps an etcd member as the leader for as long as one
 //! is running, because after the switch the remaining etcd members cannot serve their clients.
 
 mod inbound;
@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use tenure_kv::{KvReplica, Replica};
+use tenure_raft::takeover::follows_predecessor;
 use tenure_raft::{EntryId, Index, NodeId, Round, Term, Time};
 use tenure_store::Users;
 
@@ -126,7 +127,7 @@ impl Bridge {
     /// heartbeat interval.
     pub fn on_time(&mut self, now: Time, replica: &mut Replica, transport: Transport<'_>) {
         self.update_switch(now, replica);
-        if !replica.node().follows_predecessor() || self.is_installing {
+        if !follows_predecessor(replica.node()) || self.is_installing {
             return;
         }
         let suspect_leader = self.suspect.filter(|&id| replica.node().leader_id() == Some(id));
@@ -187,7 +188,7 @@ impl Bridge {
     ) {
         let node = replica.node();
         if let Some(leader) = node.leader_id()
-            && node.follows_predecessor()
+            && follows_predecessor(node)
         {
             let request = translate::login(node.id(), user, prefix);
             transport(outbound::proposal(node.id(), leader, node.current_term(), vec![request]));

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use tenure_kv::{KvReplica, Replica};
+use tenure_raft::takeover::{TERM_FENCE, follows_predecessor};
 use tenure_raft::{AppendReply, Envelope, Index, Message, NodeId, Term, Time};
 use tenure_replica::{
     ChangeMembers, ChangeRefusal, ChangeResponse, Forward, ForwardRefusal, ForwardRefused,
@@ -47,10 +48,10 @@ impl Bridge {
             PeerMessage::Raft(envelope) if is_for_etcd(&envelope) => {
                 self.translate(envelope).map(transport);
             }
-            PeerMessage::Forward(forward) if forward.term < Term::FENCE => {
+            PeerMessage::Forward(forward) if forward.term < TERM_FENCE => {
                 forward_writes(now, replica, to, forward, transport);
             }
-            PeerMessage::ChangeMembers(request) if request.term < Term::FENCE => {
+            PeerMessage::ChangeMembers(request) if request.term < TERM_FENCE => {
                 change_members(now, replica, to, request, transport);
             }
             // The recipient may still be recorded as the leader from the time when it ran etcd:
@@ -58,8 +59,7 @@ impl Bridge {
             PeerMessage::Raft(_) => return Some(message),
             // Other messages for etcd's leader are dropped. In particular, etcd cannot detect a
             // repeated proposal, and would execute it twice.
-            _ if replica.node().follows_predecessor() && replica.node().leader_id() == Some(to) => {
-            }
+            _ if follows_predecessor(replica.node()) && replica.node().leader_id() == Some(to) => {}
             message => return Some(message),
         }
         None
@@ -121,7 +121,7 @@ impl Bridge {
     }
 }
 
-/// Whether a Raft message belongs to etcd's protocol: all its terms are below `Term::FENCE`, the
+/// Whether a Raft message belongs to etcd's protocol: all its terms are below `TERM_FENCE`, the
 /// boundary between the terms that etcd leads and those that Tenure leads.
 fn is_for_etcd(envelope: &Envelope) -> bool {
     let term = match envelope.message {
@@ -130,7 +130,7 @@ fn is_for_etcd(envelope: &Envelope) -> bool {
         }
         _ => envelope.term,
     };
-    term.max(envelope.term) < Term::FENCE
+    term.max(envelope.term) < TERM_FENCE
 }
 
 /// Proposes forwarded writes to etcd's leader, and refuses those that have no equivalent in etcd.

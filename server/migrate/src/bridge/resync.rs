@@ -15,6 +15,7 @@
 //!    starts again at step 1.
 
 use tenure_kv::Replica;
+use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{Index, Term, Time};
 use tenure_replica::Settlement;
 use tenure_store::{Permission, Users};
@@ -116,7 +117,7 @@ impl Resync {
             }
         } else if self.not_before <= now
             && log.term_at(log.commit_index()) == Some(term)
-            && term.0 + 2 < Term::FENCE.0
+            && term.0 + 2 < TERM_FENCE.0
         {
             self.not_before = now.after(PAUSE_US);
             // The higher term makes the leader step down. Only a follower acts on this message.

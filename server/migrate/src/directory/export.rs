@@ -31,7 +31,7 @@ use crate::translate::alarm_member;
 /// The index at which the exported log begins.
 const INDEX: u64 = 2;
 /// The modulus by which a checksum of the exported state is reduced to the term of the exported
-/// log. It keeps that term far below `Term::FENCE`, which etcd's terms must not reach in a later
+/// log. It keeps that term far below `TERM_FENCE`, which etcd's terms must not reach in a later
 /// migration to Tenure.
 const TERMS: u64 = 100_000_000;
 

@@ -12,6 +12,7 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{
     ClusterTime, Configuration, Entry, EntryId, HardState, Index, NodeId, Snapshot, Term,
 };
@@ -369,7 +370,7 @@ impl Source {
             self.log.hard_state = HardState { current_term: last_term, voted_for: None };
         }
         let is_possible = last_included.term > Term(0) && self.last().index < Index::LIMIT;
-        if !is_possible || self.log.hard_state.current_term >= Term::FENCE || !ids().is_sorted() {
+        if !is_possible || self.log.hard_state.current_term >= TERM_FENCE || !ids().is_sorted() {
             return Err(damaged(layout.log_dir(), "the WAL has invalid terms or indexes"));
         }
         Ok(())

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tenure_kv::{Kv, Replica};
 use tenure_net::Url;
+use tenure_raft::takeover::follows_predecessor;
 use tenure_raft::{NodeId, Time};
 use tenure_replica::{MemberInfo, PeerMessage, Settlement};
 use tenure_runtime::Options;
@@ -182,7 +183,7 @@ impl Predecessor<Kv> for Driver {
     fn after_batch(&mut self, replica: &Replica) {
         let node = replica.node();
         self.log.update(replica);
-        if !node.follows_predecessor() {
+        if !follows_predecessor(node) {
             return self.after_switch(replica);
         }
         while let Some((index, event)) = self.bridge.next_token_event(replica) {

@@ -25,6 +25,7 @@ use tenure_kv::{Kv, KvReplica};
 use tenure_net::LogThrottle;
 use tenure_net::Url;
 use tenure_raft::NodeId;
+use tenure_raft::takeover::follows_predecessor;
 use tenure_runtime::Options;
 use tenure_runtime::unstable::Recovered;
 use tenure_service::{Predecessor, Service};
@@ -154,7 +155,7 @@ impl Migration {
     ) -> Migration {
         let replica = recovered.replica();
         let identity = *replica.identity();
-        let is_following = replica.node().follows_predecessor();
+        let is_following = follows_predecessor(replica.node());
         let is_inheriting = replica.is_inheriting();
         let revision = replica.store().revision();
         let (events, queue) = mpsc::channel(MAX_EVENTS);

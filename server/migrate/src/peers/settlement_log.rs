@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tenure_kv::Replica;
+use tenure_raft::takeover::follows_predecessor;
 use tenure_replica::{Rejection, Settlement, StateReport};
 
 use crate::format::members::hex;
@@ -31,7 +32,7 @@ impl SettlementLog {
             log_change(settlement);
         }
         let node = replica.node();
-        let has_own_leader = !node.follows_predecessor() && node.leader_id().is_some();
+        let has_own_leader = !follows_predecessor(node) && node.leader_id().is_some();
         if !has_own_leader && !matches!(settlement, Settlement::Rejected(_)) {
             self.waits_since = None;
         } else if self.waits_since.get_or_insert_with(Instant::now).elapsed() >= WARN_INTERVAL {

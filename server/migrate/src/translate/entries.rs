@@ -7,6 +7,7 @@ use prost::Message;
 use tenure_api::pb::etcdserverpb::alarm_request::AlarmAction;
 use tenure_etcd::{IntoStore, alarm_of, permission_of};
 use tenure_kv::{Kv, Proposal};
+use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{ClusterTime, Configuration, Entry, EntryId, Index, NodeId, Payload, Term};
 use tenure_replica::ProposalId;
 use tenure_replica::inherit::{encode_command, encode_unknown};
@@ -298,7 +299,7 @@ pub fn translate(
     configuration: &mut Configuration,
     rules: Rules,
 ) -> Result<Entry, UnknownEntry> {
-    if !(1..Term::FENCE.0).contains(&entry.term) || !(1..Index::LIMIT.0).contains(&entry.index) {
+    if !(1..TERM_FENCE.0).contains(&entry.term) || !(1..Index::LIMIT.0).contains(&entry.index) {
         return Err(UnknownEntry { index: entry.index });
     }
     let payload = match meaning {

@@ -12,6 +12,7 @@ use std::panic::catch_unwind;
 
 use tenure_migrate::format::raftpb::{change, kind};
 use tenure_raft::RoleKind;
+use tenure_raft::takeover::follows_predecessor;
 
 use self::etcd::Role;
 use self::world::World;
@@ -52,7 +53,7 @@ fn play(seed: u64) -> World {
         let is_fencing = !world.fenced.contains(&one)
             && world
                 .tenure(one)
-                .is_some_and(|it| it.begun.is_some() && !it.replica.node().follows_predecessor());
+                .is_some_and(|it| it.begun.is_some() && !follows_predecessor(it.replica.node()));
         if puts {
             world.put(one);
         }

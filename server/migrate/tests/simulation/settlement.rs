@@ -2,7 +2,7 @@
 //! members obtain it.
 
 use tenure_kv::KvReplica;
-use tenure_raft::Term;
+use tenure_raft::takeover::TERM_FENCE;
 use tenure_replica::{Rejection, Settlement};
 use tenure_store::{AlarmKind, RangeRequest};
 
@@ -134,7 +134,7 @@ fn a_late_member_is_compared_before_a_snapshot_overwrites_it() {
             }
             world.step();
         }
-        assert!(world.tenure(3).expect("it runs").replica.node().log().start().term > Term::FENCE);
+        assert!(world.tenure(3).expect("it runs").replica.node().log().start().term > TERM_FENCE);
         world.etcd_files(2).divergence.has_wrong_value = is_wrong;
         world.replace(2);
         world.run(300);

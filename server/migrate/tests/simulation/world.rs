@@ -11,7 +11,8 @@ use tenure_migrate::bridge::Presence;
 use tenure_migrate::format::members::{Member, Members};
 use tenure_migrate::format::raftpb::{self, CONF_CHANGE_ENTRY, ConfChange, Entry};
 use tenure_migrate::format::request::Request;
-use tenure_raft::{Configuration, EntryId, Index, Message, RoleKind, Term, Time};
+use tenure_raft::takeover::{TERM_FENCE, follows_predecessor};
+use tenure_raft::{Configuration, EntryId, Index, Message, RoleKind, Time};
 use tenure_replica::{PeerMessage, Settlement};
 use tenure_store::{Command, PutRequest, RangeRequest};
 use tenure_testkit::Random;
@@ -49,7 +50,7 @@ pub(crate) struct World {
     /// such a leader.
     pub(crate) switched_at: Option<Index>,
     /// The members that have requested or granted a vote in one of Tenure's terms, which are those
-    /// above `Term::FENCE`.
+    /// above `TERM_FENCE`.
     pub(crate) fenced: BTreeSet<u64>,
 }
 
@@ -133,7 +134,7 @@ impl World {
             Machine::Tenure(disks, running @ None) => {
                 let tenure = running.insert(Box::new(disks.start(now, self.random.next_u64())));
                 assert!(
-                    !self.fenced.contains(&number) || !tenure.replica.node().follows_predecessor(),
+                    !self.fenced.contains(&number) || !follows_predecessor(tenure.replica.node()),
                     "the fence is durable"
                 );
             }
@@ -323,15 +324,12 @@ impl World {
     }
 
     /// Sends a packet, after asserting that etcd's and Tenure's protocols stay on their own sides
-    /// of the boundary term `Term::FENCE`. Packets may be lost or long delayed. They are never
+    /// of the boundary term `TERM_FENCE`. Packets may be lost or long delayed. They are never
     /// duplicated, because etcd would execute a duplicated proposal twice.
     fn send(&mut self, from: u64, to: u64, packet: Packet) {
         match &packet {
             Packet::Etcd(message) => {
-                assert!(
-                    message.term < Term::FENCE.0,
-                    "etcd never learns of a term above the fence"
-                );
+                assert!(message.term < TERM_FENCE.0, "etcd never learns of a term above the fence");
                 assert!(
                     !self.fenced.contains(&from),
                     "a member that has voted above the fence sends nothing to etcd"
@@ -342,10 +340,7 @@ impl World {
                     envelope.message,
                     Message::RequestVote { .. } | Message::RequestVoteReply { granted: true }
                 ) {
-                    assert!(
-                        envelope.term > Term::FENCE,
-                        "Tenure never campaigns in a term of etcd"
-                    );
+                    assert!(envelope.term > TERM_FENCE, "Tenure never campaigns in a term of etcd");
                     self.fenced.insert(from);
                 }
             }
@@ -400,7 +395,7 @@ impl World {
             // Only etcd's commits are limited: a later Tenure leader may have more of etcd's
             // entries than the first leader, and commit them.
             let is_late =
-                term < Term::FENCE.0 && self.switched_at.is_some_and(|last| index > last.0);
+                term < TERM_FENCE.0 && self.switched_at.is_some_and(|last| index > last.0);
             assert!(!is_late, "etcd commits nothing that the first Tenure leader lacked");
         }
         if !leads {
@@ -418,10 +413,10 @@ impl World {
                     "a leader has the committed entry {index}"
                 );
             }
-            if term > Term::FENCE.0 && self.switched_at.is_none() {
+            if term > TERM_FENCE.0 && self.switched_at.is_none() {
                 let last = (1..1 << 20)
                     .take_while(|&index| {
-                        term_at(index).is_none_or(|term| (1..Term::FENCE.0).contains(&term))
+                        term_at(index).is_none_or(|term| (1..TERM_FENCE.0).contains(&term))
                     })
                     .last();
                 self.switched_at = last.map(Index);

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use tenure_raft::takeover::follows_predecessor;
 use tenure_raft::{EntryId, Index, Message, Node, NodeId, Restored, Time};
 
 use crate::Options;
@@ -131,7 +132,7 @@ impl StartState {
     ) -> bool {
         // A predecessor adds voters with empty logs, and may need their votes before it can send
         // them entries.
-        let is_guarded = options.bootstrap_timeout_us > 0 && !node.follows_predecessor();
+        let is_guarded = options.bootstrap_timeout_us > 0 && !follows_predecessor(node);
         let PeerMessage::Raft(envelope) = message else { return false };
         if !is_guarded || !is_empty(node) {
             return false;
