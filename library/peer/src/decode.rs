@@ -11,10 +11,10 @@ use tenure_raft::{
     Round, SliceError, Snapshot, SnapshotChunk, SnapshotReply, Term,
 };
 use tenure_replica::record::{self, RecordError};
+use tenure_replica::takeover::{Digest, StateQuery, StateReport};
 use tenure_replica::{
-    Acknowledged, BackupProgress, Digest, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing,
+    Acknowledged, BackupProgress, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing,
     ForwardProbe, ForwardRefusal, ForwardRefused, LogHash, PeerMessage, Repair, RequestId,
-    StateQuery, StateReport,
 };
 
 use self::handshake::{parse_handshake, parse_handshake_reply};

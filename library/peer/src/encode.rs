@@ -9,9 +9,10 @@ use tenure_raft::{
     AppendReply, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, Snapshot,
     SnapshotChunk, SnapshotReply,
 };
+use tenure_replica::takeover::{Digest, StateQuery, StateReport};
 use tenure_replica::{
-    Acknowledged, Digest, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused,
-    LogHash, PeerMessage, Repair, StateQuery, StateReport, record,
+    Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, LogHash,
+    PeerMessage, Repair, record,
 };
 
 pub use self::handshake::{encode_handshake, encode_handshake_reply};

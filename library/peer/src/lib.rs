@@ -90,8 +90,7 @@ pub struct Members {
     pub cluster_id: u64,
     /// The members of the cluster.
     pub members: Vec<MemberAddress>,
-    /// The origin of the cluster's first state: empty, restored from a backup, or inherited from
-    /// another Raft implementation.
+    /// The state with which the cluster began.
     pub initial_state: InitialState,
     /// The random id that distinguishes this cluster from others with the same `cluster_id`, if the
     /// sender knows it yet. If not, `members` is empty.

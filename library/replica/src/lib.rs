@@ -12,7 +12,6 @@ mod failure_detector;
 mod feature_level;
 mod force_new_cluster;
 pub mod identity;
-pub mod inherit;
 mod job;
 mod lane;
 mod log;
@@ -28,6 +27,8 @@ mod request;
 mod restore;
 mod settlement;
 mod state;
+#[doc(hidden)]
+pub mod takeover;
 #[cfg(test)]
 mod test_machine;
 mod timeline;
@@ -44,9 +45,8 @@ pub use log::job::{LogDone, LogJob};
 pub use log::record;
 pub use log::worker::{LogWorker, StartedJob};
 pub use machine::{
-    Capabilities, ClusterEvent, Codec, Context, Digest, FileId, FileInfo, Garbage, Notice,
-    SessionId, Shape, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, StateReplaced,
-    capability,
+    Capabilities, ClusterEvent, Codec, Context, FileId, FileInfo, Garbage, Notice, SessionId,
+    Shape, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, StateReplaced, capability,
 };
 #[cfg(feature = "serde")]
 pub use machine::{load_state, load_with_serde, save_state, save_with_serde};
@@ -56,16 +56,15 @@ pub use membership::info::MemberInfo;
 pub use message::{
     Acknowledged, BackupProgress, ChangeMembers, ExtendTimers, ExtendTimersReply, Forward,
     ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, LogHash, MembersChanged,
-    PeerMessage, Repair, StateQuery,
+    PeerMessage, Repair,
 };
 pub use options::{OptionNames, Options};
 pub use proposal::command::{CommandError, Conditions, ProposalId, command_bytes};
 pub use recovery::{
     Recovery, RecoveryError, Start, Started, begin_with, prepare_log, recover, start,
 };
-pub use replica::{Halt, Lag, Rejection, Replica, ReplicaStatus, Settlement};
+pub use replica::{Halt, Lag, Replica, ReplicaStatus};
 pub use request::{ChangeApplied, ChangeFailure, Failure, Reply, RequestId};
 pub use restore::{Replay, Restore};
-pub use settlement::StateReport;
 pub use state::{Position, State};
 pub use tenure_disk::SharedFile;

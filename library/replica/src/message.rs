@@ -95,7 +95,8 @@ pub struct StateQuery {
     pub term: Term,
     /// The last entry that the cluster inherited from the predecessor.
     pub last: EntryId,
-    /// The [data hash](crate::Digest::data_hash) of the chosen state after the entry `last`.
+    /// The [data hash](crate::takeover::Digest::data_hash) of the chosen state after the entry
+    /// `last`.
     pub data_hash: u64,
 }
 

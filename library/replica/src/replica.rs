@@ -35,6 +35,7 @@
 //! - [`inputs`] routes the time, the peers' messages and the workers' results.
 //! - [`work`] has the loop that routes Raft's effects, and the steps that span components.
 //! - [`status`] has the getters, and [`halt`] the reasons to stop.
+//! - [`takeover_hooks`] has the inputs and getters that only the Tenure server uses.
 
 mod applier;
 mod halt;
@@ -49,12 +50,13 @@ mod shared;
 mod status;
 mod storage;
 mod takeover;
+pub(crate) mod takeover_hooks;
 mod work;
 
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use tenure_raft::takeover::{allow_switch, inherit_log};
+use tenure_raft::takeover::inherit_log;
 use tenure_raft::{
     ChangeError, Configuration, EntryId, Index, Node, NodeId, Restored, Time, TransferError,
 };
@@ -284,21 +286,6 @@ impl<M: StateMachine> Replica<M> {
     ) -> Result<(), TransferError> {
         self.shared.observe(now);
         self.shared.transfer_leadership(target)
-    }
-
-    /// Sets whether this member may campaign, and grant pre-votes, for the switch from the
-    /// predecessor's protocol. See [`allow_switch`].
-    pub fn allow_switch(&mut self, now: Time, is_allowed: bool) {
-        self.shared.observe(now);
-        allow_switch(&mut self.shared.node, self.shared.now, is_allowed);
-    }
-
-    /// Reports that this member's state differs from the predecessor's.
-    ///
-    /// If the settlement is still pending, the member stops applying entries. It then needs a
-    /// snapshot, from the predecessor or after the switch. Otherwise the call has no effect.
-    pub fn reject_state(&mut self) {
-        self.takeover.reject_state();
     }
 
     /// Reseeds Raft's random number generator: see [`Node::reseed`].

@@ -1,4 +1,4 @@
-//! Chooses the state that a cluster continues with after it has [inherited](crate::inherit) its
+//! Chooses the state that a cluster continues with after it has [inherited](crate::takeover) its
 //! log.
 //!
 //! Each member has imported its own database, and has re-executed some of the predecessor's

@@ -41,8 +41,9 @@ pub struct Position {
 
 impl<M: StateMachine> State<M> {
     /// Returns the position of the state. Returns `None` until the first leader has set the history
-    /// id, and any inherited state is settled.
+    /// id.
     pub fn position(&self) -> Option<Position> {
+        // Inherited states may differ between members until one of them is chosen.
         if self.is_unsettled() {
             return None;
         }
@@ -75,7 +76,7 @@ impl<M: StateMachine> State<M> {
 
     /// Whether the state was inherited from a predecessor, and has not been compared with the other
     /// members' states yet.
-    pub fn is_unsettled(&self) -> bool {
+    pub(crate) fn is_unsettled(&self) -> bool {
         matches!(self.cluster.inheritance, Inheritance::Unsettled { .. })
     }
 

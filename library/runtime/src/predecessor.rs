@@ -13,7 +13,7 @@ use tenure_replica::{PeerMessage, Replica, StateMachine};
 /// The transport to the members that still run another Raft implementation, while a cluster
 /// migrates to Tenure. The event loop calls its methods, so they must not block. The transport is
 /// dropped once this member has switched to Tenure's protocol and has [finished taking over the
-/// state](Replica::is_inheriting).
+/// state](tenure_replica::takeover::is_inheriting).
 pub trait Predecessor<M: StateMachine>: Send + 'static {
     /// Polls for input. Returns `Ready` when [`Predecessor::deliver`] has something to deliver.
     fn poll_input(&mut self, context: &mut Context<'_>) -> Poll<()>;

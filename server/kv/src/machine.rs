@@ -8,8 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tenure_raft::{ClusterTime, Term};
 use tenure_replica::capability::{ClusterHooks, Files, Incremental, Repair, SlowCommands, Space};
+use tenure_replica::takeover::Digest;
 use tenure_replica::{
-    Capabilities, ClusterEvent, Context, Digest, SnapshotFiles, SnapshotReader, SnapshotWriter,
+    Capabilities, ClusterEvent, Context, SnapshotFiles, SnapshotReader, SnapshotWriter,
     StateMachine,
 };
 use tenure_store::checkpoint::{Reader, Verifier, Writer};

@@ -8,10 +8,11 @@ use tenure_raft::{
     Message, Payload, ReadId, Round, Snapshot, SnapshotChunk, SnapshotReply, Term, Voters,
 };
 use tenure_replica::identity::{Incarnation, Pin};
+use tenure_replica::takeover::{Digest, StateQuery, StateReport};
 use tenure_replica::{
-    Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, Digest, ExtendTimers,
-    ExtendTimersReply, Forward, ForwardRefusal, ForwardRefused, LogHash, MemberChange, MemberInfo,
-    MembersChanged, Repair, RequestId, StateQuery, StateReport,
+    Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, ExtendTimers, ExtendTimersReply,
+    Forward, ForwardRefusal, ForwardRefused, LogHash, MemberChange, MemberInfo, MembersChanged,
+    Repair, RequestId,
 };
 
 use super::node;

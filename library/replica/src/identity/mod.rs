@@ -45,6 +45,7 @@ pub struct Incarnation {
 
 /// The initial state of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
 pub enum InitialState {
     /// The cluster began with the state of a new state machine.
     #[default]
@@ -52,7 +53,8 @@ pub enum InitialState {
     /// The cluster was restored from a backup. The value is the backup's id, or the
     /// [hash](crate::StateMachine::state_hash) of its state.
     Restored(u64),
-    /// The cluster inherited its state from [another Raft implementation](crate::inherit).
+    /// The cluster inherited its state from [another Raft implementation](crate::takeover).
+    #[doc(hidden)]
     Inherited,
 }
 

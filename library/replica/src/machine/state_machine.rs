@@ -265,7 +265,6 @@ impl<M: StateMachine> Capabilities<M> {
 
 /// A summary of an inherited state, which members compare to choose one state. Applying an entry
 /// without a command must not change the digest.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Digest {
     /// The hash of the whole state.

@@ -1,15 +1,11 @@
 //! The getters of a replica, and the status that a member reports about itself.
 
-use std::collections::BTreeMap;
-
 use tenure_raft::{ClusterTime, Configuration, EntryId, Index, Node, NodeId, Status, Time};
 
 use super::Replica;
-use super::takeover::{Settlement, origin_of};
 use crate::identity::{Hello, HistoryId};
 use crate::machine::StateMachine;
 use crate::message::{BackupProgress, PeerMessage};
-use crate::settlement::StateReport;
 use crate::state::Position;
 use crate::{Identity, MemberInfo, MemberRecord};
 
@@ -145,8 +141,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Returns the position of the applied state, and the current cluster time. Returns `None`
-    /// while the state machine is lent to a worker, and until the cluster has a history id and any
-    /// inherited state is settled.
+    /// while the state machine is lent to a worker, and until the cluster has a history id.
     pub fn position(&self) -> Option<(Position, ClusterTime)> {
         Some((self.slot.state()?.position()?, self.shared.cluster_time()))
     }
@@ -257,36 +252,5 @@ impl<M: StateMachine> Replica<M> {
     /// and the last index that it acknowledged in that term.
     pub fn acknowledged_by(&self, member: NodeId) -> EntryId {
         self.peers.acknowledged_by(&self.shared.node, member)
-    }
-
-    // ---- Inheritance ----------------------------------------------------------------------------
-
-    /// The status of this member's inherited state.
-    pub fn settlement(&self) -> Settlement {
-        self.takeover.status()
-    }
-
-    /// Whether the inheritance from a predecessor is still in progress: the member follows the
-    /// predecessor, has applied nothing of an inherited log yet, or has a state that is pending,
-    /// rejected or replaced.
-    pub fn is_inheriting(&self) -> bool {
-        self.takeover.is_inheriting(&self.shared.node)
-    }
-
-    /// Whether another member has requested a pre-vote for a term above the fence, to switch from
-    /// the predecessor's protocol.
-    pub fn has_seen_candidate(&self) -> bool {
-        self.takeover.has_seen_candidate()
-    }
-
-    /// The member whose database this member's inherited state descends from; `None` once a state
-    /// has been chosen, or if nothing was inherited.
-    pub fn origin(&self) -> Option<NodeId> {
-        origin_of(self.slot.cluster())
-    }
-
-    /// The reports that this member has collected as the leader, by sender.
-    pub fn state_reports(&self) -> &BTreeMap<NodeId, StateReport> {
-        self.takeover.reports()
     }
 }

@@ -54,9 +54,10 @@ pub enum Rejection {
     /// The log has an entry, at this index, that only the predecessor can execute.
     UnknownEntry(Index),
     /// The caller has found that the state differs from the predecessor's: see
-    /// [`Replica::reject_state`](crate::Replica::reject_state).
+    /// [`reject_state`](crate::takeover::reject_state).
     DiffersFromPredecessor,
-    /// The state's [data](crate::Digest::data_hash) differs from the data that a quorum agrees on.
+    /// The state's [data](crate::takeover::Digest::data_hash) differs from the data that a quorum
+    /// agrees on.
     DataDiffers,
     /// The state has the same data as the chosen state, but differs in the rest.
     RestDiffers,

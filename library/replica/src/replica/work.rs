@@ -272,7 +272,7 @@ impl<M: StateMachine> Replica<M> {
         // A member that is still inheriting does not wait for the level, because the predecessor's
         // log has no levels.
         let knows_level = self.levels.knows_level::<M>(cluster, self.applier.has_caught_up())
-            || self.is_inheriting();
+            || self.takeover.is_inheriting(&self.shared.node);
         ProposalRules {
             allowed_level: self.levels.allowed_level(cluster),
             knows_level,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{Configuration, EntryId, Index, NodeId};
 use tenure_replica::identity::InitialState;
-use tenure_replica::inherit::{self, InheritedLog, InheritedState};
+use tenure_replica::takeover::{self, InheritedLog, InheritedState};
 use tenure_replica::{
     Identity, IdentityError, MemberInfo, MemberRecord, Start, State, StateMachine, recover,
 };
@@ -27,7 +27,7 @@ pub fn write_state<M: StateMachine>(
     state: InheritedState<M>,
 ) -> Result<(), StartError> {
     let _lock = Directories::new(options).member_disk()?;
-    Ok(inherit::write_state(Directories::new(options).checkpoint_disk()?, state)?)
+    Ok(takeover::write_state(Directories::new(options).checkpoint_disk()?, state)?)
 }
 
 /// Writes a log that was taken over from another Raft implementation. Its first entry follows
@@ -36,7 +36,8 @@ pub fn write_state<M: StateMachine>(
 pub fn write_log(options: &Options, start: EntryId, log: &InheritedLog) -> Result<(), StartError> {
     assert!(!options.is_bootstrapped(), "the log of a member is never replaced");
     let _lock = Directories::new(options).member_disk()?;
-    Ok(inherit::write_log(Directories::new(options).log_disk()?, log_options(options), start, log)?)
+    let disk = Directories::new(options).log_disk()?;
+    Ok(takeover::write_log(disk, log_options(options), start, log)?)
 }
 
 /// The identity that a member has in a cluster of another Raft implementation, and keeps when it
@@ -109,7 +110,7 @@ pub fn read_stopped<M: StateMachine>(
         recover(&start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?;
     let configuration = recovery.configuration().clone();
     let last = recovery.last();
-    let is_unsettled = state.is_unsettled();
+    let is_unsettled = takeover::is_unsettled(&state);
     recovery.apply_log(&mut state)?;
     let follows_predecessor = is_inherited && (is_unsettled || last.term < TERM_FENCE);
     Ok(Stopped { identity, state, configuration, last, follows_predecessor })

@@ -26,9 +26,10 @@ use std::time::Duration;
 use tenure_net::LogThrottle;
 use tenure_raft::{Event, Index, Time};
 use tenure_replica::identity::IdentityFault;
+use tenure_replica::takeover::{self, Settlement};
 use tenure_replica::{
     ChangeApplied, ChangeFailure, Halt, Job, LogDone, Notice, OptionNames, Replica, Reply,
-    RequestId, Settlement, StateMachine,
+    RequestId, StateMachine,
 };
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
@@ -262,12 +263,12 @@ impl<M: StateMachine> EventLoop<M> {
         // Notify the observer before the responses are sent: a client that starts a watch after its
         // write has returned must not receive that write as a new event. Skip the observer if a
         // snapshot has replaced the inherited state, because the state may have moved backwards.
-        if self.replica.settlement() != Settlement::Replaced {
+        if takeover::settlement(&self.replica) != Settlement::Replaced {
             self.context.observer.after_batch(&self.replica, &self.context.workers.garbage);
         }
         if let Some(predecessor) = &mut self.context.predecessor {
             predecessor.after_batch(&self.replica);
-            if !self.replica.is_inheriting() {
+            if !takeover::is_inheriting(&self.replica) {
                 self.context.predecessor = None;
             }
         }

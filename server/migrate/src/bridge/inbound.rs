@@ -6,7 +6,7 @@ use tenure_raft::{
     ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, Payload, ReadId,
     Round, Term, Time,
 };
-use tenure_replica::PeerMessage;
+use tenure_replica::{PeerMessage, takeover};
 
 use super::{Bridge, Presence, Transport};
 use crate::format::raftpb::{self, CAMPAIGN_TRANSFER, kind};
@@ -91,7 +91,7 @@ impl Bridge {
             kind::TIMEOUT_NOW
                 if term == node.current_term() && self.on_timeout_now(replica, from, transport) =>
             {
-                replica.allow_switch(now, true);
+                takeover::allow_switch(replica, now, true);
                 Message::TimeoutNow
             }
             _ => return Ok(()),

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use tenure_kv::{KvReplica, Replica};
 use tenure_raft::takeover::follows_predecessor;
 use tenure_raft::{EntryId, Index, NodeId, Round, Term, Time};
+use tenure_replica::takeover;
 use tenure_store::Users;
 
 use self::resync::Resync;
@@ -134,7 +135,7 @@ impl Bridge {
         if replica.store().users().changes() != self.users.changes() {
             let before = std::mem::replace(&mut self.users, replica.store().users().clone());
             if suspect_leader.is_none() && resync::may_be_reordered(&before, &self.users) {
-                replica.reject_state();
+                takeover::reject_state(replica);
             }
         }
         if !resync::is_needed(replica) {
@@ -155,8 +156,9 @@ impl Bridge {
         let may_be_etcd =
             |id| self.presence.get(&id).is_none_or(|&presence| presence == Presence::Etcd);
         let is_hopeless = replica.node().leaderless_us(now) >= self.options.max_leaderless_us;
-        let is_allowed = is_hopeless || !other_voters(replica).any(may_be_etcd);
-        replica.allow_switch(now, is_allowed && !self.is_installing && !self.needs_etcd(replica));
+        let is_due = is_hopeless || !other_voters(replica).any(may_be_etcd);
+        let is_allowed = is_due && !self.is_installing && !self.needs_etcd(replica);
+        takeover::allow_switch(replica, now, is_allowed);
     }
 
     /// Whether this member must delay the switch to Tenure's protocol, because it needs a snapshot
@@ -168,7 +170,7 @@ impl Bridge {
         let log = replica.node().log();
         let has_unknown_entry =
             log.last_applied() < self.unknown_index && self.unknown_index <= log.last_index();
-        (has_unknown_entry || resync::is_needed(replica)) && !replica.has_seen_candidate()
+        (has_unknown_entry || resync::is_needed(replica)) && !takeover::has_seen_candidate(replica)
     }
 
     /// Returns a voter other than `leader` that runs etcd.

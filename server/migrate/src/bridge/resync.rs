@@ -1,5 +1,5 @@
 //! Makes etcd's leader send a snapshot, for a member that has
-//! [rejected](tenure_replica::Settlement::Rejected) its state.
+//! [rejected](Settlement::Rejected) its state.
 //!
 //! etcd's peer protocol has no request for a snapshot, and its client API may require credentials
 //! that a member does not have. A leader sends a snapshot only to a follower that needs an entry
@@ -17,7 +17,7 @@
 use tenure_kv::Replica;
 use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{Index, Term, Time};
-use tenure_replica::Settlement;
+use tenure_replica::takeover::{self, Settlement};
 use tenure_store::{Permission, Users};
 
 use super::{Transport, outbound};
@@ -60,7 +60,7 @@ pub(super) struct Resync {
 /// Whether this member has found its own state to be wrong, and so needs a snapshot even if its log
 /// is complete.
 pub(super) fn is_needed(replica: &Replica) -> bool {
-    matches!(replica.settlement(), Settlement::Rejected(_))
+    matches!(takeover::settlement(replica), Settlement::Rejected(_))
 }
 
 /// Whether etcd may have sorted the permissions of a role differently from this member, between the

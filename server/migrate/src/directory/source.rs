@@ -16,7 +16,7 @@ use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{
     ClusterTime, Configuration, Entry, EntryId, HardState, Index, NodeId, Snapshot, Term,
 };
-use tenure_replica::inherit::InheritedLog;
+use tenure_replica::takeover::InheritedLog;
 use tenure_store::{Caller, CallerCommand, Command, ROOT};
 
 use super::layout::Layout;

@@ -17,7 +17,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use tenure_kv::Kv;
 use tenure_raft::{ClusterTime, EntryId, Index, NodeId, Snapshot, Term};
-use tenure_replica::inherit::InheritedState;
+use tenure_replica::takeover::InheritedState;
 use tenure_runtime::Options;
 use tenure_runtime::unstable::inherit::{self, InheritedMember};
 

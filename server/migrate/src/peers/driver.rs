@@ -9,7 +9,8 @@ use tenure_kv::{Kv, Replica};
 use tenure_net::Url;
 use tenure_raft::takeover::follows_predecessor;
 use tenure_raft::{NodeId, Time};
-use tenure_replica::{MemberInfo, PeerMessage, Settlement};
+use tenure_replica::takeover::{self, Settlement};
+use tenure_replica::{MemberInfo, PeerMessage};
 use tenure_runtime::Options;
 use tenure_runtime::unstable::{Predecessor, PredecessorError, Recovered};
 use tokio::sync::mpsc;
@@ -85,7 +86,7 @@ impl Driver {
             lock(&self.shared.streams).clear();
             self.tasks.abort_all();
         }
-        match replica.settlement() {
+        match takeover::settlement(replica) {
             Settlement::Pending | Settlement::Rejected(_) => {}
             Settlement::Replaced => self.shared.restart.notify_one(),
             Settlement::Disputed | Settlement::Settled => {
@@ -162,7 +163,7 @@ impl Predecessor<Kv> for Driver {
                 Event::Login { user, prefix } => {
                     self.bridge.log_in(replica, user, prefix, transport);
                 }
-                Event::Differs => replica.reject_state(),
+                Event::Differs => takeover::reject_state(replica),
                 Event::Suspect(suspect) => self.bridge.set_suspect(suspect),
                 Event::Tick => self.bridge.on_time(now, replica, transport),
             }
@@ -215,7 +216,7 @@ impl Predecessor<Kv> for Driver {
                 leader_id: node.leader_id(),
                 leader: urls(true).flatten().cloned().collect(),
                 others: urls(false).filter_map(|urls| urls.first().cloned()).collect(),
-                origin: replica.origin(),
+                origin: takeover::origin(replica),
             });
         }
     }

@@ -26,6 +26,7 @@ use tenure_net::LogThrottle;
 use tenure_net::Url;
 use tenure_raft::NodeId;
 use tenure_raft::takeover::follows_predecessor;
+use tenure_replica::takeover;
 use tenure_runtime::Options;
 use tenure_runtime::unstable::Recovered;
 use tenure_service::{Predecessor, Service};
@@ -156,7 +157,7 @@ impl Migration {
         let replica = recovered.replica();
         let identity = *replica.identity();
         let is_following = follows_predecessor(replica.node());
-        let is_inheriting = replica.is_inheriting();
+        let is_inheriting = takeover::is_inheriting(replica);
         let revision = replica.store().revision();
         let (events, queue) = mpsc::channel(MAX_EVENTS);
         let shared = Arc::new(Shared {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tenure_kv::Replica;
 use tenure_raft::takeover::follows_predecessor;
-use tenure_replica::{Rejection, Settlement, StateReport};
+use tenure_replica::takeover::{self, Rejection, Settlement, StateReport};
 
 use crate::format::members::hex;
 
@@ -23,11 +23,11 @@ pub(super) struct SettlementLog {
 
 impl SettlementLog {
     pub(super) fn new(replica: &Replica) -> SettlementLog {
-        SettlementLog { settlement: replica.settlement(), waits_since: None }
+        SettlementLog { settlement: takeover::settlement(replica), waits_since: None }
     }
 
     pub(super) fn update(&mut self, replica: &Replica) {
-        let settlement = replica.settlement();
+        let settlement = takeover::settlement(replica);
         if std::mem::replace(&mut self.settlement, settlement) != settlement {
             log_change(settlement);
         }
@@ -78,7 +78,7 @@ fn log_change(settlement: Settlement) {
 }
 
 fn log_wait(replica: &Replica) {
-    match replica.settlement() {
+    match takeover::settlement(replica) {
         Settlement::Pending => {
             let describe = |(&id, StateReport { origin, digest }): (&_, &StateReport)| {
                 format!(
@@ -88,7 +88,8 @@ fn log_wait(replica: &Replica) {
                     hex(*origin)
                 )
             };
-            let reports: Vec<String> = replica.state_reports().iter().map(describe).collect();
+            let reports: Vec<String> =
+                takeover::state_reports(replica).iter().map(describe).collect();
             tracing::warn!(
                 reports = (!reports.is_empty()).then(|| reports.join(", ")),
                 "waiting for a quorum of members with the same keys. Start the remaining members; \

@@ -10,7 +10,7 @@ use tenure_kv::{Kv, Proposal};
 use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{ClusterTime, Configuration, Entry, EntryId, Index, NodeId, Payload, Term};
 use tenure_replica::ProposalId;
-use tenure_replica::inherit::{encode_command, encode_unknown};
+use tenure_replica::takeover::{encode_command, encode_unknown};
 use tenure_runtime::Options;
 use tenure_store::{
     Caller, CallerCommand, ClusterCommand, Command, KeyCommand, LeaseCommand, UserCommand,

@@ -3,7 +3,7 @@
 
 use tenure_kv::KvReplica;
 use tenure_raft::takeover::TERM_FENCE;
-use tenure_replica::{Rejection, Settlement};
+use tenure_replica::takeover::{self, Rejection, Settlement};
 use tenure_store::{AlarmKind, RangeRequest};
 
 use crate::tenure::WRONG;
@@ -20,7 +20,7 @@ fn fill(world: &mut World, puts: usize) {
 }
 
 fn settlement(world: &mut World, number: u64) -> Settlement {
-    world.tenure(number).expect("it runs").replica.settlement()
+    takeover::settlement(&world.tenure(number).expect("it runs").replica)
 }
 
 fn has_wrong_value(world: &mut World, number: u64) -> bool {
@@ -254,7 +254,7 @@ fn followers_get_their_snapshots_whatever_restarts_meanwhile() {
             followers.clone().all(|number| {
                 let replica = &world.tenure(number).expect("it runs").replica;
                 replica.node().log().last_applied().0 == last
-                    && replica.settlement() == Settlement::Pending
+                    && takeover::settlement(replica) == Settlement::Pending
             })
         });
         world.run(50);

@@ -12,7 +12,7 @@ use tenure_migrate::format::request::Request;
 use tenure_migrate::translate::{Rules, meaning, translate};
 use tenure_raft::{Configuration, Entry, HardState, Index, NodeId, Snapshot, Term, Time};
 use tenure_replica::identity::InitialState;
-use tenure_replica::inherit::{InheritedLog, InheritedState, write_log, write_state};
+use tenure_replica::takeover::{InheritedLog, InheritedState, write_log, write_state};
 use tenure_replica::{
     CheckpointWorker, Job, LogJob, LogWorker, MemberRecord, PeerMessage, Reply, RequestId, Start,
     Started, StartedJob, State,

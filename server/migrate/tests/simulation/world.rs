@@ -13,7 +13,8 @@ use tenure_migrate::format::raftpb::{self, CONF_CHANGE_ENTRY, ConfChange, Entry}
 use tenure_migrate::format::request::Request;
 use tenure_raft::takeover::{TERM_FENCE, follows_predecessor};
 use tenure_raft::{Configuration, EntryId, Index, Message, RoleKind, Time};
-use tenure_replica::{PeerMessage, Settlement};
+use tenure_replica::PeerMessage;
+use tenure_replica::takeover::{self, Settlement};
 use tenure_store::{Command, PutRequest, RangeRequest};
 use tenure_testkit::Random;
 
@@ -281,7 +282,9 @@ impl World {
                 self.send(number, to, packet);
             }
             self.check(number);
-            if self.tenure(number).is_some_and(|it| it.replica.settlement() == Settlement::Replaced)
+            if self
+                .tenure(number)
+                .is_some_and(|it| takeover::settlement(&it.replica) == Settlement::Replaced)
             {
                 self.crash(number);
                 self.start(number);
@@ -464,7 +467,7 @@ impl World {
             node.role() == RoleKind::Leader
                 && log.last() == applied
                 && node.configuration().is_voter(node.id())
-                && !tenure.replica.is_inheriting()
+                && !takeover::is_inheriting(&tenure.replica)
         };
         let mut leader = None;
         self.run(200);

@@ -1,5 +1,8 @@
-//! Writes the files of a member that continues the log of another Raft implementation, its
-//! *predecessor* (see [`tenure_raft::takeover`]).
+//! Taking over a running cluster from another Raft implementation, the *predecessor* (see
+//! [`tenure_raft::takeover`]): writes the files of a member that continues the predecessor's log,
+//! and controls the [settlement](Settlement) of its state.
+//!
+//! This module is for the Tenure server. Semantic versioning does not cover it.
 //!
 //! Each function that writes replaces the files of an earlier attempt, and is not atomic. The
 //! caller must keep the predecessor's data until the function has returned.
@@ -18,6 +21,15 @@ use crate::membership::cluster_state::{ClusterCommand, Inheritance};
 use crate::proposal::command::{self, Conditions, ProposalId};
 use crate::recovery::{RecoveryError, take_checkpoint};
 use crate::state::State;
+
+pub use crate::machine::Digest;
+pub use crate::message::StateQuery;
+pub use crate::replica::takeover_hooks::{
+    allow_switch, has_seen_candidate, is_inheriting, origin, reject_state, settlement,
+    state_reports,
+};
+pub use crate::replica::{Rejection, Settlement};
+pub use crate::settlement::StateReport;
 
 /// The maximum size of the entries in one append to the log, in bytes. A single entry may be
 /// larger.
@@ -114,7 +126,13 @@ pub fn encode_command<M: StateMachine>(id: ProposalId, command: &M::Command) -> 
 }
 
 /// Returns the payload of a placeholder for an entry that only the predecessor can execute. A
-/// member that reaches the placeholder [rejects](crate::Rejection::UnknownEntry) its own state.
+/// member that reaches the placeholder [rejects](Rejection::UnknownEntry) its own state.
 pub fn encode_unknown(id: ProposalId) -> Bytes {
     command::encode_for_cluster(id, ClusterCommand::Unknown)
+}
+
+/// Whether `state` was inherited from the predecessor, and has not been compared with the other
+/// members' states yet.
+pub fn is_unsettled<M: StateMachine>(state: &State<M>) -> bool {
+    state.is_unsettled()
 }
