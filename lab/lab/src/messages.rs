@@ -43,8 +43,7 @@ pub(crate) fn describe(
         PeerMessage::DiskSpace { .. }
         | PeerMessage::Acknowledged(_)
         | PeerMessage::Repair(_)
-        | PeerMessage::StateQuery(_)
-        | PeerMessage::StateReport(_)
+        | PeerMessage::Takeover(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::LogHash(_)

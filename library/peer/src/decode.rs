@@ -11,7 +11,7 @@ use tenure_raft::{
     Round, SliceError, Snapshot, SnapshotChunk, SnapshotReply, Term,
 };
 use tenure_replica::record::{self, RecordError};
-use tenure_replica::takeover::{Digest, StateQuery, StateReport};
+use tenure_replica::takeover::{Digest, StateQuery, StateReport, TakeoverMessage};
 use tenure_replica::{
     Acknowledged, BackupProgress, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing,
     ForwardProbe, ForwardRefusal, ForwardRefused, LogHash, PeerMessage, Repair, RequestId,
@@ -128,9 +128,8 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         }
         pb::frame::Body::StateReport(pb::StateReport { origin, hash, data_hash, rank }) => {
             let digest = Digest { hash, data_hash, rank };
-            Frame::Message(PeerMessage::StateReport(
-                NodeId::new(origin).map(|origin| StateReport { origin, digest }),
-            ))
+            let report = NodeId::new(origin).map(|origin| StateReport { origin, digest });
+            Frame::Message(PeerMessage::Takeover(TakeoverMessage::StateReport(report)))
         }
         pb::frame::Body::StateQuery(pb::StateQuery {
             term: own,
@@ -139,11 +138,8 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
             data_hash,
         }) => {
             let last = EntryId::new(index(last_index)?, term(last_term)?);
-            Frame::Message(PeerMessage::StateQuery(StateQuery {
-                term: term(own)?,
-                last,
-                data_hash,
-            }))
+            let query = StateQuery { term: term(own)?, last, data_hash };
+            Frame::Message(PeerMessage::Takeover(TakeoverMessage::StateQuery(query)))
         }
         pb::frame::Body::Repair(repair) => {
             Frame::Message(PeerMessage::Repair(parse_repair(repair)?))

@@ -9,7 +9,7 @@ use tenure_raft::{
     AppendReply, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, Snapshot,
     SnapshotChunk, SnapshotReply,
 };
-use tenure_replica::takeover::{Digest, StateQuery, StateReport};
+use tenure_replica::takeover::{Digest, StateQuery, StateReport, TakeoverMessage};
 use tenure_replica::{
     Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, LogHash,
     PeerMessage, Repair, record,
@@ -54,26 +54,7 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
         PeerMessage::StateHash { index, hash } => {
             pb::frame::Body::StateHash(pb::StateHash { index: *index, hash: *hash })
         }
-        PeerMessage::StateReport(None) => pb::frame::Body::StateReport(pb::StateReport::default()),
-        &PeerMessage::StateReport(Some(StateReport {
-            origin,
-            digest: Digest { hash, data_hash, rank },
-        })) => pb::frame::Body::StateReport(pb::StateReport {
-            origin: origin.as_u64(),
-            hash,
-            data_hash,
-            rank,
-        }),
-        &PeerMessage::StateQuery(StateQuery { term, last, data_hash }) => {
-            let last_term = last.term.0;
-            let last_index = last.index.0;
-            pb::frame::Body::StateQuery(pb::StateQuery {
-                term: term.0,
-                last_term,
-                last_index,
-                data_hash,
-            })
-        }
+        PeerMessage::Takeover(message) => takeover(*message),
         PeerMessage::Repair(message) => pb::frame::Body::Repair(repair(message)),
         PeerMessage::ExtendTimers(message) => pb::frame::Body::ExtendTimers(pb::ExtendTimers {
             boot: message.boot,
@@ -92,6 +73,27 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
         }
     };
     put_frame(body, MAX_FRAME_BYTES, out)
+}
+
+fn takeover(message: TakeoverMessage) -> pb::frame::Body {
+    match message {
+        TakeoverMessage::StateReport(None) => {
+            pb::frame::Body::StateReport(pb::StateReport::default())
+        }
+        TakeoverMessage::StateReport(Some(StateReport { origin, digest })) => {
+            let origin = origin.as_u64();
+            let Digest { hash, data_hash, rank } = digest;
+            pb::frame::Body::StateReport(pb::StateReport { origin, hash, data_hash, rank })
+        }
+        TakeoverMessage::StateQuery(StateQuery { term, last, data_hash }) => {
+            pb::frame::Body::StateQuery(pb::StateQuery {
+                term: term.0,
+                last_term: last.term.0,
+                last_index: last.index.0,
+                data_hash,
+            })
+        }
+    }
 }
 
 fn repair(message: &Repair) -> pb::Repair {

@@ -9,6 +9,10 @@ use crate::request::RequestId;
 use crate::settlement::StateReport;
 
 /// A message between two members.
+///
+/// A `match` on this type needs a wildcard arm, because one variant is reserved for the Tenure
+/// server. The members of other applications never send it.
+// With `#[non_exhaustive]`, the compiler would not check that `tenure-peer` encodes every variant.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PeerMessage {
     /// A Raft message.
@@ -43,11 +47,9 @@ pub enum PeerMessage {
         /// The hash of the state.
         hash: u64,
     },
-    /// A member's report to the leader of its inherited state. `None` is the response to a query if
-    /// the member has no such state to compare.
-    StateReport(Option<StateReport>),
-    /// The leader's request for a `StateReport`, before it sends the member a snapshot.
-    StateQuery(StateQuery),
+    /// A message for the settlement of an inherited state.
+    #[doc(hidden)]
+    Takeover(TakeoverMessage),
     /// A request or response for repairing damaged files, or replacing obsolete files.
     Repair(Repair),
     /// A command that extends timers. It is sent to all voters, and the leader among them appends
@@ -86,6 +88,16 @@ pub struct ExtendTimersReply {
     pub applied_time: ClusterTime,
     /// A checksum of the voters in the responder's latest configuration.
     pub voters_hash: u32,
+}
+
+/// A message for the settlement of an inherited state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TakeoverMessage {
+    /// A member's report to the leader of its inherited state. `None` is the response to a query if
+    /// the member has no such state to compare.
+    StateReport(Option<StateReport>),
+    /// The leader's request for a `StateReport`, before it sends the member a snapshot.
+    StateQuery(StateQuery),
 }
 
 /// The leader's request for the report of a member whose inherited state it has not compared yet.
@@ -297,8 +309,7 @@ impl PeerMessage {
             | PeerMessage::MembersChanged(_)
             | PeerMessage::DiskSpace { .. }
             | PeerMessage::Repair(Repair::NeedsSnapshot(_) | Repair::NeedsEntry(_))
-            | PeerMessage::StateQuery(_)
-            | PeerMessage::StateReport(_)
+            | PeerMessage::Takeover(_)
             | PeerMessage::ExtendTimersReply(_)
             | PeerMessage::LogHash(_)
             | PeerMessage::StateHash { .. } => 0,
@@ -329,8 +340,7 @@ impl PeerMessage {
             | PeerMessage::MembersChanged(_)
             | PeerMessage::DiskSpace { .. }
             | PeerMessage::Acknowledged(_)
-            | PeerMessage::StateQuery(_)
-            | PeerMessage::StateReport(_)
+            | PeerMessage::Takeover(_)
             | PeerMessage::ExtendTimers(_)
             | PeerMessage::ExtendTimersReply(_)
             | PeerMessage::LogHash(_)

@@ -23,7 +23,7 @@ use crate::recovery::{RecoveryError, take_checkpoint};
 use crate::state::State;
 
 pub use crate::machine::Digest;
-pub use crate::message::StateQuery;
+pub use crate::message::{StateQuery, TakeoverMessage};
 pub use crate::replica::takeover_hooks::{
     allow_switch, has_seen_candidate, is_inheriting, origin, reject_state, settlement,
     state_reports,

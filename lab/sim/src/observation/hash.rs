@@ -6,6 +6,7 @@ use std::mem::discriminant;
 
 use tenure_kv::KvReplica;
 use tenure_raft::{AppendReply, Message, SnapshotReply};
+use tenure_replica::takeover::TakeoverMessage;
 use tenure_replica::{LogJob, PeerMessage};
 
 use super::{Fault, Observation};
@@ -158,8 +159,31 @@ fn number_in(fault: Fault<'_>) -> u64 {
     }
 }
 
+/// Returns a number for the kind of a message. The numbers are part of the trace's hash and
+/// determine the order of replays, so a change to them changes the runs of existing seeds.
+pub(crate) fn kind_of(message: &PeerMessage) -> isize {
+    match message {
+        PeerMessage::Raft(_) => 0,
+        PeerMessage::Forward(_) => 1,
+        PeerMessage::ForwardRefused(_) => 2,
+        PeerMessage::ForwardProbe(_) => 3,
+        PeerMessage::ForwardMissing(_) => 4,
+        PeerMessage::ChangeMembers(_) => 5,
+        PeerMessage::MembersChanged(_) => 6,
+        PeerMessage::DiskSpace { .. } => 7,
+        PeerMessage::Acknowledged(_) => 8,
+        PeerMessage::LogHash(_) => 9,
+        PeerMessage::StateHash { .. } => 10,
+        PeerMessage::Takeover(TakeoverMessage::StateReport(_)) => 11,
+        PeerMessage::Takeover(TakeoverMessage::StateQuery(_)) => 12,
+        PeerMessage::Repair(_) => 13,
+        PeerMessage::ExtendTimers(_) => 14,
+        PeerMessage::ExtendTimersReply(_) => 15,
+    }
+}
+
 pub(crate) fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
-    discriminant(message).hash(state);
+    kind_of(message).hash(state);
     let facts = match message {
         PeerMessage::Raft(envelope) => {
             discriminant(&envelope.message).hash(state);
@@ -191,9 +215,7 @@ pub(crate) fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
         PeerMessage::ExtendTimersReply(reply) => {
             [reply.number.0, reply.voted_term.0, reply.led_term.0]
         }
-        PeerMessage::StateReport(_) | PeerMessage::StateQuery(_) | PeerMessage::Repair(_) => {
-            [message.size_bytes() as u64, 0, 0]
-        }
+        PeerMessage::Takeover(_) | PeerMessage::Repair(_) => [message.size_bytes() as u64, 0, 0],
         PeerMessage::Acknowledged(said) => [
             said.term.0,
             said.members.len() as u64,

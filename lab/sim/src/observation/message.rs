@@ -3,6 +3,7 @@
 use std::fmt;
 
 use tenure_raft::{Envelope, Message, NodeId};
+use tenure_replica::takeover::TakeoverMessage;
 use tenure_replica::{
     Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefused, PeerMessage, Repair,
 };
@@ -67,8 +68,12 @@ impl fmt::Display for ShownMessage<'_> {
                     Repair::NeedsEntry(index) => write!(f, "NeedsEntry {index}"),
                 }
             }
-            PeerMessage::StateReport(_) => write!(f, "{} → {} StateReport", self.from, self.to),
-            PeerMessage::StateQuery(_) => write!(f, "{} → {} StateQuery", self.from, self.to),
+            PeerMessage::Takeover(TakeoverMessage::StateReport(_)) => {
+                write!(f, "{} → {} StateReport", self.from, self.to)
+            }
+            PeerMessage::Takeover(TakeoverMessage::StateQuery(_)) => {
+                write!(f, "{} → {} StateQuery", self.from, self.to)
+            }
             PeerMessage::ExtendTimers(message) => {
                 write!(f, "{} → {} ExtendTimers #{}", self.from, self.to, message.number.0)
             }

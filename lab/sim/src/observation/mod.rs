@@ -26,7 +26,7 @@ use tenure_store::watch::WatchResponse;
 use crate::plan::Disturbance;
 use crate::workload::{Action, ClientResponse, Content, LeaseAction, OperationId, Response};
 
-pub(crate) use hash::hash_message;
+pub(crate) use hash::{hash_message, kind_of};
 pub(crate) use message::ShownMessage;
 pub use reply::Reply;
 pub use views::{DiskPart, MemberError, MemberView, Recovered};

@@ -174,8 +174,7 @@ fn is_question(message: &PeerMessage) -> bool {
         | PeerMessage::MembersChanged(_)
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
-        | PeerMessage::StateQuery(_)
-        | PeerMessage::StateReport(_)
+        | PeerMessage::Takeover(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::LogHash(_)

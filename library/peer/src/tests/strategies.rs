@@ -8,7 +8,7 @@ use tenure_raft::{
     Message, Payload, ReadId, Round, Snapshot, SnapshotChunk, SnapshotReply, Term, Voters,
 };
 use tenure_replica::identity::{Incarnation, Pin};
-use tenure_replica::takeover::{Digest, StateQuery, StateReport};
+use tenure_replica::takeover::{Digest, StateQuery, StateReport, TakeoverMessage};
 use tenure_replica::{
     Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, ExtendTimers, ExtendTimersReply,
     Forward, ForwardRefusal, ForwardRefused, LogHash, MemberChange, MemberInfo, MembersChanged,
@@ -190,20 +190,24 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
     let state_hash = prop_oneof![state_hash, log_hash];
     let state_report =
         (any_node(), any::<[u64; 3]>()).prop_map(|(origin, [hash, data_hash, rank])| {
-            PeerMessage::StateReport(Some(StateReport {
+            PeerMessage::Takeover(TakeoverMessage::StateReport(Some(StateReport {
                 origin,
                 digest: Digest { hash, data_hash, rank },
-            }))
+            })))
         });
     let state_query =
         (any_term(), any_index(), any::<u64>()).prop_map(|(term, index, data_hash)| {
-            PeerMessage::StateQuery(StateQuery {
+            PeerMessage::Takeover(TakeoverMessage::StateQuery(StateQuery {
                 term,
                 last: EntryId::new(index, Term(1)),
                 data_hash,
-            })
+            }))
         });
-    let state_report = prop_oneof![state_report, state_query, Just(PeerMessage::StateReport(None))];
+    let state_report = prop_oneof![
+        state_report,
+        state_query,
+        Just(PeerMessage::Takeover(TakeoverMessage::StateReport(None)))
+    ];
     let members = prop_oneof![any_change_members(), any_members_changed()];
     let repair = prop_oneof![
         vec(any::<u8>(), 0..9).prop_map(|data| Repair::Request(data.into())),

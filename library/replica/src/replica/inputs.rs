@@ -10,7 +10,7 @@ use crate::checkpoint::job::{CheckpointDone, CheckpointOutcome};
 use crate::identity::{Hello, IdentityFault, Verdict};
 use crate::log::job::LogDone;
 use crate::machine::StateMachine;
-use crate::message::{Acknowledged, PeerMessage};
+use crate::message::{Acknowledged, PeerMessage, TakeoverMessage};
 
 impl<M: StateMachine> Replica<M> {
     // ---- Time -----------------------------------------------------------------------------------
@@ -140,10 +140,10 @@ impl<M: StateMachine> Replica<M> {
                 let cluster = self.slot.cluster();
                 self.integrity.on_state_hash(&mut self.shared, cluster, from, index, hash);
             }
-            PeerMessage::StateQuery(query) => {
+            PeerMessage::Takeover(TakeoverMessage::StateQuery(query)) => {
                 self.takeover.on_state_query(&mut self.shared, &self.slot, from, query);
             }
-            PeerMessage::StateReport(report) => {
+            PeerMessage::Takeover(TakeoverMessage::StateReport(report)) => {
                 self.takeover.on_state_report(&mut self.shared, self.slot.cluster(), from, report);
             }
             PeerMessage::Repair(repair) => self.on_repair(from, repair),
@@ -203,8 +203,7 @@ impl<M: StateMachine> Replica<M> {
             | PeerMessage::DiskSpace { .. }
             | PeerMessage::Acknowledged(_)
             | PeerMessage::Repair(_)
-            | PeerMessage::StateQuery(_)
-            | PeerMessage::StateReport(_)
+            | PeerMessage::Takeover(_)
             | PeerMessage::ExtendTimers(_)
             | PeerMessage::ExtendTimersReply(_)
             | PeerMessage::StateHash { .. } => {}

@@ -23,7 +23,7 @@ use self::late_reports::LateReports;
 use super::shared::Shared;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::{ClusterCommand, ClusterState, Inheritance};
-use crate::message::{PeerMessage, StateQuery};
+use crate::message::{PeerMessage, StateQuery, TakeoverMessage};
 use crate::settlement::{Choice, StateReport, choose};
 use crate::state::Slot;
 
@@ -284,7 +284,9 @@ impl Takeover {
             Some(to) if to == shared.node.id() => {
                 self.on_state_report(shared, cluster, to, Some(report));
             }
-            Some(to) => shared.send(to, PeerMessage::StateReport(Some(report))),
+            Some(to) => {
+                shared.send(to, PeerMessage::Takeover(TakeoverMessage::StateReport(Some(report))));
+            }
             None => {}
         }
     }
@@ -356,7 +358,8 @@ impl Takeover {
         if let Some(agrees) = self.late_reports.agrees(to, term) {
             return agrees;
         }
-        shared.send(to, PeerMessage::StateQuery(StateQuery { term, last, data_hash }));
+        let query = StateQuery { term, last, data_hash };
+        shared.send(to, PeerMessage::Takeover(TakeoverMessage::StateQuery(query)));
         false
     }
 
@@ -383,7 +386,7 @@ impl Takeover {
         }
         let has_entries = log.last_applied() >= last.index || log.matches(last);
         if origin_of(slot.cluster()).is_none() || self.is_unusable() || !has_entries {
-            return shared.send(from, PeerMessage::StateReport(None));
+            return shared.send(from, PeerMessage::Takeover(TakeoverMessage::StateReport(None)));
         }
         if log.last_applied() < last.index {
             // The entry `last` is committed, but the leader has compacted it, and cannot send an

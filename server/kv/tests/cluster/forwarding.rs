@@ -31,8 +31,7 @@ fn capture(cluster: &mut Cluster, copies: usize) -> Captured {
         | PeerMessage::MembersChanged(_)
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
-        | PeerMessage::StateQuery(_)
-        | PeerMessage::StateReport(_)
+        | PeerMessage::Takeover(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::LogHash(_)
@@ -91,8 +90,7 @@ fn a_duplicate_forward_is_not_rejected_if_the_original_is_in_a_log() {
         | PeerMessage::MembersChanged(_)
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
-        | PeerMessage::StateQuery(_)
-        | PeerMessage::StateReport(_)
+        | PeerMessage::Takeover(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::LogHash(_)

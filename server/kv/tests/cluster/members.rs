@@ -346,8 +346,7 @@ fn a_lost_membership_request_is_retried() {
         | PeerMessage::ForwardRefused(_)
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
-        | PeerMessage::StateQuery(_)
-        | PeerMessage::StateReport(_)
+        | PeerMessage::Takeover(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::LogHash(_)

@@ -184,8 +184,7 @@ fn replace_forwards(cluster: &mut Cluster, with: impl Fn(NodeId, u64, u64) -> By
         | PeerMessage::MembersChanged(_)
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
-        | PeerMessage::StateQuery(_)
-        | PeerMessage::StateReport(_)
+        | PeerMessage::Takeover(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::LogHash(_)

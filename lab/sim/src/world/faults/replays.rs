@@ -11,6 +11,7 @@ use tenure_raft::NodeId;
 use tenure_replica::PeerMessage;
 use tenure_testkit::Random;
 
+use crate::observation::kind_of;
 use crate::trace::TraceHash;
 use crate::world::World;
 use crate::world::event::Event;
@@ -40,7 +41,7 @@ impl Archive {
 
     pub(crate) fn keep(&mut self, from: NodeId, to: NodeId, message: &PeerMessage) {
         let mut kind = TraceHash::default();
-        discriminant(message).hash(&mut kind);
+        kind_of(message).hash(&mut kind);
         if let PeerMessage::Raft(envelope) = message {
             discriminant(&envelope.message).hash(&mut kind);
         }
