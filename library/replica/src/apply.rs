@@ -22,7 +22,8 @@ use crate::proposal::command::{self, Body, CommandError, Conditions, ProposalId}
 use crate::request::Failure;
 use crate::state::State;
 
-/// A committed entry, with the information for applying it that the state does not have.
+/// A committed entry, with the facts for applying it that come from outside the replicated state,
+/// such as whether a client waits for it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Committed {
     pub(crate) entry: Entry,
@@ -73,8 +74,8 @@ fn needs_admission(entry: &Entry) -> bool {
     )
 }
 
-/// Returns the members of `before` that are not in the next `configuration`. Entering a joint
-/// configuration removes only learners.
+/// Returns the members of `before` that are not in the next `configuration`. A joint configuration
+/// still contains the old voters, so they are returned only for the configuration that ends it.
 pub(crate) fn removed_between(
     before: &Configuration,
     configuration: &Configuration,
@@ -97,7 +98,8 @@ pub(crate) struct Outcome<O> {
     pub(crate) proposal: Option<ProposalId>,
     /// The output, if a client of this member waits for it.
     pub(crate) output: Option<Result<O, Failure>>,
-    /// Whether the entry may have changed the configuration or the cluster state.
+    /// Whether the entry may have changed the configuration or the cluster's metadata
+    /// (`ClusterState`).
     pub(crate) changes_cluster: bool,
 }
 
@@ -240,8 +242,8 @@ impl<M: StateMachine> State<M> {
         Ok(output.map(Ok))
     }
 
-    /// Applies an entry that has no command for the state machine: a cluster command, a
-    /// configuration or a no-op.
+    /// Applies an entry that has no command for the state machine: a change to the cluster's
+    /// metadata (`ClusterCommand`), a configuration or a no-op.
     fn change(
         &mut self,
         context: &mut Context<'_>,
@@ -415,8 +417,9 @@ pub struct ApplyDone<M: StateMachine> {
 }
 
 impl<M: StateMachine> ApplyJob<M> {
-    /// Applies the entries in order. Stops early after an error, before an entry that the replica
-    /// must check first, or when the state machine has too many unsaved bytes.
+    /// Applies the entries in order. Stops early after an error, before an entry that settles or
+    /// rejects a state inherited from another Raft implementation, or when the state machine's
+    /// `unsaved_bytes` reach the job's limit.
     #[must_use]
     pub fn run(self) -> ApplyDone<M> {
         let ApplyJob { state, entries, level, compare_entries, max_unsaved_bytes } = self;

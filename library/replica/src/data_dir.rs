@@ -14,8 +14,9 @@ pub const CHECKPOINT_DIR: &str = "snap";
 /// the data directory.
 pub const IDENTITY_FILE: &str = "identity";
 
-/// The name prefix of a marker file in the log's directory. The rest of the name has the directory
-/// id and the boot number of the last start that used this log.
+/// The name prefix of a marker file in the log's directory, which records the last process that
+/// used the log. The rest of the name has the id of that process's data directory, and its boot
+/// number (count of starts).
 pub const LOG_OWNER_PREFIX: &str = "owner-";
 
 /// The suffix of a segment file, which holds a checkpoint's state or the changes since an earlier
@@ -25,9 +26,10 @@ pub(crate) const SEGMENT_SUFFIX: &str = ".segment";
 pub(crate) const DATA_SUFFIX: &str = ".data";
 /// The suffix of a manifest, which lists the files of a checkpoint.
 pub(crate) const MANIFEST_SUFFIX: &str = ".manifest";
-/// The temporary name of a segment while it is being written.
+/// The temporary name of a checkpoint's segment file while it is being written.
 pub(crate) const TEMPORARY_SEGMENT: &str = "segment.new";
-/// The temporary name of a segment while it is being received from another member.
+/// The temporary name of a checkpoint's segment file while it is being received from another
+/// member.
 pub(crate) const INCOMING_FILE: &str = "incoming.segment";
 /// The name of the placeholder file that reserves disk space for the next checkpoint.
 pub(crate) const RESERVE_FILE: &str = "reserve";

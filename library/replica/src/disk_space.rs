@@ -13,7 +13,7 @@ use tenure_raft::{Node, NodeId, Quorum, Time};
 
 use crate::Options;
 
-/// The number of `space_retry_us` intervals after which a peer's report of a short disk expires.
+/// The lifetime of a peer's report that it lacks disk space, as a multiple of `space_retry_us`.
 const REPORT_EXPIRY_INTERVALS: u64 = 4;
 
 /// The disk space status of this member and its peers.
@@ -25,16 +25,18 @@ pub(crate) struct DiskSpace {
     /// The space reserved for the next checkpoint, in bytes. `None` if the amount is unknown or may
     /// have changed.
     reserved_bytes: Option<u64>,
-    /// Whether the last reservation was smaller than requested. A state that has merely outgrown
-    /// the reservation does not prove a lack of space, because the worker may have been busy.
+    /// Whether the checkpoint worker reserved less disk space than it was last asked to. Without
+    /// that, a reservation that is too small does not prove a lack of space: the state may have
+    /// grown while the worker was busy.
     is_refused: bool,
-    /// The earliest time to retry a failed reservation.
+    /// The earliest time to try again to reserve disk space for the next checkpoint, after a
+    /// failure.
     retry_at: Option<Time>,
     /// The earliest time for another checkpoint whose only purpose is to free space in the log.
     urgent_from: Time,
     is_short: bool,
-    /// The end of a grace period in which writes are accepted despite a short disk, because space
-    /// is being freed.
+    /// The end of a grace period in which writes are accepted although the disk is low on space,
+    /// because space is being freed.
     tolerated_until: Option<Time>,
     /// Whether the state is larger than `Options::quota_bytes`.
     is_over_quota: bool,
@@ -51,29 +53,32 @@ pub(crate) struct DiskSpace {
 struct InFlight {
     /// The number of bytes that the checkpoint worker has been requested to reserve.
     asked_bytes: Option<u64>,
-    /// Whether the log worker has been requested to delete its spare files.
+    /// Whether the log worker has been requested to delete the files that it keeps for future log
+    /// segments.
     is_giving_up: bool,
 }
 
 impl DiskSpace {
-    /// Whether this member's disk is short.
+    /// Whether this member's disk is low on space: the space for the log's next segment or for the
+    /// next checkpoint could not be reserved.
     pub(crate) fn is_short(&self) -> bool {
         self.is_short
     }
 
     /// Whether this member has space for commands that need it: the state is within its quota, and
-    /// the disk is not short or the shortage is tolerated.
+    /// the disk either is not low on space, or is in a grace period while space is being freed.
     pub(crate) fn has_space(&self) -> bool {
         (!self.is_short || self.tolerated_until.is_some()) && !self.is_over_quota
     }
 
-    /// Starts a grace period in which a short disk rejects no writes. It lasts until the workers
-    /// have retried their reservations.
+    /// Starts a grace period in which writes are accepted although the disk is low on space. It
+    /// lasts long enough for the log and checkpoint workers to try again to reserve space.
     pub(crate) fn tolerate(&mut self, now: Time, options: &Options) {
         self.tolerated_until = Some(now.after(2 * options.space_retry_us));
     }
 
-    /// Ends the grace period if it has expired. Returns whether this call ended it.
+    /// Ends the grace period in which writes are accepted despite low disk space, if it has
+    /// expired. Returns whether this call ended it.
     pub(crate) fn end_tolerance(&mut self, now: Time) -> bool {
         self.tolerated_until.take_if(|until| *until <= now).is_some()
     }
@@ -90,13 +95,13 @@ impl DiskSpace {
         self.urgent_from = now.after(options.space_retry_us);
     }
 
-    /// Records a request for the log to delete its spare files. Returns false if such a request is
-    /// already in flight.
+    /// Records a request to the log worker to delete the files that it keeps for future segments.
+    /// Returns false if such a request is already in flight.
     pub(crate) fn begin_giving_up(&mut self) -> bool {
         !std::mem::replace(&mut self.in_flight.is_giving_up, true)
     }
 
-    /// Records that the log has deleted its spare files.
+    /// Records that the log worker has deleted the files that it kept for future segments.
     pub(crate) fn on_gave_up(&mut self) {
         self.in_flight.is_giving_up = false;
     }
@@ -142,8 +147,8 @@ impl DiskSpace {
         self.is_log_full = is_lacking;
     }
 
-    /// Marks the reservation as unknown after a checkpoint has succeeded or failed, because the
-    /// checkpoint may have used the reserved space.
+    /// Marks the amount of reserved disk space as unknown after a checkpoint has succeeded or
+    /// failed, because the checkpoint may have used that space.
     pub(crate) fn on_reserve_used(&mut self) {
         // Clearing `retry_at` allows a new reservation to be requested immediately.
         (self.reserved_bytes, self.retry_at) = (None, None);
@@ -167,8 +172,9 @@ impl DiskSpace {
         is_lacking
     }
 
-    /// Returns the number of bytes to request from the checkpoint worker, if the reservation should
-    /// change now, and records the request as in flight. The next checkpoint needs `needed_bytes`.
+    /// Returns the disk space that the checkpoint worker should now be asked to reserve, in bytes,
+    /// and records that request as in flight. Returns `None` if no request is due. The next
+    /// checkpoint needs `needed_bytes`.
     pub(crate) fn next_reservation(
         &mut self,
         now: Time,
@@ -198,8 +204,8 @@ impl DiskSpace {
         std::mem::replace(&mut self.is_over_quota, is_over_quota) != is_over_quota
     }
 
-    /// Updates whether the disk is short, given that the next checkpoint needs `needed_bytes`.
-    /// Returns whether the result has changed.
+    /// Updates whether the disk is low on space, given that the next checkpoint needs
+    /// `needed_bytes`. Returns whether the result has changed.
     pub(crate) fn reassess(&mut self, needed_bytes: u64) -> bool {
         let was_short = self.is_short;
         self.is_short = match self.reserved_bytes {
@@ -243,8 +249,9 @@ impl DiskSpace {
         self.others.retain(|_, until| *until > now);
     }
 
-    /// The earliest time at which a report or a retry is due, or a report or the grace period
-    /// expires.
+    /// The earliest time at which a timer of this struct expires: this member must repeat its
+    /// report of low space or try again to reserve space, a peer's report expires, or the grace
+    /// period for writes ends.
     pub(crate) fn next_deadline(&self, options: &Options) -> Time {
         let tell = self.told_at.map_or(Time::NEVER, |at| at.after(options.space_retry_us));
         let ask = self.retry_at.unwrap_or(Time::NEVER);
@@ -258,8 +265,8 @@ impl DiskSpace {
     }
 }
 
-/// Whether a reservation has less than half of the usual margin above `needed_bytes`, so that it
-/// should be enlarged.
+/// Whether the reserved disk space should be enlarged, because it exceeds `needed_bytes` by less
+/// than half of `Options::reserve_bytes`.
 fn is_too_little(reserved_bytes: u64, needed_bytes: u64, options: &Options) -> bool {
     reserved_bytes < needed_bytes + options.reserve_bytes / 2
 }

@@ -8,10 +8,11 @@
 
 use tenure_raft::{NodeId, Options, Time};
 
-/// The factor by which a silence must exceed the longest recent silence before the leader is
-/// suspected.
+/// The leader is suspected only after it has been silent for this many times the longest recent gap
+/// between its messages.
 const MARGIN: u64 = 3;
-/// The time for which a silence counts as recent, in microseconds.
+/// The time for which the longest gap between two messages from the leader is remembered, in
+/// microseconds.
 const MEMORY_US: u64 = 600_000_000;
 
 /// The tolerated lateness of the detector's own timer, in microseconds. A member that wakes up
@@ -24,15 +25,16 @@ const LATE_US: u64 = 50_000;
 pub(crate) struct FailureDetector {
     /// The minimum silence before the leader is suspected, in microseconds.
     min_silence_us: u64,
-    /// The longest election timeout, in microseconds. Longer silences cause an election anyway, and
-    /// are not recorded.
+    /// The longest election timeout, in microseconds. Longer gaps between the leader's messages
+    /// cause an election anyway, and are not recorded.
     timeout_us: u64,
     /// The monitored leader, and the time of its last message.
     leader: Option<(NodeId, Time)>,
     /// The last suspected leader, and the time of its last message. If another message from it
     /// arrives soon, the suspicion was false.
     suspect: Option<(NodeId, Time)>,
-    /// The longest recent silence in microseconds, and the time until which it counts as recent.
+    /// The longest recent gap between two messages from the leader, in microseconds, and the time
+    /// until which it counts as recent.
     longest: (u64, Time),
     /// The time at which this member first followed a leader.
     started_at: Option<Time>,

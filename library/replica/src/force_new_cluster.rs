@@ -20,7 +20,7 @@ use crate::state::State;
 use crate::timeline::first_term;
 use crate::{MemberInfo, RecoveryError, Start};
 
-/// The minimum increase of the term when a new cluster is forced.
+/// The minimum increase of the term when one surviving member is forced to become a new cluster.
 ///
 /// The lost members may come back and elect leaders among themselves, and none of their entries may
 /// have the same index and term as a different entry of the new cluster. The jump therefore exceeds

@@ -33,7 +33,7 @@ pub enum Job<M: StateMachine> {
     /// Apply slow commands on a background thread, and pass the result to
     /// [`on_apply_done`](crate::Replica::on_apply_done). At most one such job runs at a time.
     Apply(ApplyJob<M>),
-    /// [Save](MemberRecord::update) the record, and then call
+    /// [Save](MemberRecord::update) the member's persistent metadata, and then call
     /// [`on_record_saved`](crate::Replica::on_record_saved).
     SaveRecord(Box<MemberRecord>),
     /// Drop a value on a background thread, because freeing it is slow.

@@ -13,7 +13,7 @@ use tenure_raft::{Message, Term, Time};
 
 use crate::message::PeerMessage;
 
-/// The bounds of a [`Lane`].
+/// The limits on the size and the age of a [`Lane`], a queue of outgoing messages to one peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LaneBounds {
     /// The number of queued bytes at which further messages are rejected. The last accepted message
@@ -25,11 +25,11 @@ pub struct LaneBounds {
 }
 
 impl LaneBounds {
-    /// The bounds of the urgent lane. It carries heartbeats, votes and replies, which are small,
-    /// and useless once they are old.
+    /// The limits of a peer's queue for urgent messages: heartbeats, votes and replies, which are
+    /// small, and useless once they are old.
     pub const URGENT: LaneBounds = LaneBounds { max_bytes: 4 << 20, max_age_us: 2_000_000 };
-    /// The bounds of the bulk lane. It carries entries, snapshot chunks and forwarded writes, which
-    /// can take half a minute on a slow link.
+    /// The limits of a peer's queue for bulk messages: entries, snapshot chunks and forwarded
+    /// writes, which can take half a minute on a slow link.
     pub const BULK: LaneBounds = LaneBounds { max_bytes: 64 << 20, max_age_us: 30_000_000 };
 }
 

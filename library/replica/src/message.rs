@@ -23,7 +23,7 @@ pub enum PeerMessage {
     ForwardRefused(ForwardRefused),
     /// A follower's query whether the leader has received certain forwarded writes.
     ForwardProbe(ForwardProbe),
-    /// The leader's response to a probe: the forwarded writes that it has not received.
+    /// The leader's response to a `ForwardProbe`: the forwarded writes that it has not received.
     ForwardMissing(ForwardMissing),
     /// A membership change request, for the leader.
     ChangeMembers(ChangeMembers),
@@ -52,19 +52,19 @@ pub enum PeerMessage {
     Takeover(TakeoverMessage),
     /// A request or response for repairing damaged files, or replacing obsolete files.
     Repair(Repair),
-    /// A command that extends timers. It is sent to all voters, and the leader among them appends
-    /// it.
+    /// A command that postpones timers of the state machine, such as a lease renewal. It is sent to
+    /// all voters, and the leader among them appends it.
     ExtendTimers(ExtendTimers),
     /// A voter's response to `ExtendTimers`. A leader responds only after it has appended the
     /// command.
     ExtendTimersReply(ExtendTimersReply),
 }
 
-/// A request to all voters to extend timers: see
-/// [`Replica::extend_timers`](crate::Replica::extend_timers).
+/// A request to all voters, with a command that postpones timers of the state machine, such as a
+/// lease renewal: see [`Replica::extend_timers`](crate::Replica::extend_timers).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExtendTimers {
-    /// The sender's boot number.
+    /// The sender's boot number, which counts its starts.
     pub boot: u64,
     /// The sender's id for the request.
     pub number: RequestId,
@@ -75,7 +75,7 @@ pub struct ExtendTimers {
 /// The response to [`ExtendTimers`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ExtendTimersReply {
-    /// The boot number of the member that sent the request.
+    /// The boot number (count of starts) of the member that sent the request.
     pub boot: u64,
     /// The id of the request, as assigned by the member that sent it.
     pub number: RequestId,
@@ -127,8 +127,8 @@ pub enum Repair {
     /// A request to the leader for a snapshot that covers this index, whose entry the sender cannot
     /// apply.
     NeedsSnapshot(Index),
-    /// A request to the leader to append an entry after this index, because the sender needs a new
-    /// entry to take another checkpoint.
+    /// A request to the leader to append an entry after this index. The sender needs another
+    /// checkpoint, but its newest checkpoint already covers this index, its last applied entry.
     NeedsEntry(Index),
 }
 
@@ -165,8 +165,8 @@ pub struct BackupProgress {
     pub object: String,
     /// The time of the newest state that was uploaded.
     pub uploaded_us: u64,
-    /// The time of the newest state whose objects, from a snapshot on, were all verified by reading
-    /// them back.
+    /// The time of the newest state for which the uploaded snapshot and all later log objects were
+    /// verified by reading them back.
     pub verified_us: u64,
     /// The time of the last successful replay of the whole backup.
     pub replayed_us: u64,
@@ -180,24 +180,25 @@ pub struct BackupProgress {
 pub struct Forward {
     /// The term whose leader may append the writes.
     pub term: Term,
-    /// The sender's boot number.
+    /// The sender's boot number, which counts its starts.
     pub boot: u64,
-    /// The sender's oldest unfinished attempt. The leader may forget all earlier attempts, and
-    /// ignores duplicates of them.
+    /// The lowest attempt number that the sender still waits for; each submission of a write to a
+    /// leader gets the next number. The leader may forget all lower numbers, and ignores duplicates
+    /// of them.
     pub oldest_attempt: u64,
-    /// The encoded commands with their headers, ascending by attempt.
+    /// The encoded commands with their headers, ascending by the attempt number in the header.
     pub commands: Vec<Bytes>,
 }
 
-/// The response to forwarded writes that the responder has rejected. It will never accept these
-/// attempts in that term.
+/// The response to forwarded writes that the responder has rejected. It will never append these
+/// writes under the same attempt numbers in that term.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ForwardRefused {
-    /// The term that the attempts were forwarded for.
+    /// The term whose leader the rejected writes were addressed to.
     pub term: Term,
-    /// The boot number of the member that forwarded the writes.
+    /// The boot number (count of starts) of the member that forwarded the writes.
     pub boot: u64,
-    /// The numbers of the rejected attempts.
+    /// The attempt numbers of the rejected writes, from their proposal ids.
     pub attempts: Vec<u64>,
     /// The reason for the rejection.
     pub why: ForwardRefusal,
@@ -217,28 +218,30 @@ pub enum ForwardRefusal {
     Unsupported,
 }
 
-/// A follower's query to the leader of a term, to find out which of its forwarded attempts were
-/// lost. The probe is sent in the same lane as the attempts, so it cannot overtake them.
+/// A follower's query to the leader of a term, to find out which of its forwarded writes were lost.
+/// The query is sent through the same queue as the writes, so it cannot overtake them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ForwardProbe {
-    /// The term that the attempts were forwarded for.
+    /// The term whose leader the forwarded writes were addressed to.
     pub term: Term,
-    /// The sender's boot number.
+    /// The sender's boot number, which counts its starts.
     pub boot: u64,
-    /// The sender's oldest unfinished attempt. All earlier attempts are finished.
+    /// The lowest attempt number that the sender still waits for; each submission of a write to a
+    /// leader gets the next number.
     pub oldest_attempt: u64,
-    /// The numbers of the attempts to check, ascending.
+    /// The attempt numbers of the forwarded writes to check, ascending.
     pub attempts: Vec<u64>,
 }
 
-/// The leader's response to a [`ForwardProbe`], sent only if an attempt has not arrived.
+/// The leader's response to a [`ForwardProbe`], sent only if one of the listed writes has not
+/// arrived.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ForwardMissing {
-    /// The term that the attempts were forwarded for.
+    /// The term whose leader the forwarded writes were addressed to.
     pub term: Term,
-    /// The boot number of the member that sent the probe.
+    /// The boot number (count of starts) of the member that sent the `ForwardProbe`.
     pub boot: u64,
-    /// The numbers of the attempts that did not arrive, and must be resent.
+    /// The attempt numbers of the forwarded writes that did not arrive, and must be resent.
     pub attempts: Vec<u64>,
 }
 
@@ -247,7 +250,7 @@ pub struct ForwardMissing {
 pub struct ChangeMembers {
     /// The term whose leader may carry out the change.
     pub term: Term,
-    /// The sender's boot number.
+    /// The sender's boot number, which counts its starts.
     pub boot: u64,
     /// The sender's id for the request.
     pub number: RequestId,
@@ -266,7 +269,7 @@ pub struct ChangeMembers {
 pub struct MembersChanged {
     /// The term of the leader that responds.
     pub term: Term,
-    /// The boot number of the member that sent the request.
+    /// The boot number (count of starts) of the member that sent the request.
     pub boot: u64,
     /// The id of the request, as assigned by the member that sent it.
     pub number: RequestId,
@@ -326,8 +329,8 @@ impl PeerMessage {
         matches!(self, PeerMessage::Raft(envelope) if envelope.message.is_response_to_leader())
     }
 
-    /// Whether the message is sent in the bulk lane, where it may wait behind large messages. All
-    /// other messages use the urgent lane.
+    /// Whether the message is sent through the peer's bulk queue, where it may wait behind large
+    /// messages. All other messages use a separate queue for urgent messages.
     pub fn is_bulk(&self) -> bool {
         match self {
             PeerMessage::Raft(envelope) => envelope.message.is_bulk(),

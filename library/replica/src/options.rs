@@ -14,15 +14,17 @@ pub struct Options {
     /// limited to the old level, they can still be downgraded.
     pub feature_level: FeatureLevel,
     /// The maximum time that a new founder waits for the other founders before it takes part in
-    /// Raft; 0 disables the wait.
+    /// Raft; 0 disables the wait. A founder is one of the cluster's initial members, and is new
+    /// until it has voted or followed a leader.
     ///
     /// The founder learns of the others through [`Replica::on_hello`](crate::Replica::on_hello).
     /// With a non-zero value, a member with an empty log also refuses to vote for a candidate with
     /// entries until it has completed a handshake with all founders. Members that are added later
     /// must therefore begin as learners.
     pub bootstrap_timeout_us: u64,
-    /// The time that a new founder waits even if all other founders have responded, so that members
-    /// which were added later have time to connect to it.
+    /// The minimum time that an initial member of a new cluster waits before it takes part in Raft,
+    /// even if all other initial members have responded. If the cluster in fact exists already, the
+    /// wait gives members that were added later time to connect.
     pub bootstrap_listen_us: u64,
     /// Whether a follower suspects its leader before the election timeout, when heartbeats that
     /// were regular stop arriving. A suspicion has the same effect as
@@ -77,11 +79,11 @@ pub struct Options {
     /// checkpoint would slow each other down.
     pub max_checkpoint_delay: u64,
     /// The extra disk space that is reserved beyond the size of the next checkpoint, in bytes. It
-    /// is for writes that are still accepted when the disk is short: deletes, and writes that were
-    /// already pending.
+    /// is for writes that are still accepted when the disk is low on space: deletes, and writes
+    /// that were already pending.
     pub reserve_bytes: u64,
-    /// The interval at which a member that is low on space retries its reservation, and reports the
-    /// shortage to its peers.
+    /// The interval at which a member that is low on disk space tries again to reserve space for
+    /// its next checkpoint, and reports the shortage to its peers.
     pub space_retry_us: u64,
     /// The maximum size of the state in bytes, or `None` for no limit. Must not be 0.
     ///
@@ -99,21 +101,21 @@ pub struct Options {
     pub catch_up_entries: u64,
     /// The maximum total size of the entries that `catch_up_entries` keeps, in bytes.
     pub catch_up_bytes: u64,
-    /// The maximum size of the log that is kept for a reachable follower that lags further behind,
-    /// in bytes.
+    /// The maximum size of the log that is kept for a reachable follower that needs more entries
+    /// than `catch_up_entries` keeps, in bytes.
     ///
-    /// The held log is also limited to twice the size of the state, or to `checkpoint_bytes` if
-    /// that is more. A follower that is receiving a checkpoint needs the log after that checkpoint.
-    /// Without holding it, the follower would never catch up if a transfer takes longer than the
-    /// time between two checkpoints.
+    /// This part of the log is also limited to twice the size of the state, or to
+    /// `checkpoint_bytes` if that is more. A follower that is receiving a checkpoint needs the log
+    /// after that checkpoint. Without that log, the follower would never catch up if a transfer
+    /// takes longer than the time between two checkpoints.
     pub max_held_log_bytes: u64,
     /// The maximum size of the entries that stay in the log because the continuous backup has not
     /// [archived](crate::Replica::on_archived) them yet, in bytes. Use 0 if there is no continuous
     /// backup.
     pub max_unarchived_bytes: u64,
-    /// The wall-clock time of this start, since the Unix epoch; zero if unknown. A restored or
-    /// forced cluster derives its first term from it, so that its terms are above those of all
-    /// clusters that began earlier.
+    /// The wall-clock time of this start, since the Unix epoch; zero if unknown. A cluster that is
+    /// restored from a backup, or created by `force_new_cluster`, derives its first term from this
+    /// time, so that its terms are above those of all clusters that began earlier.
     pub unix_time: std::time::Duration,
 }
 
@@ -127,7 +129,7 @@ impl Options {
 }
 
 impl Options {
-    /// The distance between two marks at which `LogSize` samples the size of the log, in bytes.
+    /// The interval, in bytes of log, at which `LogSize` records the cumulative size of the log.
     pub(crate) fn log_mark_bytes(&self) -> u64 {
         const MIN_BYTES: u64 = 256;
         (self.max_held_log_bytes / 4_096).min(self.catch_up_bytes / 64).max(MIN_BYTES)

@@ -52,7 +52,8 @@ pub enum RecoveryError {
     LogMissing {
         /// The directory in which the log was expected.
         path: std::path::PathBuf,
-        /// The option names for the message. [`prepare_log`] sets the default names.
+        /// The names by which the error message refers to options. [`prepare_log`] sets the default
+        /// names.
         names: &'static OptionNames,
     },
     /// The log has an entry that was written by a newer version.
@@ -105,8 +106,8 @@ impl RecoveryError {
 /// The parameters for starting a replica.
 #[derive(Clone, Debug)]
 pub struct Start {
-    /// The member's record. This start must already be [counted](MemberRecord::count_start) in it,
-    /// and the record saved.
+    /// The member's persistent metadata. This start must already be
+    /// [counted](MemberRecord::count_start) in the record, and the record saved.
     pub record: MemberRecord,
     /// The settings of the member.
     pub options: Options,

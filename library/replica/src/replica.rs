@@ -203,7 +203,8 @@ impl<M: StateMachine> Replica<M> {
         request
     }
 
-    /// Proposes a command that extends timers, without waiting for any disk.
+    /// Proposes a command that postpones timers of the state machine, such as a lease renewal, and
+    /// responds without waiting for any disk.
     ///
     /// This is useful only for a state machine that restarts those timers in each new term. The
     /// command must be harmless if it is applied late or twice.
@@ -293,9 +294,9 @@ impl<M: StateMachine> Replica<M> {
         self.shared.node.reseed(seed);
     }
 
-    /// Returns how long the timer had been expired when this leader last acted on it, in
-    /// microseconds, or `None` if it has not acted since the last call. The delay keeps growing if
-    /// the timer's command is rejected, or does not move the timer.
+    /// Returns how overdue the state machine's timer was when this leader last called `on_timer`,
+    /// in microseconds, or `None` if that has not happened since the last call of this method. The
+    /// delay keeps growing if the timer's command is rejected, or does not move the timer.
     pub fn take_timer_delay_us(&mut self) -> Option<u64> {
         self.requests.take_timer_delay_us()
     }
@@ -338,8 +339,9 @@ impl<M: StateMachine> Replica<M> {
         self.storage.report_damage(id);
     }
 
-    /// Updates the pins of the peers, and queues a job that saves the record if it has changed.
-    /// Call it when the member is about to stop.
+    /// Queues a job that saves the `MemberRecord` if it has changed, after adding the latest log
+    /// index that each peer is known to have acknowledged. Call it when the member is about to
+    /// stop.
     pub fn save_record(&mut self) {
         self.peers.save_record(&mut self.shared);
     }

@@ -77,7 +77,8 @@ pub enum Failure {
     /// Not executed: the command cannot be encoded, or its encoding cannot be decoded.
     #[error("the command cannot be encoded, or its encoding cannot be decoded")]
     Undecodable,
-    /// Not executed: the member has not caught up since its start.
+    /// Not executed: since its start, the member has not yet applied everything that it may have
+    /// shown to clients before.
     #[error("the member has not caught up since its start")]
     NotCaughtUp,
     /// Not executed: the member has stopped.

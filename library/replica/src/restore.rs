@@ -103,13 +103,14 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
         self.snapshot.last_included
     }
 
-    /// The state machine's current cursor: see [`Position::cursor`](crate::Position::cursor).
+    /// The state machine's position in its history of changes, such as a revision: see
+    /// [`Position::cursor`](crate::Position::cursor).
     pub fn cursor(&self) -> u128 {
         (M::CAPABILITIES.cursor)(&self.state.machine)
     }
 
-    /// The [hash of the log](crate::Position::log_hash) up to the last applied entry; `None` if the
-    /// history has no id yet.
+    /// The [hash of the log](crate::Position::log_hash) up to the last applied entry; `None` before
+    /// the entry that sets the cluster's history id, where hashing begins.
     pub fn log_hash(&self) -> Option<u64> {
         self.state.cluster.log_hash
     }

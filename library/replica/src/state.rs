@@ -25,11 +25,13 @@ pub struct State<M> {
 /// same entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Position {
-    /// The id of the history. A restore and a forced new cluster each begin a new history.
+    /// The id that distinguishes this cluster's log from that of any other cluster with the same
+    /// cluster id. A restore and a forced new cluster each get a new id.
     pub history_id: HistoryId,
     /// The index of the last applied entry.
     pub index: Index,
-    /// A hash of all entries of the history, up to and including `index`.
+    /// A hash of all log entries since the cluster got its `history_id`, up to and including
+    /// `index`.
     pub log_hash: u64,
     /// The state machine's [cursor](crate::capability::Incremental::cursor); 0 for a machine
     /// without incremental snapshots.
@@ -40,8 +42,8 @@ pub struct Position {
 }
 
 impl<M: StateMachine> State<M> {
-    /// Returns the position of the state. Returns `None` until the first leader has set the history
-    /// id.
+    /// Returns the state's applied index, with the ids and hashes that identify the state. Returns
+    /// `None` until the first leader has set the history id.
     pub fn position(&self) -> Option<Position> {
         // Inherited states may differ between members until one of them is chosen.
         if self.is_unsettled() {
@@ -85,8 +87,8 @@ impl<M: StateMachine> State<M> {
         self.cluster.level.max(1)
     }
 
-    /// Whether the first leader has set the cluster's feature level. Until then the level counts
-    /// as 1.
+    /// Whether the first leader has set the cluster's feature level. Until then, the state machine
+    /// sees level 1.
     pub fn has_feature_level(&self) -> bool {
         self.cluster.level > 0
     }
@@ -170,8 +172,8 @@ impl<M: StateMachine> Slot<M> {
         self.machine().map_or(0, M::CAPABILITIES.unsaved_bytes)
     }
 
-    /// Returns a state for a worker: a fork if the machine supports forks, otherwise the state
-    /// itself. Returns `None` if the state is already lent.
+    /// Returns a state for a worker thread: a copy if the machine implements `fork`, otherwise the
+    /// state itself. Returns `None` if a worker already has the state itself.
     pub(crate) fn lend(&mut self) -> Option<Box<State<M>>> {
         let state = self.state()?;
         let cluster = state.cluster.clone();
@@ -193,8 +195,8 @@ impl<M: StateMachine> Slot<M> {
         self.swap(lent).map(Box::new)
     }
 
-    /// Makes a state from a worker the current state. Returns the previous state, unless that was
-    /// lent.
+    /// Makes a state that a worker has returned the current state. Returns the previous state, or
+    /// `None` if the worker had the only copy.
     pub(crate) fn replace(&mut self, state: State<M>) -> Option<State<M>> {
         self.swap(Slot::Present(State { is_fork: false, ..state }))
     }

@@ -15,11 +15,13 @@ use std::time::Duration;
 use tenure_raft::Term;
 
 const TICK_US: u128 = 10;
-/// The time of tick 0, 2025-01-01, since the Unix epoch.
+/// The date 2025-01-01, as the time since the Unix epoch. `first_term` counts its ticks from this
+/// date.
 const FIRST_TICK: Duration = Duration::from_hours(20_089 * 24);
 
-/// Returns the first term of a timeline that begins at `unix_time`, the time since the Unix epoch.
-/// Returns 0 if the clock is not set, or is before 2025.
+/// Returns the first term of a cluster that is restored or forced at `unix_time`, the time since
+/// the Unix epoch: the number of 10 µs ticks since 2025. Returns 0 if the clock is not set, or is
+/// before 2025.
 pub(crate) fn first_term(unix_time: Duration) -> Term {
     let ticks = unix_time.saturating_sub(FIRST_TICK).as_micros() / TICK_US;
     Term(ticks.min(Term::MAX_START.0.into()) as u64)

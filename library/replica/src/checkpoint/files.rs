@@ -8,7 +8,8 @@ use tenure_raft::{EntryId, Index, Term};
 use crate::data_dir::{DATA_SUFFIX, MANIFEST_SUFFIX, SEGMENT_SUFFIX};
 use crate::machine::FileId;
 
-/// The name of a file that a manifest lists: a data file or a segment.
+/// The name of one of a checkpoint's files: a data file that the state machine has created, or a
+/// segment with a snapshot of the state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum FileName {
     Data(FileId),
@@ -36,8 +37,8 @@ pub(crate) struct ListedFile {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct DataFile {
     pub(crate) id: FileId,
-    /// The state machine's cursor for the file: see
-    /// [`SnapshotFiles::create`](crate::SnapshotFiles::create).
+    /// The position in the state machine's history of changes beyond which the file has no data:
+    /// see [`SnapshotFiles::create`](crate::SnapshotFiles::create).
     pub(crate) cursor: u128,
     pub(crate) len_bytes: u64,
     pub(crate) crc: u32,

@@ -19,8 +19,8 @@ pub enum CheckpointJob<M> {
         sent: Vec<EntryId>,
         /// Data files that the application could not read.
         damaged: Vec<FileId>,
-        /// Whether damaged data files that the state machine keeps are omitted when the checkpoint
-        /// is sent to a follower.
+        /// Whether the checkpoint is sent to followers without those of the state machine's data
+        /// files that are damaged.
         withholds_damaged: bool,
     },
     /// Read a chunk of a checkpoint for a follower.
@@ -76,8 +76,9 @@ pub enum CheckpointJob<M> {
 pub struct CheckpointOutcome<M> {
     /// The description of the result.
     pub done: CheckpointDone,
-    /// The state that was saved or installed, or the original state if the replica lent it to the
-    /// worker. `None` if the job had no state, or only a fork that is no longer needed.
+    /// The state that the job has saved or installed, or the replica's only copy of the state if
+    /// the job borrowed it. `None` if the job had no state, or only a copy that is no longer
+    /// needed.
     pub state: Option<Box<State<M>>>,
 }
 
@@ -88,18 +89,20 @@ pub enum CheckpointDone {
     Taken {
         /// The checkpoint's metadata: its last entry, time and configuration.
         snapshot: Snapshot,
-        /// The state machine's cursor at the end of the checkpoint's first segment. Later
-        /// incremental checkpoints contain only changes after this cursor.
+        /// The state machine's position in its history of changes (`Incremental::cursor`) at the
+        /// end of the checkpoint's first segment file. Later incremental checkpoints contain only
+        /// changes after this position.
         base_cursor: u128,
-        /// The number of segments in the checkpoint. All but the last are shared with earlier
-        /// checkpoints.
+        /// The number of segment files in the checkpoint, each with a whole state or with later
+        /// changes. All but the last are shared with earlier checkpoints.
         segments: usize,
         /// The total size of the files that were newly written for the checkpoint, in bytes.
         written_bytes: u64,
         /// Whether an older checkpoint still holds data files that this checkpoint has dropped.
         /// Taking another checkpoint frees their space.
         holds_obsolete_files: bool,
-        /// The position of the saved state in the cluster's history, if it has one yet.
+        /// The applied index, ids and hashes that identify the saved state; `None` if
+        /// `State::position` has no value yet.
         position: Option<Position>,
         /// Whether the checkpoint has all of the state's data, with none lost to damage. A follower
         /// can repair missing data from other members, but a backup cannot.
@@ -160,8 +163,9 @@ pub enum CheckpointDone {
         /// The last entry of the received checkpoint.
         last_included: EntryId,
     },
-    /// The received checkpoint is incremental, and cannot be appended to this member's own
-    /// checkpoint, which has too many segments, is damaged, or ends too early.
+    /// The received checkpoint contains only the changes since this member's own checkpoint, and
+    /// cannot be appended to that checkpoint, which has too many segment files, is damaged, or ends
+    /// too early.
     CannotFollow {
         /// The last entry of the received checkpoint.
         last_included: EntryId,
@@ -171,11 +175,13 @@ pub enum CheckpointDone {
         /// The reserved space in bytes. Less than requested if the disk had no more.
         bytes: u64,
     },
-    /// A step of the scrub has finished.
+    /// A step of the scrub, the background verification of the newest checkpoint's checksums, has
+    /// finished.
     Scrubbed {
-        /// Whether the step ended a pass over all files.
+        /// Whether this step has finished verifying the last of the checkpoint's files.
         is_complete: bool,
-        /// A description of the damage that the step found, if any.
+        /// A description of the damage that this step of verifying the checkpoint's files has
+        /// found, if any.
         damage: Option<String>,
     },
     /// A repair request was served.

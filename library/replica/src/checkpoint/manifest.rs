@@ -35,7 +35,8 @@ const FORMAT: SmallFile = SmallFile { magic: b"TENUREMF", version: 7 };
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Manifest {
     pub(crate) snapshot: Snapshot,
-    /// The checkpoint's segments, oldest first. Never empty.
+    /// The checkpoint's segment files, oldest first: a whole state, followed by any increments.
+    /// Never empty.
     pub(crate) segments: Vec<Segment>,
     /// The state machine's files, ascending by id.
     pub(crate) files: Vec<DataFile>,

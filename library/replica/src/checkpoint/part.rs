@@ -27,31 +27,33 @@ use crate::state::State;
 const HEAD_BYTES: usize = 8;
 const MAX_PAYLOAD_BYTES: usize = 256 << 10;
 
-/// The header of a part.
+/// The header of a part, which is one saved snapshot within a segment file: a whole state, or the
+/// changes since an earlier state.
 pub(crate) struct Header {
     pub(crate) applied_index: Index,
     pub(crate) cursor: u128,
-    /// The cursor after which the part's changes begin; `None` if the part contains a whole state.
+    /// The position in the state machine's history of changes (`Incremental::cursor`) after which
+    /// the saved changes begin; `None` if a whole state was saved.
     pub(crate) since: Option<u128>,
     /// The value of [`OwnStorage::applied_index`](crate::capability::OwnStorage::applied_index)
-    /// when the part was saved; equal to `applied_index` for a machine without its own storage.
+    /// when the state was saved; equal to `applied_index` for a machine without its own storage.
     stored_index: Index,
     pub(crate) cluster: ClusterState,
     has_sessions: bool,
 }
 
-/// An error in writing or reading a part.
+/// An error in writing or reading one saved snapshot (a part) of a checkpoint's segment file.
 #[derive(Debug)]
 pub(crate) enum PartError {
     Disk(io::Error),
-    /// The part is corrupt or truncated.
+    /// The saved data is corrupt or truncated.
     Damaged(&'static str),
     /// The state machine failed to save or load its snapshot.
     Machine(io::Error),
 }
 
-/// Encodes `state` as one part, and passes each block to `sink`. With `since`, the part contains
-/// only the changes after that cursor.
+/// Encodes `state` as a header and a snapshot in checksummed blocks, and passes each block to
+/// `sink`. With `since`, only the changes after that `Incremental::cursor` are saved.
 pub(crate) fn save<M: StateMachine>(
     state: &State<M>,
     since: Option<u128>,
@@ -125,8 +127,8 @@ fn checksum(before: u32, payload: &[u8]) -> u32 {
     )
 }
 
-/// A reader of the parts of a segment. Its [`Read`] implementation yields the body of the current
-/// part.
+/// A reader of a checkpoint's segment file, which contains one or more saved snapshots (parts). Its
+/// [`Read`] implementation yields the body of the current part.
 pub(crate) struct SegmentReader<'a, F> {
     file: &'a F,
     offset: u64,
@@ -154,8 +156,9 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
         }
     }
 
-    /// Verifies the checksums of all parts. Returns the cursor after which the first part begins
-    /// (`None` for a whole state), and the header of the last part.
+    /// Verifies the checksums of all saved snapshots (parts) in the file. Returns the
+    /// `Incremental::cursor` after which the changes of the first part begin (`None` for a whole
+    /// state), and the header of the last part.
     pub(crate) fn verify(&mut self) -> Result<(Option<u128>, Header), PartError> {
         let mut last = self.begin_part()?;
         let since = last.since;
@@ -167,8 +170,8 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
         Ok((since, last))
     }
 
-    /// Loads all parts into `state`. A segment from another member may have parts that the state
-    /// already contains, which are skipped.
+    /// Loads all saved snapshots (parts) in the file into `state`, in order. A file from another
+    /// member may have increments that the state already contains, which are skipped.
     pub(crate) fn load<M: StateMachine>(&mut self, state: &mut State<M>) -> Result<(), PartError> {
         while self.offset < self.len_bytes {
             let Header { applied_index, since, stored_index, cluster, has_sessions, .. } =
@@ -226,7 +229,8 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
         parse().ok_or(PartError::Damaged("a part has no header"))
     }
 
-    /// Skips the rest of the current part's body, and returns the number of bytes skipped.
+    /// Skips the rest of the saved snapshot (part) that is being read, and returns the number of
+    /// bytes skipped.
     fn end_part(&mut self) -> Result<usize, PartError> {
         self.error.take().map_or(Ok(()), Err)?;
         let mut unread_bytes = 0;

@@ -10,7 +10,8 @@ use tenure_raft::NodeId;
 
 use crate::checkpoint::files::{FileName, ListedFile};
 
-/// The consumer for which a file is read: a follower or the scrub.
+/// The consumer for which a checkpoint's file is read: a follower, or the scrub, which verifies the
+/// checksums in the background.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reader {
     Follower(NodeId),

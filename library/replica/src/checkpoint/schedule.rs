@@ -36,9 +36,9 @@ pub(crate) struct CheckpointSchedule {
     /// The index up to which the newest checkpoint, or the one being written, covers the log.
     covered_index: u64,
     bytes_since: u64,
-    /// The current size of the state in bytes. `peak_bytes` is its maximum since the last
-    /// checkpoint.
+    /// The current size of the state, in bytes.
     state_bytes: u64,
+    /// The largest size of the state since the last checkpoint, in bytes.
     peak_bytes: u64,
     /// The values of `covered_index`, `bytes_since` and `peak_bytes` when the running checkpoint
     /// began, to be restored if it fails.

@@ -18,18 +18,20 @@ use tenure_raft::EntryId;
 use crate::checkpoint::files::{FileName, ListedFile};
 use crate::machine::{Capabilities, StateMachine};
 
-/// The maximum number of segments in a checkpoint. The limit is reached only if small segments
-/// cannot be merged because the state machine has forgotten the deletions between them.
+/// The maximum number of segment files in a checkpoint. Segments are merged by writing their
+/// changes again from memory, so the limit is reached only if the state machine has forgotten the
+/// deletions that a merged segment would need.
 pub(crate) const MAX_SEGMENTS: usize = 32;
-/// The size from which segments are merged [`FAN_OUT`] at a time instead of two at a time, which
-/// about halves the total bytes written.
+/// The size from which a checkpoint's segment files are merged [`FAN_OUT`] at a time instead of two
+/// at a time, which about halves the total bytes written.
 const LARGE_BYTES: u64 = 1 << 20;
 const FAN_OUT: u64 = 8;
-/// The number of segments beyond which large segments are merged two at a time, like small ones.
+/// The number of segment files in a checkpoint beyond which large segments are merged as eagerly as
+/// small ones: two at a time instead of `FAN_OUT` at a time.
 const MANY_SEGMENTS: usize = 22;
 
-/// The manifest's description of a segment: an immutable file with one or more parts of a
-/// checkpoint.
+/// The manifest's description of a segment: an immutable file of a checkpoint, which contains a
+/// whole state, the changes since the previous segment, or several such snapshots.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Segment {
     /// The last entry of the checkpoint that the segment was written for. The file is named after

@@ -15,7 +15,8 @@ use crate::machine::FileId;
 const MAGIC: &[u8; 8] = b"TENUREDF";
 pub(crate) const HEADER_BYTES: usize = 40;
 
-/// A section of the stream: the header of a data file, or the contents of a file.
+/// A section of the byte stream in which a checkpoint is sent to a follower: the header of a data
+/// file, or the contents of a file.
 #[derive(Clone, Copy)]
 pub(crate) enum Section {
     Header(DataFile),
@@ -31,16 +32,16 @@ impl Section {
     }
 }
 
-/// A byte range within a section of the stream.
+/// A byte range within one file or file header of a checkpoint that is sent to a follower.
 pub(crate) struct Piece {
     pub(crate) section: Section,
     pub(crate) within: u64,
     pub(crate) len: u64,
 }
 
-/// Returns the pieces that make up at most `max_bytes` of the stream from `offset`, and whether
-/// they reach the end of the stream. The stream is for a follower whose own checkpoint ends at
-/// `above`.
+/// Returns the byte ranges of files and headers that make up one chunk of a checkpoint's transfer,
+/// and whether the chunk is the last. The chunk has at most `max_bytes`, from `offset` in the
+/// transfer. The receiving follower's own checkpoint ends at the index `above`.
 pub(crate) fn pieces_at(
     manifest: &Manifest,
     above: Index,

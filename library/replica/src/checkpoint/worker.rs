@@ -64,13 +64,15 @@ pub struct CheckpointWorker<D: Disk> {
     unlisted: Vec<FileName>,
     next_file_id: FileId,
     reads: ReadCheck,
-    /// The file and byte offset at which the scrub continues.
+    /// The file and byte offset at which the background verification of checksums (the scrub)
+    /// continues.
     scrub_at: Option<(FileName, u64)>,
     /// The data files that were found damaged since the last checkpoint.
     damaged: BTreeSet<FileId>,
     /// The number of consecutive failed attempts to take a checkpoint.
     failed_attempts: u32,
-    /// Whether a segment was found damaged. If so, the next checkpoint reuses no segments.
+    /// Whether a segment file was found damaged. If so, the next checkpoint writes the whole state,
+    /// instead of building on the existing segments.
     is_suspect: bool,
     /// The disk space that is reserved for the next checkpoint, in bytes.
     reserved_bytes: u64,
@@ -395,10 +397,9 @@ impl<D: Disk> CheckpointWorker<D> {
         self.remove_old(KEPT_CHECKPOINTS)
     }
 
-    /// Reserves `bytes` of disk space for the next checkpoint. If the disk has less, reserves the
-    /// largest multiple of an eighth of `bytes` that fits, but tries to keep at least the previous
-    /// reservation. A partial reservation matters because a checkpoint may have used up the old
-    /// one.
+    /// Reserves `bytes` of disk space for the next checkpoint. If the disk has less, tries 7/8, 6/8
+    /// and so on of `bytes`, down to the size of the previous reservation. A partial reservation
+    /// matters because a checkpoint may have used up the previous one.
     fn reserve(&mut self, bytes: u64) -> Result<CheckpointDone, CheckpointFault> {
         let mut result = self.try_reserve(bytes);
         let is_refused = matches!(&result, Err(error) if is_full(error));

@@ -36,7 +36,7 @@ pub struct Identity {
 /// The identity of one start of a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Incarnation {
-    /// The boot number of the start, counted from 1.
+    /// The number of this start among all starts from the data directory, counted from 1.
     pub boot: u64,
     /// A random id for the start. Two copies of a data directory use the same boot numbers, but
     /// different ids.
@@ -80,7 +80,8 @@ const INDEX_JUMP: u64 = 1 << 32;
 const TERM_JUMP: u64 = 1 << 16;
 
 /// Returns the entry id with which a restored cluster begins, if its backup ends at `last`. The
-/// index and the term each advance by at least one jump, to a multiple of the jump plus one.
+/// index advances by at least `INDEX_JUMP`, to a multiple of that constant plus one, and the term
+/// likewise with `TERM_JUMP`.
 pub(crate) fn first_after(last: EntryId) -> EntryId {
     let jump = |number: u64, jump: u64| (number / jump + 2) * jump + 1;
     EntryId::new(Index(jump(last.index.0, INDEX_JUMP)), Term(jump(last.term.0, TERM_JUMP)))
@@ -92,11 +93,11 @@ pub(crate) fn is_first(id: EntryId) -> bool {
     id.index.0 % INDEX_JUMP == 1 && id.term.0 % TERM_JUMP == 1
 }
 
-/// The id of a cluster's history. It distinguishes clusters that have the same cluster id, and
-/// whose entries may have the same indexes and terms.
+/// The id of a cluster's history, that is, of one continuous log. It distinguishes clusters that
+/// have the same cluster id, and whose entries may have the same indexes and terms.
 ///
-/// The first leader commits a random *root*. A forced new cluster keeps the root, increments the
-/// *generation*, and draws a random *branch*.
+/// The id has three bit fields. The first leader commits a random *root*. A forced new cluster
+/// keeps the root, increments the *generation*, and draws a random *branch*.
 ///
 /// ```text
 /// branch:16 generation:8 root:40      bits
@@ -118,13 +119,15 @@ impl HistoryId {
         id.map_or(0, |id| id.0.get())
     }
 
-    /// Returns the id of a new history, with a random root and generation 0.
+    /// Returns the id for a cluster's first history: the low 40 bits (the root) come from `random`,
+    /// and the count of forced new clusters (the generation) is 0.
     pub(crate) fn first(random: u64) -> HistoryId {
         HistoryId(NonZeroU64::new(random & Self::ROOT).unwrap_or(NonZeroU64::MIN))
     }
 
-    /// Returns the id of a cluster that is forced from this history: the same root, the next
-    /// generation and a random branch.
+    /// Returns the id for a cluster that `force_new_cluster` creates from this one. The id keeps
+    /// its low 40 bits (the root), increments its count of forced clusters (the generation), and
+    /// takes its top 16 bits (the branch) from `random`.
     pub(crate) fn forced(self, random: u64) -> HistoryId {
         let high = random << 8 | u64::from(self.generation().saturating_add(1));
         HistoryId::new(high << Self::ROOT_BITS | self.root()).expect("the generation is not zero")
@@ -163,17 +166,19 @@ pub struct Hello {
     pub from: NodeId,
     /// The id of the sender's data directory.
     pub directory_id: u64,
-    /// The sender's current start.
+    /// The number and the random id of the sender's current start.
     pub incarnation: Incarnation,
     /// The [name](crate::StateMachine::name) of the sender's state machine.
     pub state_machine: String,
     /// The initial state of the sender's cluster.
     pub initial_state: InitialState,
-    /// The history id of the sender's log; `None` until the sender has learned it.
+    /// The id that distinguishes the sender's log from that of other clusters with the same cluster
+    /// id; `None` until the sender has learned it.
     pub history_id: Option<HistoryId>,
     /// The member that the sender expects at the other end. `pin` and `is_removed` refer to it.
     pub to: NodeId,
-    /// The sender's record of the member `to`, if it has one.
+    /// The data directory, latest start and acknowledged index that the sender has recorded for the
+    /// receiver (`to`), if any.
     pub pin: Option<Pin>,
     /// Whether the sender has applied the removal of the member `to`.
     pub is_removed: bool,

@@ -28,8 +28,8 @@ use crate::data_dir::IDENTITY_FILE;
 use crate::log::record::{decode_configuration, encode_configuration};
 
 const FORMAT: SmallFile = SmallFile { magic: b"TENUREID", version: 2 };
-/// The maximum number of start ids in a record. A peer whose pin names an older start cannot use it
-/// to detect a rolled-back directory.
+/// The number of a member's latest starts whose random ids are kept in its record. A peer that last
+/// saw an older start cannot use that start's id to detect a rolled-back data directory.
 const MAX_STARTS: usize = 1024;
 
 /// A member's persistent metadata: everything in its data directory besides the log and the
@@ -43,8 +43,9 @@ pub struct MemberRecord {
     pub(crate) starts: Vec<u64>,
     /// The initial state of the member's cluster.
     pub initial_state: InitialState,
-    /// The history id of the member's log. It is stored here because a member that restarts without
-    /// a quorum cannot learn it by applying the log.
+    /// The id that distinguishes the member's log from that of other clusters with the same cluster
+    /// id. It is stored here because a member that restarts without a quorum cannot learn it by
+    /// applying the log.
     pub history_id: Option<HistoryId>,
     /// Whether the latest start had the option to force a new cluster.
     pub was_forced: bool,
@@ -61,7 +62,8 @@ pub struct MemberRecord {
     /// configuration, the server accepts messages only from these members, or from any server if
     /// the map is empty.
     pub contacts: BTreeMap<NodeId, MemberInfo>,
-    /// The member's records of its peers, including removed peers.
+    /// The data directory, latest start and acknowledged index that this member has recorded for
+    /// each peer, including removed peers.
     pub(crate) pins: BTreeMap<NodeId, Pin>,
 }
 
@@ -190,8 +192,9 @@ impl MemberRecord {
         }
     }
 
-    /// Saves the record of a running member. Unlike [`save`](Self::save), it uses the reserved
-    /// space only to record a fault, because the next start needs that space.
+    /// Saves the record of a running member. On a full disk, [`save`](Self::save) uses space that
+    /// was reserved for this file. This method does so only to record a fault, because the next
+    /// start needs that space.
     pub fn update<D: Disk>(&self, disk: &D) -> Result<(), IdentityError> {
         if self.fault.is_some() { self.save(disk) } else { self.replace(disk) }
     }
@@ -214,7 +217,7 @@ impl MemberRecord {
         self.starts.drain(..self.starts.len().saturating_sub(MAX_STARTS));
     }
 
-    /// The boot number and the random id of the latest start.
+    /// The number of the member's latest start, and the random id of that start.
     pub fn incarnation(&self) -> Incarnation {
         Incarnation {
             boot: self.identity.boot,

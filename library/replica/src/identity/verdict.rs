@@ -58,14 +58,16 @@ pub enum Mismatch {
     },
     /// The names of the state machines differ.
     StateMachine(String, String),
-    /// The history ids of the two members differ, and neither history is known to be wrong.
+    /// The two members have different history ids, so they belong to two clusters with one cluster
+    /// id, and neither cluster is known to be the wrong one.
     History,
     /// The clusters of the two members began with different initial states.
     InitialState,
-    /// The named member, which is one of the two, was removed from the cluster.
+    /// The member with this id, which is either end of the connection, was removed from the
+    /// cluster.
     Removed(NodeId),
-    /// The named member, which is one of the two, uses another data directory than its peer has
-    /// recorded for it.
+    /// The member with this id, which is either end of the connection, uses another data directory
+    /// than the other end has recorded for it.
     Directory(NodeId),
 }
 
@@ -109,7 +111,8 @@ impl Mismatch {
 pub enum IdentityFault {
     /// The member has previously run with a different data directory.
     Wiped(NodeId),
-    /// The data directory is an older copy: it lacks a start or entries that a peer has recorded.
+    /// The data directory is an older copy: a peer has seen a start of this member, or acknowledged
+    /// entries, that the directory has no record of.
     RolledBack(NodeId),
     /// The member has applied entries that the leader does not have.
     OtherLog(NodeId),
@@ -286,8 +289,8 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
 }
 
 /// Returns the verdict for two members with different history ids, which belong to two clusters.
-/// This member stops only if an operator has forced the peer's cluster, or its own cluster was
-/// bootstrapped by accident.
+/// This member stops only if the peer's cluster was created with `force_new_cluster`, or if its own
+/// cluster was bootstrapped by accident, by members that had lost their data.
 fn judge_histories(own: &Hello, ours: HistoryId, peer: &Hello, theirs: HistoryId) -> Verdict {
     let may_be_accident = may_be_accident(own, peer);
     let is_related = ours.root() == theirs.root();
@@ -324,7 +327,8 @@ fn knows_other_directory(witness: &Hello, subject: &Hello) -> bool {
 }
 
 impl OwnData<'_> {
-    /// Whether this data directory lacks a start or entries that a peer has recorded in `pin`.
+    /// Whether this data directory was rolled back: the peer's record of this member (`pin`) names
+    /// a start that the directory has not had, or acknowledged entries that it lacks.
     fn lacks(&self, current: Incarnation, pin: Pin) -> bool {
         // Restarting an old copy repeatedly raises its boot number, but never gives it the start id
         // that the peer has recorded.

@@ -35,7 +35,8 @@ pub enum LogJob {
         /// The snapshot's last entry, after which the log continues.
         start: EntryId,
     },
-    /// Delete spare files that are not needed for the next segment, to free disk space.
+    /// Free disk space by deleting files that are kept for future log segments, except those needed
+    /// for the next segment.
     GiveUpSpares,
 }
 
@@ -53,10 +54,10 @@ pub enum LogDone {
     },
     /// The log was compacted.
     Compacted,
-    /// The spare files were deleted.
+    /// The surplus files that were kept for future log segments have been deleted.
     GaveUpSpares,
-    /// The availability of disk space for the log's next segment has changed. The caller reports
-    /// this on its own, not as the result of a job.
+    /// The availability of disk space for the log's next segment has changed. No job has this
+    /// result: the code that runs the log worker sends it when `LogWorker::lacks_space` changes.
     Space {
         /// Whether the disk has no space for the next segment.
         is_lacking: bool,

@@ -13,7 +13,8 @@ struct Mark {
     bytes: u64,
 }
 
-/// The cumulative size of the applied part of the log, sampled at marks.
+/// The cumulative size of the applied part of the log, sampled at log indexes (marks) that are at
+/// least `mark_bytes` apart.
 #[derive(Clone, Debug)]
 pub(crate) struct LogSize {
     marks: VecDeque<Mark>,
@@ -23,8 +24,8 @@ pub(crate) struct LogSize {
 }
 
 impl LogSize {
-    /// Creates the tracker for an empty log that begins after the index `start`, with a mark every
-    /// `mark_bytes`.
+    /// Creates the tracker for an empty log that begins after the index `start`. The log's size is
+    /// sampled about every `mark_bytes`.
     pub(crate) fn new(start: u64, mark_bytes: u64) -> LogSize {
         let last = Mark { index: start, bytes: 0 };
         LogSize { marks: VecDeque::from([last]), last, mark_bytes }
@@ -39,8 +40,8 @@ impl LogSize {
         }
     }
 
-    /// Returns the lowest marked index such that the entries after it, up to `covered`, certainly
-    /// fit into `max_bytes`. Returns `covered` if there is no such mark.
+    /// Returns the lowest sampled index such that the entries after it, up to the index `covered`,
+    /// certainly fit into `max_bytes`. Returns `covered` if there is no such sample.
     pub(crate) fn start_of(&self, covered: u64, max_bytes: u64) -> u64 {
         let above = self.marks.partition_point(|mark| mark.index <= covered);
         let Some(below) = above.checked_sub(1).map(|at| self.marks[at]) else { return covered };
@@ -51,8 +52,8 @@ impl LogSize {
         self.marks.get(light).map_or(covered, |mark| mark.index.min(covered))
     }
 
-    /// Estimates the size of the entries after `index`, in bytes. All entries between two marks are
-    /// assumed to have the same size.
+    /// Estimates the size of the entries after `index`, in bytes. All entries between two sampled
+    /// indexes are assumed to have the same size.
     pub(crate) fn bytes_after(&self, index: u64) -> u64 {
         let at = self.marks.partition_point(|mark| mark.index <= index);
         let above = self.marks.get(at).unwrap_or(&self.last);
@@ -61,8 +62,8 @@ impl LogSize {
         self.last.bytes - above.bytes + above.index.saturating_sub(index) * entry_bytes
     }
 
-    /// Drops the marks that are no longer needed after the log is compacted through the index
-    /// `start`.
+    /// Drops the size samples that are no longer needed after the log is compacted through the
+    /// index `start`.
     pub(crate) fn forget_through(&mut self, start: u64) {
         while self.marks.len() > 1 && self.marks[1].index <= start {
             self.marks.pop_front();

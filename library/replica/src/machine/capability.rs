@@ -120,8 +120,9 @@ pub trait Files: StateMachine + listed::Files {
     /// become durable, and before a snapshot is loaded. An error stops the member.
     fn open_files(&mut self, files: &dyn SnapshotFiles) -> io::Result<()>;
 
-    /// Takes over the files that the fork `saved` has opened for a snapshot. This machine may have
-    /// applied more commands since it was forked.
+    /// Takes over the files of a new snapshot from `saved`, the `fork` of this machine that wrote
+    /// the snapshot and opened them. This machine may have applied more commands since it was
+    /// forked.
     fn adopt_files(&mut self, saved: &Self) {}
 
     /// The memory that the next snapshot would free by moving data to files, in bytes. A snapshot

@@ -39,12 +39,12 @@ pub trait Codec: Sized {
         Shape::default()
     }
 
-    /// Re-encodes a value for an older release, whose type has the given shape. An error names the
-    /// path of the part that the older release cannot read.
+    /// Re-encodes a value for an older release, whose version of the type is described by `older`.
+    /// An error names the path of the part that the older release cannot read.
     ///
-    /// A value of an opaque type is accepted only if `declared_by` is set. That argument is the
-    /// feature level of this release, and is given if the state machine has declared the command's
-    /// level.
+    /// `declared_by` is the feature level of this release if the state machine has declared the
+    /// command's level with `command_level`, and otherwise `None`. Only in the first case may the
+    /// value contain a type whose fields serde does not reveal (an opaque type).
     #[doc(hidden)]
     fn restrict(bytes: &Bytes, _older: &Shape, _declared_by: Option<u8>) -> io::Result<Bytes> {
         Ok(bytes.clone())

@@ -21,16 +21,19 @@ use super::msgpack::skip;
 use super::schema::Shape;
 use super::schema::restrict::{Finding, restrict};
 
-/// The paths of the first fields that a type has ignored.
+/// The first fields of an encoded value that were lost in decoding, because the Rust type has no
+/// such fields.
 #[derive(Default)]
 pub(super) struct LostFields {
-    /// The path of the first field that is missing from the shape of its struct.
+    /// The path of the first lost field in a struct whose fields serde reveals.
     pub(super) traced: Option<String>,
-    /// The path of the first lost field inside an opaque value.
+    /// The path of the first lost field inside an opaque type: one whose fields serde does not
+    /// reveal, such as an untagged enum.
     pub(super) opaque: Option<String>,
 }
 
-/// An encoded value with its path.
+/// A nested value's path within a command or state, such as `Command::Put.link`, and its encoded
+/// bytes.
 type Part<'a> = (String, &'a [u8]);
 
 /// Finds the fields of `original` that are missing from `rewritten`, which is the same value after
@@ -51,8 +54,8 @@ pub(super) fn find(
     Ok(LostFields { traced, opaque: first_lost(&original, &rewritten)? })
 }
 
-/// Returns the opaque parts of an encoded value, and the path of the first field that `shape`
-/// lacks.
+/// Returns the nested values of an encoded value whose types `shape` cannot describe (opaque
+/// types), and the path of the first field that `shape` lacks.
 fn opaque_values<'a>(
     value: &'a [u8],
     shape: &Shape,

@@ -24,16 +24,17 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
 
-/// The maximum nesting depth to which types are traced.
+/// The maximum nesting depth to which the structure of a serde type is recorded.
 const MAX_DEPTH: usize = 32;
 
-/// The shape kind of a type whose structure depends on the value: a tagged, untagged or flattened
-/// type.
+/// The `Shape::kind` of a type whose structure depends on the value: a tagged, untagged or
+/// flattened type.
 const DYNAMIC: &str = "dynamic";
-/// The shape kind of a type that the tracer could not reach.
+/// The `Shape::kind` of a type whose structure could not be determined, for example because it is
+/// nested too deeply.
 const UNTRACED: &str = "untraced";
-/// The prefix of the shape kind of a string or integer type whose valid values are unknown, such as
-/// an enum that is written as its name or number.
+/// The prefix of the `Shape::kind` of a string or integer type whose valid values are unknown, such
+/// as an enum that is written as its name or number.
 const CHECKED: &str = "checked";
 
 /// The structure of a serde type, as a tree. Each node is a type, or a field or variant with its
@@ -122,7 +123,8 @@ impl Shape {
         self.kind == DYNAMIC || self.kind == UNTRACED || self.kind.starts_with(CHECKED)
     }
 
-    /// Returns the paths of all opaque types within this shape, whose own path is `path`.
+    /// Returns the paths of all types within this one whose fields, variants or valid values are
+    /// unknown. `path` is the path of this type, such as `Command::Put`.
     pub(crate) fn opaque_paths(&self, path: &str) -> Vec<String> {
         if self.is_opaque() {
             return vec![path.to_owned()];

@@ -76,8 +76,9 @@ pub(crate) struct Sessions {
     /// The session ids by the index of their last command, for evicting the least recently used
     /// session.
     by_use: BTreeMap<u64, SessionId>,
-    /// An index above the opening index of every expired session. An unknown session that was
-    /// opened below it counts as expired.
+    /// A log index above that in the id of every expired session; an id contains the index at which
+    /// its session was opened. A session that is not in the table, and was opened below this index,
+    /// counts as expired.
     expired_below: u64,
 }
 

@@ -9,7 +9,8 @@ use super::schema::Shape;
 pub struct SnapshotWriter<'a> {
     out: &'a mut dyn Write,
     feature_level: u8,
-    /// The shape of the state at the cluster's feature level, if this release has a higher level.
+    /// The structure of the state type at the cluster's feature level, if this release has a higher
+    /// level. Fields that it lacks must be omitted from the snapshot.
     pub(crate) older: Option<&'a Shape>,
 }
 

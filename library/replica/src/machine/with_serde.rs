@@ -31,7 +31,8 @@ use super::schema::trace::shape_of;
 use super::snapshot::SnapshotWriter;
 use super::state_machine::StateMachine;
 
-/// The marker byte of the release prefix. No MessagePack value begins with this byte.
+/// The first byte of the optional prefix that names the feature level of the release which encoded
+/// a value. No MessagePack value begins with this byte.
 const RELEASE_PREFIX: u8 = 0xc1;
 
 impl<T: Serialize + DeserializeOwned> Codec for T {
@@ -85,12 +86,13 @@ impl<T: Serialize + DeserializeOwned> Codec for T {
 /// An encoded command, split into the part that an older release knows and the fields that are new.
 #[derive(Default)]
 struct Split<'a> {
-    /// The command without its new fields.
+    /// The encoded command without the fields that the older release lacks.
     kept: Vec<u8>,
-    /// The number of occurrences of each path and value among the new fields. They are counted
-    /// because their order in a hash map varies.
+    /// The fields that the older release lacks: how often each pair of path and encoded value
+    /// occurs. They are counted because their order in a hash map varies.
     dropped: BTreeMap<(String, &'a [u8]), usize>,
-    /// The path of the first value of an opaque type.
+    /// The path of the first value whose type is opaque, meaning that serde does not reveal its
+    /// fields and variants.
     opaque: Option<String>,
 }
 
@@ -162,8 +164,9 @@ fn has_opaque_types<M: StateMachine>() -> bool {
     !M::state_shape().opaque_paths("").is_empty()
 }
 
-/// Decodes a value as a release of the feature level `release`, and returns it with the fields that
-/// decoding has lost. No fields are reported if the prefix names a writer of that level or higher.
+/// Decodes a value for a release with the feature level `release`, and returns it with the fields
+/// that decoding has lost. No fields are reported if the bytes have a prefix which shows that a
+/// release of that level or higher wrote them.
 fn read_in_release<T: Serialize + DeserializeOwned>(
     bytes: &[u8],
     release: u8,
@@ -185,7 +188,8 @@ fn would_be_lost<T>(path: &str) -> io::Error {
     msgpack::invalid::<T>(&format_args!("unknown field `{path}`, whose value would be lost"))
 }
 
-/// The writer's release, if the bytes name it, and the value.
+/// Splits encoded bytes into the feature level of the release that wrote them, if they begin with
+/// that optional prefix, and the MessagePack value.
 fn split_prefix(bytes: &[u8]) -> (Option<u8>, &[u8]) {
     match bytes {
         [RELEASE_PREFIX, release, value @ ..] => (Some(*release), value),

@@ -41,10 +41,10 @@ pub(crate) struct ClusterState {
     pub(crate) level: u8,
     /// The schema of the cluster's feature level: the types that every member can decode.
     pub(crate) schema: Schema,
-    /// The id that distinguishes clusters with the same founders; `None` until the first leader has
-    /// set it.
+    /// The random id that distinguishes clusters with the same initial members and cluster id;
+    /// `None` until the first leader has set it.
     pub(crate) history_id: Option<HistoryId>,
-    /// A hash of the entries that were applied since the history got its id.
+    /// A hash of the entries that were applied since `history_id` was set; `None` until then.
     pub(crate) log_hash: Option<u64>,
     lineage: Lineage,
     /// Whether the members' states were found to differ, with no quorum for any of them.
@@ -106,8 +106,8 @@ pub(crate) enum ClusterCommand {
 }
 
 impl ClusterState {
-    /// Returns the shape of the state at the cluster's feature level, if that shape is known and
-    /// `M` has a higher level.
+    /// Returns the structure of the state type at the cluster's feature level, if that structure is
+    /// known and this release of `M` has a higher level.
     pub(crate) fn older_state<M: StateMachine>(&self) -> Option<&Shape> {
         Some(&*self.schema.state).filter(|shape| self.level < M::FEATURE_LEVEL && shape.is_known())
     }
@@ -153,8 +153,8 @@ impl ClusterState {
         remember(Arc::make_mut(&mut self.removed), id);
     }
 
-    /// Clears all records of divergence, because an operator has chosen this member's state by
-    /// forcing a new cluster.
+    /// Forgets that any members' states were found to differ, because an operator has chosen this
+    /// member's state by forcing a new cluster.
     pub(crate) fn accept_state(&mut self) {
         self.disagrees = false;
         self.diverged.clear();

@@ -14,7 +14,8 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut};
 use tenure_raft::{EntryId, Index, Term};
 
-/// The maximum number of samples. A term of a million entries takes 20.
+/// The maximum number of sampled log hashes in a `Lineage`. A term of a million entries needs 20
+/// samples.
 const MAX_SAMPLES: usize = 256;
 
 /// A sample of applied entries, each with the hash of the log up to that entry, oldest first.
@@ -44,8 +45,9 @@ impl Lineage {
         samples.drain(..samples.len().saturating_sub(MAX_SAMPLES));
     }
 
-    /// Whether this lineage, whose state is at the index `applied`, cannot come from the same log
-    /// as `other`. Within one log, each index has one hash, and terms never decrease (paper §5.3).
+    /// Whether these samples of the log hash, which belong to a state at the index `applied`,
+    /// cannot come from the same log as the samples in `other`. Within one log, each index has one
+    /// hash, and terms never decrease (paper §5.3).
     pub(crate) fn contradicts(&self, applied: Index, other: &Lineage) -> bool {
         let end = self.0.last().map(|(last, _)| (EntryId::new(applied, last.term), None));
         let mut own = self.0.iter().map(|&(id, hash)| (id, Some(hash))).chain(end);

@@ -17,7 +17,8 @@ use tenure_raft::{Index, NodeId, Term, Time};
 use crate::membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};
 use crate::request::{Failure, RequestId};
 
-/// The maximum number of pending requests at the receiving member, and of tasks at the leader.
+/// The maximum number of pending membership changes. The limit applies separately to the requests
+/// of a member's own clients, and to the requests that it carries out as the leader.
 const MAX_CHANGES: usize = 64;
 /// The maximum number of responses that a leader remembers. It sends far fewer during the time that
 /// a duplicate request can be in flight.
@@ -28,7 +29,8 @@ const MAX_RESPONSES: usize = 4_096;
 struct PendingChange {
     task: ChangeTask,
     deadline: Time,
-    /// Whether the request may be sent to the leader: see [`ChangeRequests::allow`].
+    /// Whether the request may be sent to the leader. A client's request must first wait for a
+    /// linearizable read: see [`ChangeRequests::allow`].
     is_allowed: bool,
     /// The time and the term in which the request was last sent to the leader.
     last_sent: Option<(Time, Term)>,
@@ -37,7 +39,8 @@ struct PendingChange {
     done_at: Option<Index>,
 }
 
-/// The key of a request at the leader: the requesting member, its boot number, and its request id.
+/// The key of a request at the leader: the requesting member, its boot number (count of starts),
+/// and its request id.
 pub(crate) type Requester = (NodeId, u64, RequestId);
 
 /// A membership change with the options of its request, as sent to the leader.
@@ -48,15 +51,17 @@ pub(crate) struct ChangeTask {
     pub(crate) caller: Option<Bytes>,
 }
 
-/// The pending membership changes: the requests that this member has received, and its tasks as the
-/// leader.
+/// The pending membership changes: the requests of this member's own clients, and the requests that
+/// it is carrying out as the leader (its tasks).
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct ChangeRequests {
     pending: BTreeMap<RequestId, PendingChange>,
     tasks: BTreeMap<Requester, ChangeTask>,
-    /// The responses to finished tasks, oldest first, kept for duplicate requests.
+    /// The responses that this member has sent as the leader, oldest first, kept for duplicate
+    /// requests.
     responses: VecDeque<(Requester, ChangeResponse)>,
-    /// The term that the tasks and responses belong to.
+    /// The term in which this member, as the leader, received the requests in `tasks` and
+    /// `responses`.
     term: Term,
 }
 
@@ -141,9 +146,9 @@ impl ChangeRequests {
     /// Removes and returns the requests whose changes this member has applied, now that it is at
     /// the index `applied`.
     ///
-    /// A removed member receives no entries after its own removal, so it may never reach the index
-    /// that the leader reported. `is_own_removal` returns true for a change that has removed this
-    /// member.
+    /// A request is also done if the leader has reported success and `is_own_removal` returns true
+    /// for its change. A removed member receives no entries after its own removal, so it may never
+    /// reach the index that the leader reported.
     pub(crate) fn take_done(
         &mut self,
         applied: Index,
@@ -218,8 +223,8 @@ impl ChangeRequests {
         (self.term == term).then(|| response.clone())
     }
 
-    /// Removes and returns the tasks of `term` for processing. The caller must add the unfinished
-    /// tasks again.
+    /// Removes and returns the membership changes that this member is carrying out as the leader of
+    /// `term`. The caller must add the unfinished ones again with `add_task`.
     pub(crate) fn take_tasks(&mut self, term: Term) -> BTreeMap<Requester, ChangeTask> {
         if self.term == term { std::mem::take(&mut self.tasks) } else { BTreeMap::new() }
     }

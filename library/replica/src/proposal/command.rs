@@ -33,7 +33,8 @@ use crate::membership::cluster_state::ClusterCommand;
 
 const HEADER_VERSION: u8 = 1;
 const ID_OFFSET: usize = 4;
-/// The length of the header before the fields.
+/// The length of the fixed part of a command's header in the log, which precedes the optional
+/// fields with the command's `Conditions`.
 const FIXED_BYTES: usize = 28;
 
 /// The unique id of a proposal: one attempt by a member to have a command executed.
@@ -41,9 +42,10 @@ const FIXED_BYTES: usize = 28;
 pub struct ProposalId {
     /// The member that received the client's request.
     pub member: NodeId,
-    /// The member's boot number.
+    /// The member's boot number, which counts its starts.
     pub boot: u64,
-    /// The number of the attempt within that boot.
+    /// A counter of the member's submissions of writes to a leader since its start; 0 for a command
+    /// that no client waits for.
     pub attempt: u64,
 }
 
@@ -92,8 +94,8 @@ impl Conditions {
             .map_or(Ok(Conditions { term, session }), |&kind| Err(CommandError::Field(kind)))
     }
 
-    /// Appends the conditions as fields to `out`, which must hold just the fixed header, and
-    /// updates the header's field length.
+    /// Appends the conditions to `out` as optional header fields, and stores their total length in
+    /// the header. `out` must hold exactly the fixed part of a command's header.
     fn encode(self, out: &mut Vec<u8>) {
         if let Some(term) = self.term {
             out.extend(TERM_FIELD);
@@ -125,7 +127,8 @@ pub enum CommandError {
     /// The command's header has a field of a kind that this release does not know.
     #[error("it has a field of the unknown kind {0}")]
     Field(u8),
-    /// The header is malformed, or the bytes after it are not a valid cluster command.
+    /// The header is malformed, or announces a `ClusterCommand` that the following bytes do not
+    /// encode.
     #[error("it cannot be decoded")]
     Malformed,
     /// The state machine cannot decode the command. The string is the error message.
@@ -133,7 +136,8 @@ pub enum CommandError {
     Undecodable(String),
 }
 
-/// The decoded command that follows the header: a state machine command or a cluster command.
+/// The decoded command of a log entry: a command for the state machine, or a change to the
+/// cluster's metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Body<C> {
     Machine(C),
@@ -176,7 +180,7 @@ pub(crate) fn try_encode<M: StateMachine>(
     Ok(bytes)
 }
 
-/// Re-encodes a command for an older release, whose command type has the shape `older`. Fails if
+/// Re-encodes a command for an older release, whose command type is described by `older`. Fails if
 /// any information would be lost.
 pub(crate) fn restrict<M: StateMachine>(bytes: Bytes, older: &Shape) -> io::Result<Bytes> {
     if !older.is_known() {
@@ -188,7 +192,7 @@ pub(crate) fn restrict<M: StateMachine>(bytes: Bytes, older: &Shape) -> io::Resu
     Ok([&bytes[..offset], &M::Command::restrict(&body, older, declared_by)?].concat().into())
 }
 
-/// Encodes a cluster command with its header.
+/// Encodes a change to the cluster's metadata as the payload of a log entry, with its header.
 pub(crate) fn encode_for_cluster(id: ProposalId, command: ClusterCommand) -> Bytes {
     let mut out = header(id, 0);
     command.encode(&mut out);
@@ -202,8 +206,8 @@ fn header(id: ProposalId, level: u8) -> Vec<u8> {
     out
 }
 
-/// Replaces the proposal id in an encoded command, for a new attempt. Copies the bytes only if they
-/// are shared.
+/// Replaces the proposal id in an encoded command, each time that the command is submitted to a
+/// leader. Copies the bytes only if they are shared.
 pub(crate) fn with_id(command: Bytes, id: ProposalId) -> Bytes {
     let mut bytes = command.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
     put_id(&mut bytes[ID_OFFSET..FIXED_BYTES], id);
@@ -261,14 +265,14 @@ pub(crate) fn decode_id(bytes: &Bytes) -> Option<ProposalId> {
 }
 
 /// Returns the encoded state machine command in the payload of an entry, without the header.
-/// Returns `None` for a cluster command or a malformed payload.
+/// Returns `None` if the payload is a `ClusterCommand`, or is malformed.
 pub fn command_bytes(bytes: &Bytes) -> Option<Bytes> {
     let offset = (bytes.len() >= FIXED_BYTES && bytes[1] > 0).then(|| command_offset(bytes))?;
     (offset <= bytes.len()).then(|| bytes.slice(offset..))
 }
 
-/// Decodes the cluster command in the payload of an entry. Returns `None` for a state machine
-/// command or a malformed payload.
+/// Decodes the change to the cluster's metadata in the payload of an entry. Returns `None` for a
+/// state machine command or a malformed payload.
 pub(crate) fn decode_cluster_command(bytes: &Bytes) -> Option<ClusterCommand> {
     let body = bytes.get(FIXED_BYTES..)?;
     if bytes[1] == 0 { ClusterCommand::decode(body) } else { None }

@@ -14,20 +14,23 @@ use tenure_raft::{NodeId, Term};
 
 use crate::message::ForwardRefusal;
 
-/// The status of a forwarded attempt at the leader.
+/// The status of a forwarded write at the leader. The write is identified by its attempt number,
+/// which its sender never reuses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ForwardStatus {
-    /// The attempt has not arrived before.
+    /// No forwarded write with this attempt number has arrived before.
     New,
-    /// The attempt was appended to this member's log, though it may have been truncated since.
+    /// The forwarded write was appended to this member's log, though it may have been truncated
+    /// since.
     Appended,
-    /// The attempt was rejected: it is in no log, and must not be appended now.
+    /// The forwarded write was rejected: it is in no log, and a duplicate must not be appended now.
     Refused(ForwardRefusal),
-    /// The sender no longer waits for the attempt.
+    /// The sender no longer waits for the outcome of this forwarded write.
     Abandoned,
 }
 
-/// The records of the attempts that one member has forwarded during one boot.
+/// The leader's record of which forwarded writes it has appended or rejected, for one sender since
+/// that sender's latest start.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct Window {
     boot: u64,
@@ -36,8 +39,8 @@ struct Window {
     refused: BTreeMap<u64, ForwardRefusal>,
 }
 
-/// The records of the attempts that all members have forwarded in the latest term that this member
-/// led.
+/// The leader's table for detecting duplicates of forwarded writes. It records which writes were
+/// appended or rejected in the latest term that this member led.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct ForwardDedup {
     term: Term,
@@ -52,11 +55,11 @@ impl ForwardDedup {
         }
     }
 
-    /// Begins to process a message from `member` to the leader of `term`, and discards the records
-    /// of that member's attempts below `oldest_attempt`.
+    /// Begins to process a message from `member` to the leader of `term`, and forgets that member's
+    /// forwarded writes with attempt numbers below `oldest_attempt`.
     ///
-    /// Returns false if the message must be ignored, because it is not for the recorded term, or
-    /// comes from an earlier boot of the sender.
+    /// Returns false if the message must be ignored, because `term` is not the latest term that
+    /// this member led, or the sender has restarted since it sent the message.
     pub(crate) fn begin(
         &mut self,
         term: Term,
@@ -82,7 +85,8 @@ impl ForwardDedup {
         true
     }
 
-    /// Returns the status of an attempt from a message that [`ForwardDedup::begin`] has accepted.
+    /// Returns the status of the write that `member` has forwarded with this attempt number.
+    /// [`ForwardDedup::begin`] must have accepted the write's message.
     pub(crate) fn status(&self, member: NodeId, attempt: u64) -> ForwardStatus {
         let Some(window) = self.windows.get(&member) else { return ForwardStatus::New };
         if attempt < window.oldest_attempt {
@@ -97,26 +101,27 @@ impl ForwardDedup {
         }
     }
 
-    /// Whether there is room to record another attempt of `member`. If not, the attempt must be
-    /// neither appended nor rejected: its sender will probe for it later.
+    /// Whether there is room to record another forwarded write of `member`. If not, the write must
+    /// be neither appended nor rejected: its sender will ask for its status later.
     pub(crate) fn has_space(&self, member: NodeId, max_remembered: usize) -> bool {
         let remembered = |window: &Window| window.taken.runs.len() + window.refused.len();
         self.windows.get(&member).map_or(0, remembered) < max_remembered
     }
 
-    /// Records that a new attempt was appended to the log.
+    /// Records that the write which `member` has forwarded with this attempt number was appended to
+    /// the log.
     pub(crate) fn take(&mut self, member: NodeId, attempt: u64) {
         self.windows.entry(member).or_default().taken.insert(attempt);
     }
 
-    /// Records that a new attempt was rejected.
+    /// Records that the write which `member` has forwarded with this attempt number was rejected.
     pub(crate) fn refuse(&mut self, member: NodeId, attempt: u64, why: ForwardRefusal) {
         self.windows.entry(member).or_default().refused.insert(attempt, why);
     }
 }
 
-/// A set of numbers, stored as runs of consecutive numbers. Attempts are numbered consecutively, so
-/// there are few runs.
+/// A set of numbers, stored as runs of consecutive numbers. It holds the attempt numbers of
+/// forwarded writes, which are consecutive, so there are few runs.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct Runs {
     /// The first and the last number of each run.

@@ -24,28 +24,29 @@ use tenure_raft::{NodeId, Term, Time};
 use crate::proposal::command::{ProposalId, with_id};
 use crate::request::{Failure, RequestId};
 
-/// The stage of a write.
+/// Whether a pending write waits to be submitted to a leader, or has been submitted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// The write is in no log. It may be offered to a leader from `not_before` on, or immediately
-    /// to the leader of a later term than `refused_in`.
+    /// The write is in no log, and waits to be submitted to a leader. That may happen from
+    /// `not_before` on, or immediately if the leader's term is later than `refused_in`.
     Parked { not_before: Time, refused_in: Term },
-    /// The write was offered to the leader of `term`. Once it has been resent (`is_repeated`), a
-    /// failure to send one copy no longer proves that the leader has none.
+    /// The write was submitted to the leader of `term`, under the number `attempt`. If it has been
+    /// resent (`is_repeated`), a failure to send one copy does not prove that the leader has
+    /// received none.
     Proposed { term: Term, attempt: u64, is_repeated: bool },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Write {
-    /// The encoded command, with the proposal id of the latest attempt.
+    /// The encoded command, with the proposal id of its latest submission to a leader.
     command: Bytes,
     deadline: Time,
     stage: Stage,
-    /// Whether a leader that was offered the write was replaced before it committed the write.
+    /// Whether the write was submitted to a leader that was replaced before it committed the write.
     lost_leader: bool,
 }
 
-/// An attempt to offer a write to a leader.
+/// One submission of a write to the leader of one term. Each submission has a new number.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Attempt {
     pub(crate) request: RequestId,
@@ -61,25 +62,30 @@ pub(crate) struct PendingProposals {
     next_attempt: u64,
     /// The pending writes in order of arrival, which is also the order of their deadlines.
     writes: BTreeMap<RequestId, Write>,
-    /// The request of each attempt in flight, by attempt number.
+    /// The writes that are submitted to a leader and not finished yet, by the number of their
+    /// submission (attempt).
     attempts: BTreeMap<u64, RequestId>,
-    /// The number of parked writes. It is usually 0, which saves searching `writes`.
+    /// The number of writes that wait to be submitted to a leader. It is usually 0, which saves
+    /// searching `writes`.
     parked: usize,
     /// The total size of the commands of all pending writes, in bytes.
     bytes: usize,
-    /// The total size of the commands of the attempts in flight, in bytes.
+    /// The total size of the commands that are submitted to a leader and not finished yet, in
+    /// bytes.
     offered_bytes: usize,
-    /// The start of the probe timer: the last time that an attempt was applied, a probe was sent,
-    /// or an attempt was offered while none was in flight.
+    /// The start of the timeout after which the leader is asked about lost writes (a probe). It
+    /// restarts when one of these writes is applied, a probe is sent, or a write is submitted while
+    /// none is in flight.
     silent_since: Time,
-    /// The number of consecutive probes without an applied attempt, which determines the backoff.
+    /// The number of consecutive queries to the leader about lost writes, with none of the writes
+    /// applied in between. It determines the backoff of those queries.
     retries: u32,
     /// The highest term of any applied entry.
     applied_term: Term,
 }
 
 impl PendingProposals {
-    /// Panics unless the counters and the index of attempts agree with the writes.
+    /// Panics unless the counters and the map `attempts` agree with the pending writes.
     pub(crate) fn check_invariants(&self) {
         let attempt = |(&request, write): (&RequestId, &Write)| match write.stage {
             Stage::Parked { .. } => None,
@@ -125,7 +131,8 @@ impl PendingProposals {
         }
     }
 
-    /// Adds a new write as parked. The proposal id in `command` is replaced for each attempt.
+    /// Adds a new write, which waits to be submitted to a leader. The proposal id in `command` is
+    /// replaced at each submission.
     pub(crate) fn insert(&mut self, now: Time, deadline: Time, request: RequestId, command: Bytes) {
         self.bytes += command.len();
         let stage = Stage::Parked { not_before: now, refused_in: Term(0) };
@@ -156,7 +163,8 @@ impl PendingProposals {
         self.bytes
     }
 
-    /// The number of the oldest attempt in flight, or of the next attempt if none is in flight.
+    /// The lowest attempt number among the writes that are submitted to a leader and not finished;
+    /// the next unused number if there are none.
     pub(crate) fn oldest_attempt(&self) -> u64 {
         self.attempts.first_key_value().map_or(self.next_attempt, |(&attempt, _)| attempt)
     }
@@ -166,8 +174,8 @@ impl PendingProposals {
         self.writes.first_key_value().map_or(Time::NEVER, |(_, write)| write.deadline)
     }
 
-    /// The earliest time at which a parked write may be offered. `Time::NEVER` if no write is
-    /// parked, or `max_offered_bytes` are already in flight.
+    /// The earliest time at which a waiting write may be submitted to a leader. `Time::NEVER` if no
+    /// write waits, or `max_offered_bytes` are already in flight.
     pub(crate) fn next_offer(&self, max_offered_bytes: usize) -> Time {
         if self.parked == 0 || self.offered_bytes >= max_offered_bytes {
             return Time::NEVER;
@@ -179,8 +187,8 @@ impl PendingProposals {
         parked.min().unwrap_or(Time::NEVER)
     }
 
-    /// Begins a new attempt in `term` for each parked write that is due, oldest first, and returns
-    /// the attempts.
+    /// Marks the waiting writes that are due as submitted to the leader of `term`, oldest first,
+    /// and returns them, each with a new attempt number.
     ///
     /// Stops once `max_offered_bytes` are in flight; the last write may exceed the limit. An
     /// attempt that is not sent after all must be passed to [`PendingProposals::refused`].
@@ -206,7 +214,7 @@ impl PendingProposals {
         offered.into_iter().map(|request| self.begin_attempt(request, term)).collect()
     }
 
-    /// Returns the parked writes that may be offered now, oldest first.
+    /// Returns the waiting writes that may now be submitted to the leader of `term`, oldest first.
     fn offerable(&self, now: Time, term: Term) -> Vec<RequestId> {
         let mut offered = Vec::new();
         // New writes are at the end, so a backward search usually finds the few parked writes
@@ -241,10 +249,10 @@ impl PendingProposals {
         Attempt { request, number, command: write.command.clone() }
     }
 
-    /// The time at which the next probe for lost attempts is due: `after_us` after the last
-    /// progress, with exponential backoff.
+    /// The time at which the leader must next be asked whether forwarded writes were lost:
+    /// `after_us` after the last progress, with exponential backoff.
     pub(crate) fn next_probe(&self, after_us: u64) -> Time {
-        /// The maximum number of times that the probe interval doubles.
+        /// The maximum number of times that the interval between queries about lost writes doubles.
         const MAX_BACK_OFF: u32 = 5;
         if self.attempts.is_empty() {
             return Time::NEVER;
@@ -252,8 +260,9 @@ impl PendingProposals {
         self.silent_since.after(after_us << self.retries.min(MAX_BACK_OFF))
     }
 
-    /// Returns the attempts to list in a probe to the leader of `term`, oldest first and limited in
-    /// number, and restarts the probe timer. Returns no attempts if no probe is due.
+    /// Returns the attempt numbers of the forwarded writes to list in a `ForwardProbe` to the
+    /// leader of `term`, oldest first and limited in number, and restarts the probe timer. Returns
+    /// an empty list if no probe is due.
     pub(crate) fn ask(&mut self, now: Time, term: Term, after_us: u64) -> Vec<u64> {
         const MAX_ASKED: usize = 4_096;
         if self.next_probe(after_us) > now {
@@ -268,8 +277,8 @@ impl PendingProposals {
         attempts.take(MAX_ASKED).collect()
     }
 
-    /// Returns the attempts to resend after the leader of `term` has reported `lacked` as missing.
-    /// Attempts that are no longer pending are skipped.
+    /// Returns the forwarded writes to resend, after the leader of `term` has reported the attempt
+    /// numbers `lacked` as missing. Writes that are no longer pending are skipped.
     pub(crate) fn repeat(&mut self, term: Term, lacked: &[u64]) -> Vec<Attempt> {
         let mut repeated = Vec::new();
         for &number in lacked {
@@ -285,14 +294,15 @@ impl PendingProposals {
         repeated
     }
 
-    /// Resets the probe backoff after the connection to the leader broke, because messages may have
-    /// been lost.
+    /// Resets the backoff of the queries about lost writes, because the connection to the leader
+    /// broke, and messages may have been lost.
     pub(crate) fn on_unreachable(&mut self) {
         self.retries = 0;
     }
 
-    /// Parks a write until `not_before` because the message with its attempt was not sent. Does
-    /// nothing if the attempt was a resend, because the first copy may have arrived.
+    /// Handles a forwarded write whose message was not sent: the write is submitted again from
+    /// `not_before` on. Does nothing if that message was a resend, because the first copy may have
+    /// arrived.
     pub(crate) fn not_sent(&mut self, attempt: u64, not_before: Time) {
         let write = self.attempts.get(&attempt).and_then(|request| self.writes.get(request));
         if write
@@ -302,8 +312,8 @@ impl PendingProposals {
         }
     }
 
-    /// Parks a write until `not_before` because the leader has not appended its attempt, and never
-    /// will.
+    /// Handles a submission (`attempt`) that the leader has not appended, and never will: its write
+    /// is submitted again from `not_before` on.
     pub(crate) fn refused(&mut self, attempt: u64, not_before: Time) {
         let Some(request) = self.attempts.remove(&attempt) else { return };
         if let Some(write) = self.writes.get_mut(&request)
@@ -315,7 +325,7 @@ impl PendingProposals {
         }
     }
 
-    /// Removes a pending write. An attempt that is in flight may still be executed.
+    /// Removes a pending write. If it has been submitted to a leader, it may still be executed.
     pub(crate) fn remove(&mut self, request: RequestId) {
         let Some(write) = self.writes.remove(&request) else { return };
         self.bytes -= write.command.len();
@@ -328,7 +338,8 @@ impl PendingProposals {
         }
     }
 
-    /// Returns the request that an attempt in flight belongs to.
+    /// Returns the request whose write is in flight to the leader, or in its log, under this
+    /// attempt number.
     pub(crate) fn request_of(&self, attempt: u64) -> Option<RequestId> {
         self.attempts.get(&attempt).copied()
     }
@@ -360,8 +371,8 @@ impl PendingProposals {
         Some(request)
     }
 
-    /// Parks all writes whose attempts are for a term before `term`. An entry of `term` has been
-    /// applied, so those attempts never will be.
+    /// Makes all writes that were submitted in a term before `term` wait for a new submission. An
+    /// entry of `term` has been applied, so the earlier submissions never will be.
     fn park_overtaken(&mut self, now: Time, term: Term) {
         for write in self.writes.values_mut() {
             if let Stage::Proposed { term: proposed, attempt, .. } = write.stage
@@ -377,7 +388,8 @@ impl PendingProposals {
     }
 
     /// Removes and returns the writes whose outcome is unknown after installing a snapshot that
-    /// ends in `term`. The snapshot may include any attempt for that or an earlier term.
+    /// ends in `term`. The snapshot may include any write that was submitted in that or an earlier
+    /// term.
     pub(crate) fn on_snapshot_installed(&mut self, term: Term) -> Vec<RequestId> {
         self.applied_term = self.applied_term.max(term);
         let unknown: Vec<RequestId> = self

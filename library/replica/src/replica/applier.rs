@@ -28,14 +28,14 @@ use crate::state::Slot;
 #[derive(Clone, Debug)]
 pub(super) struct Applier {
     entries: VecDeque<Committed>,
-    /// The time at which the first entry, which is slow, is handed to the apply worker; `None` if
-    /// that entry is not known to be slow.
+    /// The time at which the first queued entry was found to be too slow for the event loop, so
+    /// that it waits for the apply worker; `None` if no entry waits for that worker.
     slow_at: Option<Time>,
     /// Whether the apply worker is running a job.
     is_running: bool,
-    /// The last cursor passed to
+    /// The last argument of
     /// [`Incremental::forget_changes`](crate::capability::Incremental::forget_changes). The call is
-    /// repeated on a fork that returns from the apply worker.
+    /// repeated on the copy of the state that returns from the apply worker.
     forgotten_through: u128,
     pause: Pause,
     catch_up: CatchUp,
@@ -48,8 +48,8 @@ pub(super) struct FastEntry<C> {
 }
 
 impl Applier {
-    /// Creates the applier for a start from `restored`. A new member has neither voted nor followed
-    /// a leader.
+    /// Creates the applier for a member that starts with the recovered data `restored`. `is_new`
+    /// means that the member has neither voted nor followed a leader.
     pub(super) fn new(restored: &Restored, is_new: bool) -> Applier {
         Applier {
             entries: VecDeque::new(),
@@ -89,8 +89,8 @@ impl Applier {
         !self.entries.is_empty()
     }
 
-    /// Lets the state machine forget its changes up to the cursor `through`, because no later
-    /// incremental snapshot begins before that cursor.
+    /// Lets the state machine forget its record of the changes up to `through`, a value of
+    /// `Incremental::cursor`, because no later incremental snapshot begins before that position.
     pub(super) fn forget_changes<M: StateMachine>(&mut self, slot: &mut Slot<M>, through: u128) {
         self.forgotten_through = through;
         if let Some(state) = slot.state_mut() {
@@ -106,7 +106,8 @@ impl Applier {
     }
 
     /// Decodes the first queued entry, which stays in the queue. Returns `None` if there is no
-    /// entry, the state is lent, or the entry is slow and now waits for the apply worker.
+    /// entry, a worker has the state, or the entry is too slow for the event loop and now waits for
+    /// the apply worker.
     pub(super) fn next_fast_entry<M: StateMachine>(
         &mut self,
         shared: &Shared<M>,
@@ -160,8 +161,8 @@ impl Applier {
         self.is_running
     }
 
-    /// Hands all queued entries to the apply worker, unless the state is lent. The worker stops
-    /// early once the state machine has `max_unsaved_bytes`.
+    /// Hands all queued entries to the apply worker, unless another worker has the state. The
+    /// worker stops early once the state machine's `unsaved_bytes` reach `max_unsaved_bytes`.
     pub(super) fn begin_job<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
@@ -182,8 +183,8 @@ impl Applier {
         }));
     }
 
-    /// Ends the apply worker's job, once its state is in `slot`. The `remaining` entries, which the
-    /// worker has not applied, are queued again.
+    /// Finishes a job of the apply worker, after the caller has put the resulting state into
+    /// `slot`. The `remaining` entries, which the worker has not applied, are queued again.
     pub(super) fn end_job<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
@@ -201,8 +202,9 @@ impl Applier {
 
     // ---- Pausing --------------------------------------------------------------------------------
 
-    /// Drops the queued entries, because the first cannot be applied. Raft hands them out again
-    /// when the pause ends. May return a request for the leader.
+    /// Pauses apply because the first queued entry cannot be applied, and drops the queue. Raft
+    /// hands the entries out again when the pause ends. May return a request for a snapshot, which
+    /// must be sent to the leader.
     pub(super) fn pause<M: StateMachine>(&mut self, shared: &mut Shared<M>) -> Option<Repair> {
         self.entries.clear();
         self.slow_at = None;
@@ -221,7 +223,8 @@ impl Applier {
         self.pause.end_if_due(shared, is_repaired);
     }
 
-    /// The time at which a pause ends; `Time::NEVER` unless apply is paused.
+    /// The time at which an entry that could not be applied is retried; `Time::NEVER` unless apply
+    /// is paused.
     pub(super) fn resume_at(&self) -> Time {
         self.pause.next_deadline()
     }
@@ -242,13 +245,15 @@ impl Applier {
         self.catch_up.on_applied(entry);
     }
 
-    /// Records that a linearizable read was served.
+    /// Records that a linearizable read was served, which proves that the member has caught up
+    /// since its start.
     pub(super) fn on_read(&mut self) {
         self.catch_up.on_read();
     }
 }
 
-/// Turns the garbage and the notices in `effects` into jobs.
+/// Turns the side effects of applied entries into jobs: values to drop in the background, and
+/// events for subscribers.
 fn pass_on<M: StateMachine>(shared: &mut Shared<M>, effects: &mut Effects) {
     shared.push_all(effects.garbage.drain(..).map(Job::Discard));
     shared.push_all(effects.notices.drain(..).map(Job::Notice));

@@ -51,7 +51,8 @@ impl<M: StateMachine> Replica<M> {
         deadlines.into_iter().min().unwrap_or(Time::NEVER)
     }
 
-    /// The next deadline of Raft, or of the bootstrap wait while that is in progress.
+    /// Raft's next deadline or, while this member still waits for the other initial members of a
+    /// new cluster, the end of that wait.
     fn next_raft_deadline(&self) -> Time {
         match self.peers.bootstrap_deadline() {
             Some(_) if self.halt.is_some() => Time::NEVER,
@@ -62,8 +63,8 @@ impl<M: StateMachine> Replica<M> {
 
     // ---- Peers ----------------------------------------------------------------------------------
 
-    /// Judges a peer's hello, received on a connection in either direction. After [`Verdict::Stop`]
-    /// the member [halts](Self::halt).
+    /// Decides whether to accept a peer, given its handshake message on a connection in either
+    /// direction. After [`Verdict::Stop`] the member [halts](Self::halt).
     pub fn on_hello(&mut self, peer: &Hello) -> Verdict {
         if let Some(fault) = &self.record().fault {
             return Verdict::Stop(fault.clone());
@@ -79,9 +80,10 @@ impl<M: StateMachine> Replica<M> {
         verdict
     }
 
-    /// Pins a peer after this member has connected to the peer's address, and both sides have
-    /// accepted the handshake. Nothing may be sent on the connection until the peer [is
-    /// pinned](Self::is_pinned).
+    /// Records a peer's data directory and current start in this member's `MemberRecord`. Call it
+    /// after this member has connected to the peer's address, and both sides have accepted the
+    /// handshake. Nothing may be sent on the connection until that record [is
+    /// durable](Self::is_pinned).
     pub fn on_connected(&mut self, peer: &Hello) {
         self.peers.on_connected(&self.shared.node, peer);
     }

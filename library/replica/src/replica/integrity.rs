@@ -26,18 +26,21 @@ use crate::membership::cluster_state::ClusterState;
 use crate::message::LogHash;
 use crate::state::Slot;
 
-/// The maximum delay of the scrub's first pass after the start, in microseconds. It is short
-/// because recovery does not verify the data files.
+/// The maximum delay after the start before the checksums of the checkpoint's files are first
+/// verified (the scrub), in microseconds. It is short because recovery does not verify the data
+/// files.
 const FIRST_SCRUB_US: u64 = 10_000_000;
 
-/// The pause between two steps of the scrub, which read 1 MiB each, in microseconds.
+/// The pause between two steps of the scrub, in microseconds. The scrub verifies the checksums of
+/// the checkpoint's files, 1 MiB in each step.
 const SCRUB_PAUSE_US: u64 = 50_000;
 
-/// The state of the integrity checks and of the repairs.
+/// The component of a replica that checks its data for damage and for differences from its peers,
+/// and repairs damage.
 #[derive(Clone, Debug)]
 pub(super) struct Integrity {
-    /// The time for the next step of the scrub; `Time::NEVER` while a step runs, or if the scrub is
-    /// disabled.
+    /// The time for the next step of the scrub, which verifies the checksums of the checkpoint's
+    /// files; `Time::NEVER` while a step runs, or if the scrub is disabled.
     scrub_at: Time,
     repairs: Repairs,
     consistency_check: ConsistencyCheck,
@@ -69,7 +72,7 @@ impl Integrity {
 
     // ---- The scrub ------------------------------------------------------------------------------
 
-    /// Starts the next step of the scrub when it is due.
+    /// Starts the next step of verifying the checksums of the checkpoint's files, when it is due.
     pub(super) fn scrub_if_due<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
         if self.scrub_at <= shared.now {
             self.scrub_at = Time::NEVER;
@@ -77,7 +80,8 @@ impl Integrity {
         }
     }
 
-    /// Schedules the next step of the scrub, or the next pass if this one is complete.
+    /// Schedules the next step of verifying the checkpoint's files: soon, or after
+    /// `scrub_interval_us` if all files have been verified (`is_complete`).
     pub(super) fn on_scrubbed(&mut self, now: Time, options: &Options, is_complete: bool) {
         let interval_us = options.scrub_interval_us;
         self.scrub_at =
@@ -90,12 +94,14 @@ impl Integrity {
         self.repairs.is_overdue()
     }
 
-    /// Whether no voter has the damaged data, so that snapshots may be sent without it.
+    /// Whether no voter has a good copy of the data that is damaged on this member, so that
+    /// snapshots may be sent without that data.
     pub(super) fn is_repair_hopeless(&self, node: &Node) -> bool {
         self.repairs.is_hopeless(node)
     }
 
-    /// Repairs the state with the responses received so far. Returns whether anything was repaired.
+    /// Repairs damaged data of the state machine with the peers' responses to its repair requests.
+    /// Returns whether anything was repaired.
     pub(super) fn repair<M: StateMachine>(&mut self, slot: &mut Slot<M>) -> bool {
         self.repairs.use_responses(slot)
     }
@@ -163,8 +169,9 @@ impl Integrity {
         self.log_check.on_applied(index, hash);
     }
 
-    /// Reports this member's log hash when that is due, and checks the reports that had arrived
-    /// early. After an error the member must stop permanently.
+    /// Sends this member's log hash to the leader when that is due. As the leader, checks the
+    /// followers' hashes that had arrived before their entries were applied here. After an error
+    /// the member must stop permanently.
     pub(super) fn check_log<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,

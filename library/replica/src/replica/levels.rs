@@ -17,7 +17,8 @@ pub(super) struct Levels {
     /// The highest level that this member supports.
     own: FeatureLevel,
     release: Release,
-    /// The highest cluster feature level that this release has been checked against.
+    /// The highest feature level of the cluster for which this release's compatibility has been
+    /// checked.
     checked_level: u8,
     /// The index of the last entry with which this leader raised the feature level.
     raised_at: Index,
@@ -96,11 +97,12 @@ impl Levels {
         true
     }
 
-    /// The highest feature level that every member has published; 0 if a member has published none.
+    /// The highest feature level that all members support, according to the attributes that they
+    /// have published in the configuration; 0 if a member has published no level.
     ///
     /// The schema of a new level is taken from the leader's release. If that release has a schema,
-    /// only members that run the same release count, because two builds may have the same level and
-    /// different types.
+    /// a member that runs another release counts as having published no level, because two builds
+    /// may have the same level and different types.
     fn published_level<M: StateMachine>(
         &self,
         configuration: &Configuration,

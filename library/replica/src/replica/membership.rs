@@ -22,7 +22,8 @@ use crate::{Identity, MemberInfo, Options};
 pub(super) struct Membership {
     change_requests: ChangeRequests,
     publication: Publication,
-    /// A counter of the possible changes to the configuration and the cluster's metadata.
+    /// A counter that increases whenever the configuration or the cluster's metadata may have
+    /// changed.
     version: u64,
 }
 
@@ -30,12 +31,14 @@ pub(super) struct Membership {
 #[derive(Clone, Debug, Default)]
 struct Publication {
     info: Option<MemberInfo>,
-    /// The pending request that publishes the attributes, if any.
+    /// The pending membership change that writes this member's attributes into the configuration,
+    /// if any.
     request: Option<RequestId>,
-    /// The time at which the last such request began.
+    /// The time at which this member last requested that its attributes be written into the
+    /// configuration.
     began_at: Option<Time>,
-    /// The membership version at which the configuration was last found to have the current
-    /// attributes.
+    /// The value of `Membership::version` when the configuration was last found to contain this
+    /// member's current attributes.
     done_in: Option<u64>,
 }
 
@@ -94,7 +97,8 @@ impl Membership {
         Some(MemberChange::Publish { id, info })
     }
 
-    /// Requests the change that [`Self::due_publication`] has returned.
+    /// Requests the membership change that writes this member's attributes into the configuration,
+    /// as returned by [`Self::due_publication`].
     pub(super) fn begin_publication<M: StateMachine>(
         &mut self,
         shared: &Shared<M>,
@@ -212,8 +216,8 @@ impl Membership {
         self.change_requests.next_deadline(node.leader_id().is_some(), options.forward_repeat_us)
     }
 
-    /// Completes a membership change, and responds to its client. This member's own publication has
-    /// no client, and gets no response.
+    /// Completes a membership change, and responds to its client. The change that publishes this
+    /// member's own attributes has no client, and gets no response.
     fn end_change<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,

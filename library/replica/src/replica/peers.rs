@@ -24,7 +24,8 @@ use crate::membership::cluster_state::ClusterState;
 use crate::message::{BackupProgress, PeerMessage};
 use crate::{MemberInfo, MemberRecord, Options};
 
-/// The member's record, and its knowledge of the other members.
+/// The component of a replica that keeps the member's persistent metadata (`MemberRecord`), checks
+/// its peers' handshakes, and monitors the leader.
 #[derive(Clone, Debug)]
 pub(super) struct Peers {
     keeper: RecordKeeper,
@@ -59,7 +60,8 @@ impl Peers {
         starts_as_new(restored)
     }
 
-    /// The next time at which a report is due, or the leader becomes suspected.
+    /// The next time at which this member, as the leader, may have to broadcast the acknowledged
+    /// indexes or, as a follower, will suspect a silent leader.
     pub(super) fn next_deadline<M: StateMachine>(&self, shared: &Shared<M>) -> Time {
         let suspicion =
             self.failure_detector.as_ref().map_or(Time::NEVER, FailureDetector::deadline);
@@ -106,8 +108,8 @@ impl Peers {
         }
     }
 
-    /// Judges a peer's hello. After [`Verdict::Stop`], the caller must [store the
-    /// fault](Self::store_fault) and halt.
+    /// Decides whether to accept a peer, given its handshake message. After [`Verdict::Stop`], the
+    /// caller must [store the fault](Self::store_fault) and halt.
     pub(super) fn on_hello<M: StateMachine>(
         &mut self,
         shared: &Shared<M>,
@@ -146,8 +148,9 @@ impl Peers {
         self.keeper.is_pinned(peer)
     }
 
-    /// Returns the current pin for a peer. The directory id that the peer has published in the
-    /// configuration takes precedence over the id that this member has seen in a handshake.
+    /// Returns the data directory id, latest start and acknowledged index that this member knows
+    /// for a peer. The directory id that the peer has published in the configuration takes
+    /// precedence over the id that this member has seen in a handshake.
     fn pin_of(&self, node: &Node, peer: NodeId) -> Option<Pin> {
         let seen = self.record().pins.get(&peer).copied();
         let published = MemberInfo::from_configuration(node.configuration(), peer).directory_id;
@@ -159,9 +162,9 @@ impl Peers {
         Some(Pin { directory_id, incarnation: seen.and_then(|pin| pin.incarnation), acknowledged })
     }
 
-    /// Updates the pins in the record with each peer's acknowledged index. Those indexes change
-    /// with every write, so this is done only when a connection breaks, after each checkpoint, and
-    /// at shutdown.
+    /// Copies the last log index that each peer has acknowledged into the `MemberRecord`. Those
+    /// indexes change with every write, so this is done only when a connection breaks, after each
+    /// checkpoint, and at shutdown.
     pub(super) fn update_pins(&mut self, node: &Node) {
         let others = node.configuration().members().filter(|&id| id != node.id());
         let pins: Vec<(NodeId, Pin)> =
@@ -173,7 +176,8 @@ impl Peers {
 
     // ---- The bootstrap --------------------------------------------------------------------------
 
-    /// Whether this member is a new founder that still waits for the other founders.
+    /// Whether this member is one of a new cluster's initial members, and still waits for
+    /// handshakes with the others before it takes part in Raft.
     pub(super) fn is_bootstrapping(&self) -> bool {
         self.bootstrap_deadline().is_some()
     }
@@ -192,8 +196,8 @@ impl Peers {
         self.keeper.record()
     }
 
-    /// Copies the history id from the applied state to the record, and queues a job that saves the
-    /// record if it has changed.
+    /// Copies the history id from the applied state to the member's persistent metadata
+    /// (`MemberRecord`), and queues a job that saves the metadata if it has changed.
     pub(super) fn maintain_record<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
@@ -206,7 +210,8 @@ impl Peers {
         self.keeper.save_when_idle(shared);
     }
 
-    /// Updates the pins, and saves the record without waiting for an earlier job.
+    /// Copies the peers' acknowledged indexes into the `MemberRecord`, and queues a job that saves
+    /// the record if it has changed, even if an earlier job is in flight.
     pub(super) fn save_record<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
         self.update_pins(&shared.node);
         self.keeper.save_now(shared);
@@ -216,8 +221,8 @@ impl Peers {
         self.keeper.on_saved();
     }
 
-    /// Saves a fault in the record, so that this member never starts again. Returns the reason with
-    /// which the member must halt.
+    /// Saves a fault in the member's persistent metadata, so that this member never starts again.
+    /// Returns the reason with which the member must halt.
     #[must_use]
     pub(super) fn store_fault<M: StateMachine>(
         &mut self,
@@ -296,8 +301,8 @@ impl Peers {
                 || node.leaderless_us(now) >= options.unknown_peer_timeout_us())
     }
 
-    /// Whether this server is still joining, and `from` is one of its contacts. If it was given no
-    /// contacts, any server qualifies.
+    /// Whether this server is still joining the cluster, and `from` is one of the members that it
+    /// was told about at its first start. If it was told about none, any server qualifies.
     fn is_invited(&self, node: &Node, from: NodeId) -> bool {
         let is_waiting = node.configuration().is_empty() && node.leader_id().is_none();
         let contacts = &self.record().contacts;
@@ -318,7 +323,8 @@ impl Peers {
         }
     }
 
-    /// Returns the leader if it becomes suspected with this call.
+    /// Returns the leader if it has now been silent for too long, and was not suspected before this
+    /// call.
     pub(super) fn suspect_leader(&mut self, now: Time) -> Option<NodeId> {
         let leader = self.failure_detector.as_mut()?.suspect(now)?;
         self.suspicions += 1;

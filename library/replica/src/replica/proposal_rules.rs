@@ -7,8 +7,8 @@ use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterState;
 use crate::proposal::command;
 
-/// The current conditions for proposing a state machine command. The replica computes them for each
-/// call that may propose one.
+/// The facts that decide whether and how a state machine command may be proposed now, such as the
+/// feature level and the disk space. The replica computes them for each call that may propose one.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(super) struct ProposalRules {

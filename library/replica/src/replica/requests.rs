@@ -90,8 +90,9 @@ impl Requests {
         deadlines.into_iter().min().unwrap_or(Time::NEVER)
     }
 
-    /// Fails the writes and reads that have timed out. `is_change` returns whether a read precedes
-    /// a membership change, which has the same deadline, and gets its own response.
+    /// Fails the writes and reads that have timed out. A read for which `is_change` returns true
+    /// gets no response here: it is the first step of a membership change, which times out
+    /// separately.
     pub(super) fn expire<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
@@ -242,8 +243,8 @@ impl Requests {
         }
     }
 
-    /// The time at which the next read index request is due. A request that is already due was
-    /// rejected by Raft, and is retried after the next input, so it sets no deadline.
+    /// The time at which the next read index request is due. Returns `Time::NEVER` if it is already
+    /// due: Raft has then rejected the request, and it is retried after the next input.
     fn next_read_request<M: StateMachine>(&self, shared: &Shared<M>) -> Time {
         let due = self.reads.next_request_at(&shared.options.raft);
         if due > shared.now { due } else { Time::NEVER }
@@ -264,7 +265,8 @@ impl Requests {
 
     // ---- Timers ---------------------------------------------------------------------------------
 
-    /// As the leader, proposes the entry that a timer needs, if any. Returns whether it did.
+    /// As the leader, proposes the command for the state machine's expired timer, or an empty entry
+    /// that records the time, if either is due. Returns whether it did.
     pub(super) fn run_timers<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
@@ -290,7 +292,8 @@ impl Requests {
 
     // ---- Extending timers -----------------------------------------------------------------------
 
-    /// Begins to extend timers, and returns the id of the request.
+    /// Sends a command that postpones timers of the state machine to all voters, and returns the id
+    /// of the request.
     pub(super) fn extend_timers<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
@@ -325,8 +328,8 @@ impl Requests {
         self.extensions.expire(shared);
     }
 
-    /// Notes any vote in an outgoing Raft message, because this member's responses to extensions
-    /// report its votes.
+    /// Records the term if an outgoing Raft message grants a vote, because this member reports the
+    /// last term in which it voted in each `ExtendTimersReply`.
     pub(super) fn on_raft_send(&mut self, envelope: &Envelope) {
         self.extensions.on_send(envelope);
     }

@@ -80,14 +80,14 @@ impl<M: StateMachine> Shared<M> {
 
     // ---- Raft -----------------------------------------------------------------------------------
 
-    /// The proposal id for commands that no client waits for. It has attempt 0, and clients'
-    /// attempts are numbered from 1.
+    /// The proposal id for commands that no client waits for. Its attempt number is 0, which no
+    /// client's write ever has.
     pub(super) fn own_proposal(&self) -> ProposalId {
         ProposalId { member: self.identity.member_id, boot: self.identity.boot, attempt: 0 }
     }
 
-    /// As the leader, proposes a cluster command. Returns the id of its entry, or `None` if it was
-    /// not appended.
+    /// As the leader, proposes a change to the cluster's metadata. Returns the id of its entry, or
+    /// `None` if it was not appended.
     pub(super) fn propose_for_cluster(&mut self, command: ClusterCommand) -> Option<EntryId> {
         self.node.propose(self.now, command::encode_for_cluster(self.own_proposal(), command)).ok()
     }

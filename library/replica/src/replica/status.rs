@@ -48,8 +48,8 @@ pub struct Lag {
     pub follower: NodeId,
     /// The number of the leader's entries that the follower has not acknowledged.
     pub entries: u64,
-    /// The approximate size of those entries in bytes, counting only entries that the leader has
-    /// applied and still has in its log.
+    /// The approximate size of the entries that the follower has not acknowledged, in bytes. Only
+    /// entries that the leader has applied and still has in its log are counted.
     pub bytes: u64,
 }
 
@@ -124,8 +124,8 @@ impl<M: StateMachine> Replica<M> {
 
     // ---- State ----------------------------------------------------------------------------------
 
-    /// Returns the state machine, or `None` while it is lent to a worker. Only a machine without a
-    /// [fork](StateMachine::fork) is lent.
+    /// Returns the state machine, or `None` while a worker thread has it. That happens only to a
+    /// machine that does not implement [fork](StateMachine::fork).
     ///
     /// Until the member [has caught up](Self::has_caught_up), the state may be older than it was
     /// before a restart.
@@ -140,8 +140,9 @@ impl<M: StateMachine> Replica<M> {
         self.applier.has_caught_up() && !self.takeover.is_unusable()
     }
 
-    /// Returns the position of the applied state, and the current cluster time. Returns `None`
-    /// while the state machine is lent to a worker, and until the cluster has a history id.
+    /// Returns the index, ids and hashes that identify the applied state, and the current cluster
+    /// time. Returns `None` while a worker has the state machine, and until the cluster has a
+    /// history id.
     pub fn position(&self) -> Option<(Position, ClusterTime)> {
         Some((self.slot.state()?.position()?, self.shared.cluster_time()))
     }
@@ -170,7 +171,8 @@ impl<M: StateMachine> Replica<M> {
         self.storage.archived()
     }
 
-    /// Whether a checkpoint is needed to maintain the state machine's files.
+    /// Whether an extra checkpoint is needed to replace damaged files or delete obsolete files, or
+    /// because the state machine asks for one.
     pub fn needs_upkeep(&self) -> bool {
         self.storage.needs_upkeep(&self.slot)
     }
@@ -218,12 +220,13 @@ impl<M: StateMachine> Replica<M> {
         &self.shared.identity
     }
 
-    /// The member's record, including changes that are not saved yet.
+    /// The member's persistent metadata, including changes that are not saved yet.
     pub fn record(&self) -> &MemberRecord {
         self.peers.record()
     }
 
-    /// The id of the cluster's history, once this member knows it.
+    /// The id that distinguishes this cluster's log from that of other clusters with the same
+    /// cluster id, once this member knows it.
     pub fn history_id(&self) -> Option<HistoryId> {
         self.peers.record().history_id
     }
@@ -233,7 +236,8 @@ impl<M: StateMachine> Replica<M> {
         self.peers.hello(&self.shared, self.slot.cluster(), to)
     }
 
-    /// Whether the pin for the peer's most recently connected boot is durable.
+    /// Whether the record of the peer's start that this member last connected to is durable, so
+    /// that messages may be sent to the peer.
     pub fn is_pinned(&self, peer: NodeId) -> bool {
         self.peers.is_pinned(peer)
     }

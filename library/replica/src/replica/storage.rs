@@ -27,7 +27,8 @@ use crate::machine::{FileId, StateMachine};
 use crate::message::{BackupProgress, PeerMessage, Repair};
 use crate::state::{Slot, State};
 
-/// The state of the log, the checkpoints and the disk space.
+/// The component of a replica that manages its log writes, checkpoints, snapshot transfers and disk
+/// space.
 #[derive(Clone, Debug)]
 pub(super) struct Storage<M> {
     log: LogQueue,
@@ -46,14 +47,15 @@ enum Install<M> {
     Received { snapshot: Snapshot },
     /// The snapshot's state is loaded. Pending log writes must finish before the log is reset.
     WaitsForLog { snapshot: Snapshot, state: Box<State<M>> },
-    /// The log is being reset.
+    /// The log is being emptied, so that it continues after the snapshot.
     ResetsLog { snapshot: Snapshot, state: Box<State<M>> },
     /// The checkpoint worker is verifying and loading the snapshot.
     Checking { snapshot: Snapshot },
 }
 
-/// A received snapshot that is durable, and that the log continues. Its state must now replace the
-/// current one, followed by [`Storage::on_state_replaced`].
+/// A received snapshot that is durable, and whose last entry the log now continues from. The caller
+/// must replace the current state with the snapshot's, and then call
+/// [`Storage::on_state_replaced`].
 #[must_use]
 pub(super) struct Installed<M> {
     pub(super) last_included: EntryId,
@@ -95,8 +97,9 @@ impl<M: StateMachine> Storage<M> {
         self.log.complete(token)
     }
 
-    /// Gives the log worker its next write, or the reset that a received snapshot needs. Returns
-    /// that snapshot if it needs no reset.
+    /// Gives the log worker its next write or, when no write is left, the job that empties the log
+    /// for a received snapshot. If the log already has that snapshot's last entry, it is only
+    /// compacted, and the snapshot is returned as installed.
     pub(super) fn give_log_work(&mut self, shared: &mut Shared<M>) -> Option<Installed<M>> {
         if let Some(write) = self.log.next_write(shared.options.max_write_bytes) {
             shared.push(Job::Log(write));
@@ -178,8 +181,8 @@ impl<M: StateMachine> Storage<M> {
         self.checkpoints.take_checkpoint(shared, slot, withholds_damaged);
     }
 
-    /// Reports a durable checkpoint to Raft, and compacts the log. `saved` is the fork that the
-    /// checkpoint has saved.
+    /// Reports a durable checkpoint to Raft, and compacts the log. `saved` is the copy of the state
+    /// that the checkpoint was written from, if the machine implements `fork`.
     pub(super) fn on_checkpoint_taken(
         &mut self,
         shared: &mut Shared<M>,
@@ -199,13 +202,14 @@ impl<M: StateMachine> Storage<M> {
         self.space.on_reserve_used();
     }
 
-    /// Whether a checkpoint is being written, or the state machine has not adopted its files yet.
+    /// Whether a checkpoint is being written, or the state machine has not switched to the new
+    /// checkpoint's data files yet.
     pub(super) fn is_saving(&self) -> bool {
         self.checkpoints.is_saving()
     }
 
-    /// Whether apply must wait for a checkpoint, as backpressure: the state machine has too many
-    /// unsaved bytes, which a running or due checkpoint will free.
+    /// Whether apply must wait for a checkpoint, as backpressure: the state machine holds too much
+    /// data in memory (`unsaved_bytes`), which a running or due checkpoint will move to files.
     pub(super) fn blocks_apply(&self, shared: &Shared<M>, slot: &Slot<M>) -> bool {
         slot.unsaved_bytes() >= unsaved_limit_bytes(&shared.options)
             && (self.is_saving() || self.is_checkpoint_due(shared, slot))
@@ -238,7 +242,9 @@ impl<M: StateMachine> Storage<M> {
         self.checkpoints.adopt_files(shared, slot);
     }
 
-    /// Requests a checkpoint if the files need one. May return a request for the leader.
+    /// Requests a checkpoint if one is needed to replace damaged files or delete obsolete files. If
+    /// that checkpoint has to wait for a new log entry, returns a request for one, which must be
+    /// sent to the leader.
     pub(super) fn maintain_files(&mut self, shared: &Shared<M>, slot: &Slot<M>) -> Option<Repair> {
         self.checkpoints.maintain_files(shared, slot)
     }
@@ -251,7 +257,8 @@ impl<M: StateMachine> Storage<M> {
         shared.push_all(self.chunk_reads.begin(to, job).map(Job::Checkpoint));
     }
 
-    /// Records that the read for the follower `to` has ended, with or without a chunk.
+    /// Records that the read of a snapshot chunk for the follower `to` has ended, successfully or
+    /// not.
     pub(super) fn on_chunk_read(&mut self, shared: &mut Shared<M>, to: NodeId) {
         shared.push_all(self.chunk_reads.end(to).map(Job::Checkpoint));
     }
@@ -302,7 +309,8 @@ impl<M: StateMachine> Storage<M> {
         self.abort_install(shared, last_included);
     }
 
-    /// Returns the snapshot for which the log has been reset to `start`.
+    /// Handles the completed reset of the log, which now continues after the entry `start`. Returns
+    /// the received snapshot that ends at that entry.
     pub(super) fn on_log_reset(&mut self, start: EntryId) -> Installed<M> {
         let Some(Install::ResetsLog { snapshot, state }) = self.install.take() else {
             panic!("the log is reset for a snapshot only");
@@ -346,8 +354,8 @@ impl<M: StateMachine> Storage<M> {
         }
     }
 
-    /// Handles the checkpoint worker's report that it has reserved `bytes`. If that is too little,
-    /// the log's spare files are deleted.
+    /// Handles the checkpoint worker's report that it has reserved `bytes` of disk space. If that
+    /// is too little, the log worker is asked to delete files that it keeps for future segments.
     pub(super) fn on_reserved(&mut self, shared: &mut Shared<M>, slot: &Slot<M>, bytes: u64) {
         let needed_bytes = needed_bytes(slot, &shared.options);
         let is_too_little =
@@ -383,7 +391,8 @@ fn needed_bytes<M: StateMachine>(slot: &Slot<M>, options: &Options) -> u64 {
     slot.snapshot_bytes() + options.reserve_bytes
 }
 
-/// The number of unsaved bytes at which apply waits for a checkpoint.
+/// The limit on the state machine's `unsaved_bytes` (memory that a checkpoint would free) at which
+/// apply waits for a checkpoint.
 pub(super) fn unsaved_limit_bytes(options: &Options) -> u64 {
     options.max_unsaved_bytes.saturating_mul(3)
 }

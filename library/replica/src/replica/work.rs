@@ -167,8 +167,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Returns the next entry to apply in the event loop, unless a component holds it back. Halts
-    /// this member if it cannot execute the entry.
+    /// Returns the next entry to apply in the event loop, or `None` if there is none or apply must
+    /// wait, for example for a checkpoint. Halts this member if it cannot execute the entry.
     fn next_fast_entry(&mut self) -> Option<FastEntry<M::Command>> {
         if self.halt.is_some()
             || !self.applier.is_ready()
@@ -186,7 +186,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Whether the cluster command at `index`, which is the next entry, may be applied.
+    /// Whether the change to the cluster's metadata at `index`, which is the next entry, may be
+    /// applied.
     fn admits(&mut self, index: Index, command: &ClusterCommand) -> bool {
         let admission = self.takeover.admit(&mut self.shared, &self.slot, index, command);
         if admission.needs_checkpoint {
@@ -291,7 +292,8 @@ impl<M: StateMachine> Replica<M> {
         self.requests.offer_writes(&mut self.shared, self.slot.cluster(), rules);
     }
 
-    /// Responds to the reads whose read index is applied, or lets their membership changes begin.
+    /// Responds to the reads whose read index is applied. If such a read was the first step of a
+    /// membership change, lets that change begin instead.
     fn serve_reads(&mut self) {
         if self.slot.state().is_none() || self.is_settling() {
             return;
@@ -345,8 +347,9 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Starts the next step of the scrub when it is due, and requests a checkpoint if the files
-    /// need one. Returns whether an entry may have been proposed.
+    /// Starts the next step of verifying the checkpoint's checksums when it is due, and requests a
+    /// checkpoint if files are damaged or obsolete. Returns whether an entry may have been
+    /// proposed.
     fn maintain_files(&mut self) -> bool {
         self.integrity.scrub_if_due(&mut self.shared);
         let Some(request) = self.storage.maintain_files(&self.shared, &self.slot) else {
@@ -356,8 +359,8 @@ impl<M: StateMachine> Replica<M> {
         true
     }
 
-    /// Repairs the state with the peers' responses, resumes a paused apply, and requests the data
-    /// that is still damaged.
+    /// Repairs damaged data with the peers' responses, resumes apply if it was paused and may now
+    /// continue, and requests the data that is still damaged.
     fn maintain_repairs(&mut self) {
         // A fork that is about to replace the state, or its files, would undo the repair.
         let is_settled = !self.applier.is_running()
@@ -398,7 +401,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Keeps the member's record up to date with the applied state.
+    /// Copies the history id from the applied state to the member's persistent metadata, and has
+    /// the metadata saved if it has changed.
     pub(super) fn maintain_record(&mut self) {
         let history_id = self.history_id();
         self.peers.maintain_record(&mut self.shared, self.slot.cluster());

@@ -27,10 +27,10 @@ pub(super) struct Incoming<F> {
     next: Next<F>,
 }
 
-/// The section of the stream that the next received bytes belong to.
+/// The file or file header of an incoming checkpoint that the next received bytes belong to.
 enum Next<F> {
-    /// The bytes so far of a data file's header, or of the start of the segments if no data file
-    /// follows.
+    /// The bytes received so far of what may be a data file's header. If they turn out to be no
+    /// such header, they are the start of the checkpoint's segments.
     Header(Vec<u8>),
     Data(DataFile, Output<F>),
     Segments(Output<F>),

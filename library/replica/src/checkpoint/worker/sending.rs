@@ -13,7 +13,8 @@ use crate::checkpoint::job::CheckpointDone;
 use crate::checkpoint::read_check::Reader;
 use crate::checkpoint::stream::{Piece, Section, encode_header, pieces_at};
 
-/// The maximum number of bytes that one step of the scrub reads.
+/// The maximum number of bytes that are read in one step of the scrub, the background verification
+/// of a checkpoint's checksums.
 const SCRUB_BYTES: u64 = 1 << 20;
 
 impl<D: Disk> CheckpointWorker<D> {

@@ -19,17 +19,19 @@ type Names = &'static [&'static str];
 #[derive(Debug, thiserror::Error)]
 #[error("this deserializer only looks at the type")]
 pub(super) enum Stop {
-    /// The description of the type at the end of the path. `rust_type` is `None` for leaves and for
-    /// the fields of a variant, which have no Rust type of their own.
+    /// The description of the nested type that the probe was sent to inspect. `rust_type` is `None`
+    /// for types without children and for the fields of a variant, which have no Rust type of their
+    /// own.
     Found {
         kind: &'static str,
         rust_type: Option<&'static str>,
         children: Vec<String>,
     },
     Missing(&'static str),
-    /// A string that identifies a field, and is equal for all aliases of that field.
+    /// The response to `Question::Identity`: a string that identifies a struct field, and is equal
+    /// for all aliases of that field.
     Identity(String),
-    /// The type at the end of the path has accepted the value that it was offered.
+    /// The inspected type has accepted the sample value that it was offered.
     Accepted,
     Failed,
 }
@@ -54,22 +56,23 @@ pub(super) struct Probe<'a> {
 
 #[derive(Clone, Copy)]
 enum Goal<'a> {
-    /// Follow the remaining path, and evaluate the question at its end.
+    /// Descend to a nested type, and evaluate the question there. The slice has the position of the
+    /// child to enter at each remaining level.
     Reach(&'a [usize], Question<'a>),
     /// Produce a sample value. The number is the current nesting depth within the sample.
     Sample(usize),
 }
 
-/// A query about the type at the end of a path.
+/// A query about one nested type, which a `Probe` evaluates by running that type's `Deserialize`.
 #[derive(Clone, Copy)]
 pub(super) enum Question<'a> {
     /// The kind of the type, and its children.
     Kind,
-    /// The first field that a struct reports as missing when it is given samples of only the fields
-    /// at these positions.
+    /// Asks which field a struct first reports as missing, when it is given sample values for only
+    /// the fields at these positions.
     Missing(&'a [usize]),
-    /// The identity of the struct field that the name at this position refers to, which reveals
-    /// aliases.
+    /// Asks which struct field the name at this position in serde's list of field names refers to.
+    /// Two names with the same result are aliases.
     Identity(usize),
     /// Whether a string type accepts this text.
     Text(&'static str),
@@ -89,17 +92,17 @@ impl<'a> Probe<'a> {
         Probe { goal: Goal::Reach(path, question), samples }
     }
 
-    /// Deserializes an element or a field with this probe. If the probe is on the path, the run
-    /// ends here even on success, so that validation by the enclosing containers cannot change the
-    /// result.
+    /// Deserializes an element or a field with this probe. If the probe leads to the inspected
+    /// type, deserialization is aborted here even on success, so that validation by the enclosing
+    /// containers cannot change the result.
     fn feed<'de, S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Stop> {
         let value = seed.deserialize(self)?;
         if matches!(self.goal, Goal::Reach(..)) { Err(Stop::Accepted) } else { Ok(value) }
     }
 
-    /// Enters a container. Returns the position of the child to follow, if any, and a function that
-    /// creates the probe for each child. At the end of the path, reports the container as
-    /// `Stop::Found` instead.
+    /// Enters a container type. Returns the position of the child that leads to the inspected type,
+    /// if any, and a function that creates the probe for each child. If the container is itself the
+    /// inspected type, returns its description as `Stop::Found` instead.
     fn enter<T: ToString>(
         self,
         kind: &'static str,
@@ -292,7 +295,8 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 }
 
-/// The probes for the elements of a tuple or a sequence.
+/// A `SeqAccess` that supplies one `Probe` as the deserializer for each element of a tuple or a
+/// sequence.
 struct Elements<I>(I);
 
 impl<'de, 'a, I: Iterator<Item = Probe<'a>>> SeqAccess<'de> for Elements<I> {
@@ -306,10 +310,11 @@ impl<'de, 'a, I: Iterator<Item = Probe<'a>>> SeqAccess<'de> for Elements<I> {
     }
 }
 
-/// The field names and probes that are offered to a struct, which may be only some of its fields.
+/// A `MapAccess` that supplies field names to a struct, each with a `Probe` as the deserializer for
+/// its value. It may supply only some of the struct's fields.
 struct Fields<'a> {
     entries: std::vec::IntoIter<(&'static str, Probe<'a>)>,
-    /// The probe for the value of the field whose name was read last.
+    /// The deserializer for the value of the field whose name was read last.
     value: Option<Probe<'a>>,
 }
 
@@ -350,8 +355,9 @@ impl<'de> MapAccess<'de> for MapEntry<'_> {
         self.value.feed(seed)
     }
 
-    /// Deserializes only the half of the entry that is on the path. Maps request key and value in
-    /// this one call, so the value can be reached without a valid sample of the key.
+    /// Deserializes only the key or only the value, whichever leads to the inspected type. Maps
+    /// request both in this one call, so the value can be reached without a valid sample of the
+    /// key.
     fn next_entry_seed<K: DeserializeSeed<'de>, V: DeserializeSeed<'de>>(
         &mut self,
         key: K,
@@ -365,8 +371,8 @@ impl<'de> MapAccess<'de> for MapEntry<'_> {
     }
 }
 
-/// A `MapAccess` that offers a struct one field name, and ends the run with the identity of that
-/// field.
+/// A `MapAccess` that offers a struct one field name, and then aborts deserialization with a
+/// `Stop::Identity` for the field that the name refers to.
 struct FieldName(&'static str);
 
 impl<'de> MapAccess<'de> for FieldName {

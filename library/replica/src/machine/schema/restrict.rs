@@ -9,18 +9,19 @@ use rmp::encode::{write_array_len, write_map_len};
 use super::{DYNAMIC, Shape};
 use crate::machine::msgpack::skip;
 
-/// A part of a value that the older shape does not describe.
+/// A part of an encoded value that the schema of an older release does not describe.
 pub(crate) enum Finding<'a> {
-    /// A field that the older shape lacks, and that is omitted from the output.
+    /// A field that the older release lacks, and that is omitted from the output.
     Dropped { name: &'a str, value: &'a [u8] },
-    /// A value of an opaque type, which is copied unchecked.
+    /// A value whose fields and variants serde does not reveal. It is copied unchecked.
     Opaque { value: &'a [u8] },
 }
 
 type OnFinding<'a, 'b> = &'b mut dyn FnMut(&ShapePath<'_>, Finding<'a>);
 
-/// Copies an encoded value to `out` without the fields that `older` lacks, and reports each dropped
-/// field and opaque value to `on_finding`. Paths begin with `root`.
+/// Copies an encoded value to `out` without the fields that the older release's type (`older`)
+/// lacks. Reports to `on_finding` each dropped field, and each value whose structure `older` does
+/// not describe. Paths begin with `root`.
 ///
 /// Fails if the value has a variant that `older` lacks, or omits a field that `older` requires.
 pub(crate) fn restrict<'a>(

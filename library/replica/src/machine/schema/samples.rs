@@ -18,14 +18,14 @@ pub(super) const TEXTS: [(&str, &str); 12] = [
     ("IPv6:port", "[::1]:1"),
 ];
 
-/// The sample strings for one run of the tracer. If a type rejects a sample, the run is repeated
-/// with the next sample in its place.
+/// The sample strings that are fed to a type's `Deserialize` to discover its structure. If the type
+/// rejects a sample, deserialization is repeated with the next sample in its place.
 #[derive(Default)]
 pub(super) struct Samples {
     /// The position in [`TEXTS`] of the sample for each string, in the order that the strings are
     /// requested.
     choices: RefCell<Vec<usize>>,
-    /// The number of strings that this attempt has requested.
+    /// The number of strings that the current run of `Deserialize` has requested.
     taken: Cell<usize>,
 }
 
@@ -40,8 +40,8 @@ impl Samples {
         TEXTS[choices[position]].1
     }
 
-    /// Prepares the next attempt by replacing the last requested string with the next sample.
-    /// Returns false if no sample is left, or no string was requested.
+    /// Prepares another run of `Deserialize`, in which the last requested string is replaced with
+    /// the next sample. Returns false if no sample is left, or no string was requested.
     pub(super) fn replace_last(&self) -> bool {
         let Some(position) = self.taken.take().checked_sub(1) else { return false };
         let choice = &mut self.choices.borrow_mut()[position];

@@ -267,8 +267,8 @@ fn a_field_that_the_older_release_requires_must_not_be_skipped() {
     assert_eq!(error.to_string(), "`Command::Put.tags` is skipped, but required");
 }
 
-/// A validated string: a timestamp if `IS_DATE`, otherwise a format for which the tracer has no
-/// sample.
+/// A string type that validates its input: a timestamp if `IS_DATE`, otherwise a format that none
+/// of the sample strings in `TEXTS` matches.
 #[derive(Clone, Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 #[serde(try_from = "String")]
 struct Checked<const IS_DATE: bool>(String);

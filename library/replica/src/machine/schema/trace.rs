@@ -13,13 +13,13 @@ use super::probe::{Probe, Question, Stop};
 use super::samples::{Samples, TEXTS};
 use super::{CHECKED, DYNAMIC, MAX_DEPTH, Shape, UNTRACED};
 
-/// The approximate maximum size of a shape, in bytes. Types beyond the limit are opaque. The schema
-/// must fit into the header of a checkpoint.
+/// The approximate maximum size of a type's description (`Shape`), in bytes. Nested types beyond
+/// the limit are not described. The schema must fit into the header of a checkpoint.
 const MAX_BYTES: usize = 48 << 10;
 
 const INTEGERS: [&str; 10] = ["i8", "i16", "i32", "i64", "i128", "u8", "u16", "u32", "u64", "u128"];
 
-/// Traces the shape of `T`.
+/// Discovers the structure of `T` by running its `Deserialize` implementation.
 pub(crate) fn shape_of<T: DeserializeOwned>() -> Shape {
     let run: &dyn Fn(Probe<'_>) -> Option<Stop> = &|probe| T::deserialize(probe).err();
     Tracer { run, path: Vec::new(), types: Vec::new(), bytes_left: MAX_BYTES }.shape()
@@ -29,14 +29,16 @@ struct Tracer<'a> {
     run: &'a dyn Fn(Probe<'_>) -> Option<Stop>,
     /// The path to the type that is being traced: the position of the child at each level.
     path: Vec<usize>,
-    /// The Rust type names along the path, used to detect recursive types.
+    /// The Rust type names of the types that enclose the one being traced, used to detect recursive
+    /// types.
     types: Vec<Option<&'static str>>,
     bytes_left: usize,
 }
 
 impl Tracer<'_> {
-    /// Evaluates a question at the current path. Repeats the run with other sample strings until
-    /// the type accepts them, or no sample is left.
+    /// Evaluates a question about the nested type at `self.path`, by running the outermost type's
+    /// `Deserialize`. Repeats the run with other sample strings until the types accept them, or no
+    /// sample is left.
     fn ask(&self, question: Question<'_>) -> Option<Stop> {
         let samples = Samples::default();
         loop {
@@ -100,8 +102,8 @@ impl Tracer<'_> {
         matches!(self.ask(question), None | Some(Stop::Accepted))
     }
 
-    /// Returns the shape kind of a string type, which names the formats that the type accepts. The
-    /// formats matter because an older release that expects, say, an IPv4 address cannot read
+    /// Returns the `Shape::kind` of a string type, which names the formats that the type accepts.
+    /// The formats matter because an older release that expects, say, an IPv4 address cannot read
     /// another format.
     fn string_kind(&self) -> String {
         let mut formats = TEXTS.to_vec();
@@ -114,8 +116,8 @@ impl Tracer<'_> {
         }
     }
 
-    /// Determines which fields of a struct are required, by offering subsets of them, and which
-    /// fields have aliases.
+    /// Determines which fields of a struct are required, by deserializing the struct from subsets
+    /// of its fields, and which fields have aliases.
     fn examine(&self, fields: &mut [Shape]) {
         let mut required = Vec::new();
         while let Some(Stop::Missing(name)) = self.ask(Question::Missing(&required))

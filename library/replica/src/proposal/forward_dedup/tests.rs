@@ -8,8 +8,8 @@ fn id(number: u64) -> NodeId {
     NodeId::new(number).unwrap()
 }
 
-/// Returns the records of a leader of term 5, to which member 2, in its first boot, has reported 10
-/// as its oldest attempt.
+/// Returns the deduplication table of a leader of term 5. Member 2, in its first start, has
+/// reported that it no longer waits for attempt numbers below 10.
 fn leading() -> ForwardDedup {
     let mut forwards = ForwardDedup::default();
     forwards.lead(Term(5));

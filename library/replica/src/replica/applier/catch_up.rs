@@ -3,18 +3,19 @@
 
 use tenure_raft::{EntryId, Index, Restored};
 
-/// The progress of catching up.
+/// Tracks whether a restarted member has applied everything that it may have shown to clients
+/// before the restart.
 #[derive(Clone, Debug)]
 pub(super) struct CatchUp {
-    /// The last entry that the log had at the start. No later entry can have been applied before
-    /// the start.
+    /// The last entry of the log when this member started. No later entry can have been applied
+    /// before that start.
     recovered_last: EntryId,
     has_caught_up: bool,
 }
 
 impl CatchUp {
-    /// Creates the state for a start from `restored`. A new member has neither voted nor followed a
-    /// leader.
+    /// Creates the tracker for a member that starts with the recovered data `restored`. `is_new`
+    /// means that the member has neither voted nor followed a leader.
     pub(super) fn new(restored: &Restored, is_new: bool) -> CatchUp {
         let Restored { snapshot, entries, .. } = restored;
         let recovered_last = entries.last().map_or(snapshot.last_included, |entry| entry.id);
@@ -34,8 +35,9 @@ impl CatchUp {
 
     /// Records that the state now includes `entry`.
     ///
-    /// The member has caught up if the entry is the last of the recovered log or later, or has a
-    /// later term, whose leader has all earlier committed entries (paper §5.4.1).
+    /// The member has caught up once it has applied the last entry that its log had at the start.
+    /// An entry of a later term suffices too, because that term's leader has all earlier committed
+    /// entries (paper §5.4.1).
     pub(super) fn on_applied(&mut self, entry: EntryId) {
         self.has_caught_up |= entry >= self.recovered_last;
     }

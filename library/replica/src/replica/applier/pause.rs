@@ -15,14 +15,16 @@ use crate::replica::shared::Shared;
 /// election timeouts. If no member can apply the entry, leadership would otherwise move constantly.
 const TRANSFER_INTERVAL: u64 = 4;
 
-/// The state of a pause of apply.
+/// The retry state for a committed entry that cannot be applied, for example because it needs
+/// damaged data. Apply is paused between the retries.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Pause {
     /// The time to resume apply; `None` unless apply is paused.
     resume_at: Option<Time>,
     /// The index of the last entry that could not be applied, and the time of its first failure.
     blocked: Option<(Index, Time)>,
-    /// The earliest time for the next leadership transfer.
+    /// The earliest time at which this member may again transfer its leadership because it cannot
+    /// apply an entry.
     transfer_at: Time,
 }
 
@@ -77,10 +79,12 @@ impl Pause {
     }
 }
 
-/// Returns the next caught-up voter after this member, in the cyclic order of ids.
+/// Returns the next caught-up voter after this member, in the cyclic order of ids, as the target of
+/// a leadership transfer.
 ///
-/// Two members that cannot apply an entry may each be the other's best successor. With this order,
-/// leadership eventually reaches a member that can apply it.
+/// If the target were the most up-to-date voter, two members that cannot apply an entry could pass
+/// leadership back and forth. With this order, leadership eventually reaches a member that can
+/// apply it.
 fn next_voter(node: &Node) -> Option<NodeId> {
     let own = node.id();
     let configuration = node.configuration();

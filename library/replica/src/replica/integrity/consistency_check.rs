@@ -17,8 +17,8 @@ use crate::membership::cluster_state::{ClusterCommand, ClusterState, Inheritance
 use crate::message::PeerMessage;
 use crate::replica::shared::Shared;
 
-/// The maximum number of indexes for which hashes are kept. Old indexes are needed because the
-/// reports of a lagging follower arrive late.
+/// The maximum number of log indexes for which the members' state hashes are kept. Old indexes are
+/// needed because the reports of a lagging follower arrive late.
 const MAX_POINTS: usize = 64;
 
 /// The state hashes that members have reported, by applied index and by member.
@@ -106,8 +106,8 @@ impl ConsistencyCheck {
         self.compare(shared, cluster, index);
     }
 
-    /// As the leader, compares the state hashes at `index`, and proposes a cluster command if they
-    /// differ, or if they confirm an inherited state.
+    /// As the leader, compares the state hashes at `index`, and proposes an entry that records the
+    /// result if they differ, or if they confirm an inherited state.
     fn compare<M: StateMachine>(&self, shared: &mut Shared<M>, cluster: &ClusterState, index: u64) {
         if shared.node.role() != RoleKind::Leader {
             return;

@@ -20,24 +20,28 @@ use crate::message::{LogHash, PeerMessage};
 use crate::replica::shared::Shared;
 use crate::state::Slot;
 
-/// The number of recent log hashes that are kept, which is how many entries a follower may lag for
-/// its report to be checked. A follower that lags further is checked when it catches up.
+/// The number of recent entries for which the hash of the log is kept. A leader can check a
+/// follower's reported hash only if the follower lags by fewer entries. A follower that lags
+/// further is checked when it catches up.
 const MAX_HASHES: usize = 4096;
 
-/// The recent hashes of this member's log, and the state of the reports.
+/// The state of the check that followers have applied the same entries as their leader: this
+/// member's recent log hashes, and the hashes that it has reported or received.
 #[derive(Clone, Default, Debug)]
 pub(super) struct LogCheck {
     /// The log hashes after the most recently applied entries, ending at the index `last`.
     hashes: VecDeque<u64>,
     last: Index,
-    /// The latest report that this member has sent to a leader.
+    /// The latest log hash that this member has reported to a leader.
     sent: Option<LogHash>,
-    /// The time at which the latest report was sent, or the member's start if none was.
+    /// The time at which this member last reported its log hash to a leader, or the time of its
+    /// start if it has not.
     sent_at: Time,
-    /// Whether the latest report may have been lost, and must be resent.
+    /// Whether the last report of this member's log hash may not have reached the leader, and must
+    /// be resent.
     is_lost: bool,
-    /// As the leader, the followers' reports that cannot be checked until this member has applied
-    /// their entries.
+    /// As the leader, the followers' log hashes that cannot be checked yet, because they cover
+    /// entries that this member has not applied.
     early: BTreeMap<NodeId, LogHash>,
 }
 
@@ -66,8 +70,8 @@ impl LogCheck {
         self.hashes.iter().rev().nth(age).copied()
     }
 
-    /// Returns the leader, the report that it has not received yet, and the time to send that
-    /// report. Returns `None` if there is nothing to send.
+    /// Returns the leader, this member's log hash, and the time at which to send that hash to the
+    /// leader. Returns `None` if there is nothing new to send.
     fn next_report<M: StateMachine>(
         &self,
         shared: &Shared<M>,
@@ -88,8 +92,9 @@ impl LogCheck {
         self.next_report(shared, slot).map_or(Time::NEVER, |(_, _, at)| at)
     }
 
-    /// Sends this member's report if it is due, and checks the reports that had arrived early.
-    /// Fails like [`Self::on_log_hash`].
+    /// Sends this member's log hash to the leader if that is due. As the leader, checks the
+    /// followers' hashes that had arrived before their entries were applied here. Fails like
+    /// [`Self::on_log_hash`].
     pub(super) fn check_log<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
@@ -107,8 +112,9 @@ impl LogCheck {
         Ok(())
     }
 
-    /// Handles a log hash report. A leader checks the follower's report against its own log. A
-    /// follower whose own report is sent back gets the fault with which it must stop permanently.
+    /// Handles a message with a log hash. A leader checks the follower's hash against its own log,
+    /// and sends the message back if they contradict each other. A follower that receives its own
+    /// message back returns an error, and must stop permanently.
     pub(super) fn on_log_hash<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
@@ -144,8 +150,9 @@ impl LogCheck {
     }
 }
 
-/// Returns this member's report of the entries that it has applied. Returns `None` while the state
-/// is lent to a worker, while a snapshot is being installed, or before the history has an id.
+/// Returns the hash of the entries that this member has applied, as a report for the leader.
+/// Returns `None` while a worker has the state, while a snapshot is being installed, or before the
+/// cluster has a history id, where hashing begins.
 fn log_hash<M: StateMachine>(node: &Node, slot: &Slot<M>) -> Option<LogHash> {
     let state = slot.state()?;
     let log = node.log();

@@ -17,7 +17,8 @@ use crate::message::{PeerMessage, Repair};
 use crate::replica::shared::Shared;
 use crate::state::Slot;
 
-/// The number of consecutive fruitless repair requests beyond which a repair is overdue.
+/// The number of consecutive repair requests that may repair nothing before `is_overdue` returns
+/// true.
 const OVERDUE_REQUESTS: u64 = 10;
 
 /// The state of this member's repairs, and of the repair requests that it serves for peers.
@@ -26,8 +27,8 @@ pub(super) struct Repairs {
     attempt: u64,
     /// The number of repair requests that were sent since anything was last repaired.
     failed_requests: u64,
-    /// The members that have responded without data, each with the value of `failed_requests` at
-    /// its last such response.
+    /// The members that have responded that they lack the requested data too, each with the value
+    /// of `failed_requests` at its last such response.
     responders: BTreeMap<NodeId, u64>,
     /// The time to send the next repair request; `None` if nothing is damaged.
     request_at: Option<Time>,
@@ -47,8 +48,9 @@ impl Repairs {
         self.failed_requests > OVERDUE_REQUESTS
     }
 
-    /// Whether the repair is overdue, and all other voters have recently responded that they lack
-    /// the data too. Until then, a snapshot without the data could overwrite the last good copy.
+    /// Whether many repair requests in a row have failed, and all other voters have recently
+    /// responded that they lack the damaged data too. Until then, a snapshot without that data
+    /// could overwrite the last good copy.
     pub(super) fn is_hopeless(&self, node: &Node) -> bool {
         let Repairs { responders, failed_requests, .. } = self;
         let configuration = node.configuration();
@@ -58,8 +60,8 @@ impl Repairs {
             && others.all(|id| responders.get(&id).is_some_and(|at| at + 1 >= *failed_requests))
     }
 
-    /// Passes the peers' responses to the state machine, unless it is lent. Returns whether that
-    /// has repaired anything.
+    /// Passes the peers' responses to repair requests to the state machine, unless a worker has the
+    /// state. Returns whether that has repaired anything.
     pub(super) fn use_responses<M: StateMachine>(&mut self, slot: &mut Slot<M>) -> bool {
         let Some(state) = slot.state_mut() else { return false };
         let mut is_repaired = false;
@@ -95,8 +97,8 @@ impl Repairs {
         shared.broadcast(&PeerMessage::Repair(Repair::Request(request)));
     }
 
-    /// Has the checkpoint worker serve a peer's request, unless it is serving one from that peer
-    /// already, or the state is lent.
+    /// Has the checkpoint worker serve a peer's repair request. The request is dropped if one from
+    /// that peer is already being served, or a worker has the state.
     pub(super) fn on_request<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,

@@ -12,15 +12,16 @@ use crate::machine::StateMachine;
 use crate::message::{Acknowledged, BackupProgress, PeerMessage};
 use crate::replica::shared::Shared;
 
-/// The acknowledged indexes that this member has received from leaders, and its own last broadcast
-/// as the leader.
+/// The last log index that each peer is known to have acknowledged, which reveals a peer that later
+/// returns with a shorter log. Leaders broadcast these indexes.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Acknowledgements {
     /// The latest term and acknowledged index that a leader has reported for each peer.
     heard: BTreeMap<NodeId, EntryId>,
-    /// The last report that this member has broadcast as the leader.
+    /// The last list of acknowledged indexes that this member has broadcast as the leader.
     said: Option<Acknowledged>,
-    /// The last time that this member, as the leader, checked whether a report is needed.
+    /// The last time that this member, as the leader, checked whether the acknowledged indexes have
+    /// changed and must be broadcast.
     checked_at: Option<Time>,
 }
 
@@ -70,8 +71,8 @@ impl Acknowledgements {
         self.said = Some(message);
     }
 
-    /// The next time to check whether a report must be broadcast; `Time::NEVER` if this member does
-    /// not lead.
+    /// The next time to check whether the members' acknowledged indexes must be broadcast;
+    /// `Time::NEVER` if this member does not lead.
     pub(super) fn next_deadline<M: StateMachine>(&self, shared: &Shared<M>) -> Time {
         let interval_us = shared.options.acknowledged_us;
         match self.checked_at {

@@ -10,15 +10,17 @@ use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::replica::shared::Shared;
 
-/// The number of pins at which the pins of servers that are no longer members are dropped.
+/// The number of peers in the `MemberRecord` at which the entries (pins) of servers that are no
+/// longer members are dropped.
 const MAX_PINS: usize = 256;
 
-/// The member's record, and the state of saving its changes.
+/// The member's persistent metadata (`MemberRecord`) in memory, and the progress of saving its
+/// changes.
 #[derive(Clone, Debug)]
 pub(super) struct RecordKeeper {
     record: MemberRecord,
-    /// `Some` if the record has changes that no job is saving yet. The set has the peers with a new
-    /// pin, which must not be sent anything until it is saved.
+    /// `Some` if the record has changes that no job is saving yet. The set has the peers whose
+    /// latest start is among those changes. Nothing may be sent to them until the record is saved.
     unsaved: Option<BTreeSet<NodeId>>,
     /// `Some` while a job is saving the record. The set has the peers that must not be sent
     /// anything until that job is done.
@@ -39,7 +41,8 @@ impl RecordKeeper {
         self.unsaved.get_or_insert_default()
     }
 
-    /// Pins the start that `peer` describes, unless that start or a later one is pinned already.
+    /// Records the data directory and the start that a peer's handshake names, unless that start or
+    /// a later one is already recorded.
     pub(super) fn pin(&mut self, node: &Node, peer: &Hello) {
         let known =
             self.record.pins.get(&peer.from).filter(|pin| pin.directory_id == peer.directory_id);
@@ -65,12 +68,14 @@ impl RecordKeeper {
         self.touch().insert(peer.from);
     }
 
-    /// Whether the pin for the peer's most recently connected boot is durable.
+    /// Whether the record of the peer's start that this member last connected to is durable, so
+    /// that messages may be sent to the peer.
     pub(super) fn is_pinned(&self, peer: NodeId) -> bool {
         ![&self.unsaved, &self.saving].into_iter().flatten().any(|waiting| waiting.contains(&peer))
     }
 
-    /// Replaces the pin of `peer`. The peer need not wait until this change is saved.
+    /// Replaces the data directory id, start and acknowledged index that are recorded for `peer`.
+    /// Messages to the peer need not wait until this change is saved.
     pub(super) fn update_pin(&mut self, peer: NodeId, pin: Pin) {
         if self.record.pins.insert(peer, pin) != Some(pin) {
             self.touch();

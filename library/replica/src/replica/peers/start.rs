@@ -15,30 +15,36 @@ use crate::machine::StateMachine;
 use crate::message::PeerMessage;
 use crate::replica::shared::Shared;
 
-/// The handshakes of the current start, and a new founder's wait for them.
+/// The handshakes since this member's start and, for an initial member of a new cluster, the wait
+/// for handshakes with the other initial members.
 #[derive(Clone, Debug)]
 pub(super) struct StartState {
-    /// The wait for the other founders, if it is in progress. Raft gets no input until it ends.
+    /// The wait for handshakes with the other initial members of a new cluster, if it is in
+    /// progress. Raft gets no input until it ends.
     bootstrap: Option<Bootstrap>,
-    /// The members that this member has accepted in a handshake, which shows that they know of no
-    /// data that it has lost.
+    /// The members that this member has accepted in a handshake. Such a handshake shows that the
+    /// peer has no evidence that this member has lost data.
     accepted: BTreeSet<NodeId>,
 }
 
-/// A new founder's wait for the other founders.
+/// The wait of a new cluster's initial member (a founder) for handshakes with the other founders,
+/// before it takes part in Raft.
 #[derive(Clone, Debug)]
 struct Bootstrap {
     silent: BTreeSet<NodeId>,
     earliest: Time,
     latest: Time,
-    /// The recovered data with which Raft is started, using `seed`, when the wait ends.
+    /// The recovered data with which the Raft node is created again when the wait for the other
+    /// initial members ends.
     restored: Restored,
+    /// The random seed for the Raft node that is created when the wait for the other initial
+    /// members ends.
     seed: u64,
 }
 
 impl Bootstrap {
-    /// The time at which the wait ends: `earliest` once all other founders have responded,
-    /// otherwise `latest`.
+    /// The time at which this member stops waiting and starts Raft: `earliest` once all other
+    /// initial members have had a handshake with it, otherwise `latest`.
     fn deadline(&self) -> Time {
         if self.silent.is_empty() { self.earliest } else { self.latest }
     }
@@ -88,7 +94,8 @@ impl StartState {
         StartState { bootstrap, accepted: BTreeSet::new() }
     }
 
-    /// Records a handshake with `peer`, in which the peer had the chance to object to this member.
+    /// Records a handshake with `peer`. The handshake would have revealed if the peer knew that
+    /// this member has lost data.
     pub(super) fn hear(&mut self, peer: NodeId, is_accepted_member: bool) {
         if let Some(bootstrap) = &mut self.bootstrap {
             bootstrap.silent.remove(&peer);
@@ -98,13 +105,14 @@ impl StartState {
         }
     }
 
-    /// The time at which the wait for the other founders ends; `None` if there is no such wait.
+    /// The time at which this member stops waiting for the other initial members of a new cluster;
+    /// `None` if it is not waiting.
     pub(super) fn bootstrap_deadline(&self) -> Option<Time> {
         self.bootstrap.as_ref().map(Bootstrap::deadline)
     }
 
-    /// Ends a new founder's wait if it is due, and recreates the Raft node, so that its election
-    /// timeout begins now.
+    /// Ends the wait for the other initial members of a new cluster if it is due, and recreates the
+    /// Raft node, so that its election timeout begins now.
     pub(super) fn end_bootstrap_if_due<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
         let is_due = |bootstrap: &mut Bootstrap| bootstrap.deadline() <= shared.now;
         if let Some(bootstrap) = self.bootstrap.take_if(is_due) {

@@ -23,11 +23,11 @@ use crate::record::encode_configuration;
 use crate::replica::shared::Shared;
 use crate::request::{Failure, Reply, RequestId};
 
-/// The state for timer extensions: the terms that this member reports as a voter, and its own
-/// pending request.
+/// The state for `Replica::extend_timers`: the latest terms in which this member has voted and led,
+/// which it reports in its responses, and its own pending request.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Extensions {
-    /// An upper bound on the terms in which this member has sent a vote or won an election. The
+    /// An upper bound on the terms in which this member has granted a vote or won an election. The
     /// current term cannot be used instead, because a campaign raises it even if the disk never
     /// stores it.
     voted_term: Term,
@@ -63,7 +63,8 @@ impl Extensions {
         self.pending.as_ref().map_or(Time::NEVER, |pending| pending.deadline)
     }
 
-    /// Sends a command that extends timers to all voters, and makes any pending request fail.
+    /// Sends a command that postpones timers of the state machine to all voters. An earlier request
+    /// that is still pending fails.
     pub(super) fn extend_timers<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,

@@ -99,8 +99,8 @@ impl ForwardedWrites {
         Some(why)
     }
 
-    /// Handles a peer's probe: responds with the attempts that this leader has not received, and
-    /// those that it has rejected.
+    /// Handles a follower's query about its forwarded writes: responds with those that this leader
+    /// has not received, and those that it has rejected.
     pub(super) fn on_forward_probe<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
@@ -160,7 +160,8 @@ fn validate_forwarded<M: StateMachine>(
     }
 }
 
-/// Tells `to` which of its attempts were rejected, with one message for each reason.
+/// Tells the member `to` which of its forwarded writes were rejected, with one message for each
+/// reason.
 fn refuse_forwards<M: StateMachine>(
     shared: &mut Shared<M>,
     to: NodeId,

@@ -15,13 +15,15 @@ use crate::replica::proposal_rules::ProposalRules;
 use crate::replica::shared::Shared;
 use crate::state::Slot;
 
-/// The maximum time between two entries while a timer is set, in microseconds. A restart of all
-/// members loses the cluster time since the last entry.
+/// The maximum time between two log entries while the state machine has a timer set, in
+/// microseconds. The cluster's clock is stored only in entries, so a restart of all members sets it
+/// back to the last entry.
 const CLOCK_INTERVAL_US: u64 = 1_000_000;
 /// The delay before a failed proposal is retried, in microseconds.
 const RETRY_US: u64 = 10_000;
 
-/// The leader's state for the commands that it proposes for its state machine.
+/// The leader's state for proposing commands that no client sent: those for the state machine's
+/// timer, and its `leader_command`.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Timers {
     /// The last entry that was proposed for an expired timer. The timer does not fire again in this
@@ -29,7 +31,8 @@ pub(super) struct Timers {
     proposed: EntryId,
     /// The earliest time to retry after a failed proposal.
     not_before: Time,
-    /// The lateness of the last firing, in microseconds, until it is taken.
+    /// How overdue the state machine's timer was when it last fired, in microseconds; `None` once
+    /// `take_delay_us` has returned the value.
     delay_us: Option<u64>,
     /// The last term in which this member proposed the state machine's `leader_command`.
     leader_command_in: Term,
@@ -89,8 +92,9 @@ impl Timers {
         shared.now.after(at_us.saturating_sub(shared.cluster_time().0)).max(self.not_before)
     }
 
-    /// Returns the cluster time, in microseconds, and the kind of the next entry to propose for
-    /// timers. Returns `None` if this member does not lead, or no timer is set.
+    /// Returns when the next entry for the state machine's timer is due, in microseconds of cluster
+    /// time, and the kind of that entry. Returns `None` if this member does not lead, or no timer
+    /// is set.
     fn timer_due<M: StateMachine>(&self, node: &Node, slot: &Slot<M>) -> Option<(u64, Due)> {
         if node.role() != RoleKind::Leader {
             return None;

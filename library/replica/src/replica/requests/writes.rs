@@ -52,7 +52,8 @@ impl Writes {
         self.pending.check_invariants();
     }
 
-    /// The next time at which a write times out, can be offered to the leader, or is probed for.
+    /// The next time at which a write times out, a write can be submitted to the leader, or the
+    /// leader must be asked whether forwarded writes were lost.
     pub(super) fn next_deadline(
         &self,
         node: &Node,
@@ -189,8 +190,9 @@ impl Writes {
         node.leader_id()
     }
 
-    /// Appends the parked writes if this member leads. Otherwise forwards them to the leader, and
-    /// probes for lost attempts when that is due.
+    /// Submits the waiting writes: appends them if this member leads, and otherwise forwards them
+    /// to the leader. A follower also asks the leader whether earlier writes were lost, when that
+    /// is due.
     pub(super) fn offer_writes<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
@@ -263,7 +265,7 @@ impl Writes {
         }
     }
 
-    /// Resends the attempts that the leader has reported as missing.
+    /// Resends the forwarded writes that the leader has reported as missing.
     pub(super) fn on_forward_missing<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
@@ -276,8 +278,8 @@ impl Writes {
         }
     }
 
-    /// Handles the rejection of forwarded attempts, which proves that they are in no log and never
-    /// will be. A write is retried if the receiver was not the leader, and fails otherwise.
+    /// Handles the rejection of forwarded writes, which proves that these copies are in no log and
+    /// never will be. A write is retried if the receiver was not the leader, and fails otherwise.
     pub(super) fn on_forward_refused<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
@@ -303,7 +305,8 @@ impl Writes {
         }
     }
 
-    /// Handles a forward that was certainly not sent, so that its writes are retried after a delay.
+    /// Handles a message with forwarded writes that was certainly not sent, so that the writes are
+    /// retried after a delay.
     pub(super) fn on_forward_not_sent<M: StateMachine>(
         &mut self,
         shared: &Shared<M>,

@@ -16,23 +16,25 @@ use crate::message::Repair;
 use crate::replica::shared::Shared;
 use crate::state::{Slot, State};
 
-/// The schedule of this member's checkpoints, and the pending maintenance of their files.
+/// The state for taking checkpoints: their schedule, and whether an extra checkpoint is needed to
+/// replace damaged files or delete obsolete files.
 #[derive(Clone, Debug)]
 pub(super) struct Checkpoints<M> {
     schedule: CheckpointSchedule,
-    /// Whether no checkpoint is taken until the cluster has a feature level. Without the cluster's
-    /// schema, a snapshot could have fields that older members lack.
+    /// Whether checkpoints must wait until the cluster has a feature level. Without the schema of
+    /// that level, a snapshot could have fields that older members lack.
     needs_feature_level: bool,
     /// The last entry of the checkpoint that a backup is reading, which must not be deleted.
     held: Option<EntryId>,
-    /// The fork that the last checkpoint has saved, until the state machine has adopted its files.
+    /// The copy of the state that the last checkpoint was written from. It is kept until the live
+    /// state machine has taken over its data files.
     saved: Option<Box<State<M>>>,
     /// Whether another checkpoint is needed to replace damaged files or delete obsolete files.
     needs_checkpoint: bool,
     /// The data files that the application has reported as damaged since the last checkpoint began.
     damaged: BTreeSet<FileId>,
-    /// The next time to request a new entry from the leader, while a needed checkpoint waits for
-    /// one.
+    /// The next time to ask the leader to append an entry. A needed checkpoint waits for one if the
+    /// newest checkpoint already covers the last applied entry.
     ask_at: Option<Time>,
 }
 
@@ -116,7 +118,8 @@ impl<M: StateMachine> Checkpoints<M> {
         shared.push(Job::Checkpoint(job));
     }
 
-    /// Records that the running checkpoint is durable. `saved` is the fork that it has saved.
+    /// Records that the running checkpoint is durable. `saved` is the copy of the state that it was
+    /// written from, if the machine implements `fork`.
     pub(super) fn on_taken(&mut self, saved: Option<Box<State<M>>>) {
         self.saved = saved;
         self.schedule.finish();
@@ -127,8 +130,9 @@ impl<M: StateMachine> Checkpoints<M> {
         self.schedule.fail(now, options);
     }
 
-    /// Whether a checkpoint is being written, or the state machine has not adopted its files yet. A
-    /// fork that is made during this time would have the old files.
+    /// Whether a checkpoint is being written, or the state machine has not switched to the new
+    /// checkpoint's data files yet. A copy of the state that is made during this time would have
+    /// the old files.
     pub(super) fn is_saving(&self) -> bool {
         self.schedule.is_running() || self.saved.is_some()
     }
@@ -164,7 +168,8 @@ impl<M: StateMachine> Checkpoints<M> {
         self.needs_checkpoint || slot.machine().is_some_and(M::CAPABILITIES.needs_snapshot)
     }
 
-    /// Lets the state machine adopt the files of the fork that the last checkpoint has saved.
+    /// Switches the state machine to the data files of the last checkpoint, which it takes over
+    /// from the copy that the checkpoint was written from.
     pub(super) fn adopt_files(&mut self, shared: &mut Shared<M>, slot: &mut Slot<M>) {
         if let Some(state) = slot.state_mut()
             && let Some(saved) = self.saved.take()
@@ -177,8 +182,9 @@ impl<M: StateMachine> Checkpoints<M> {
         }
     }
 
-    /// Requests a checkpoint if the files need one. If that checkpoint has to wait for a new entry,
-    /// returns a request for one, which must be sent to the leader.
+    /// Requests a checkpoint if one is needed to replace damaged files or delete obsolete files. If
+    /// that checkpoint has to wait for a new log entry, returns a request for one, which must be
+    /// sent to the leader.
     pub(super) fn maintain_files(&mut self, shared: &Shared<M>, slot: &Slot<M>) -> Option<Repair> {
         let applied = shared.node.log().last_applied();
         let is_wanted = !self.is_saving() && self.needs_upkeep(slot);

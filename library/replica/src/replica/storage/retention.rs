@@ -129,8 +129,8 @@ impl Retention {
     }
 
     /// Whether the entries that are kept only for the continuous backup are larger than
-    /// `reserve_bytes`. Discarding them then ends a shortage, so clients' writes need not be
-    /// rejected.
+    /// `reserve_bytes`. If so, discarding them ends a shortage of disk space, and clients' writes
+    /// need not be rejected.
     pub(super) fn holds_log_for_archive(&self, node: &Node, options: &Options) -> bool {
         let log = node.log();
         let start =
