@@ -11,23 +11,23 @@ pub struct Frame {
 pub mod frame {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Body {
-        /// First on every connection.
+        /// The first frame on a connection between members.
         #[prost(message, tag = "1")]
         Handshake(super::Handshake),
-        /// The only frame in the other direction.
+        /// The response to the handshake, and the only frame in the opposite direction.
         #[prost(message, tag = "2")]
         HandshakeReply(super::HandshakeReply),
-        /// All others.
+        /// A Raft message. Like the other peer messages, it is sent after the handshake.
         #[prost(message, tag = "3")]
         Raft(super::Raft),
         #[prost(message, tag = "4")]
         Forward(super::Forward),
         #[prost(message, tag = "5")]
         ForwardRefused(super::ForwardRefused),
-        /// First, and only, on a connection of a server that is about to join.
+        /// A request for the member list, which a joining server sends instead of a handshake.
         #[prost(message, tag = "6")]
         MembersRequest(super::MembersRequest),
-        /// The response to it.
+        /// The response to a request for the member list.
         #[prost(message, tag = "7")]
         Members(super::Members),
         #[prost(message, tag = "8")]
@@ -64,7 +64,7 @@ pub struct Handshake {
     pub newest_version: u32,
     #[prost(enumeration = "Lane", tag = "6")]
     pub lane: i32,
-    /// Where the sender is reached, should the receiver not know it yet, or not any more.
+    /// The sender's peer URLs, in case the receiver does not know them yet, or no longer does.
     #[prost(string, repeated, tag = "7")]
     pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "13")]
@@ -72,27 +72,28 @@ pub struct Handshake {
     #[prost(uint32, tag = "14")]
     pub oldest_version: u32,
 }
-/// What each end of a connection says about itself, and about the other end.
+/// The identity of one end of a connection, and its record of the other end.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Hello {
     #[prost(fixed64, tag = "1")]
     pub cluster_id: u64,
     #[prost(fixed64, tag = "2")]
     pub from: u64,
-    /// Of the sender's data directory: another one under a known member id is a disk that was lost.
+    /// The id of the sender's data directory. A new id under a known member id means that the member
+    /// has lost its disk.
     #[prost(fixed64, tag = "3")]
     pub directory_id: u64,
     #[prost(message, optional, tag = "4")]
     pub incarnation: ::core::option::Option<Incarnation>,
-    /// The name of its state machine.
+    /// The name of the sender's state machine.
     #[prost(string, tag = "5")]
     pub state_machine: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "6")]
     pub initial_state: ::core::option::Option<InitialState>,
-    /// The id of the history that its log belongs to; 0 until it knows it.
+    /// The random id of the cluster history that the sender's log belongs to; 0 if not yet known.
     #[prost(fixed64, tag = "7")]
     pub history_id: u64,
-    /// The member that the remaining fields are about.
+    /// The id of the receiver, which the remaining fields describe.
     #[prost(fixed64, tag = "8")]
     pub to: u64,
     #[prost(message, optional, tag = "9")]
@@ -100,33 +101,33 @@ pub struct Hello {
     #[prost(bool, tag = "10")]
     pub is_removed: bool,
 }
-/// One start of a member.
+/// The identity of one start of a member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Incarnation {
     #[prost(uint64, tag = "1")]
     pub boot: u64,
-    /// Drawn at random.
+    /// A random id, which distinguishes starts from two copies of one data directory.
     #[prost(fixed64, tag = "2")]
     pub id: u64,
 }
-/// The state that a cluster began with.
+/// The state that a cluster was bootstrapped with.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InitialState {
     /// 0: empty. 1: restored. 2: inherited from another Raft implementation.
     #[prost(uint32, tag = "1")]
     pub kind: u32,
-    /// Of a restored state.
+    /// The hash of the state, if it was restored.
     #[prost(fixed64, tag = "2")]
     pub hash: u64,
 }
-/// What a member has seen of a peer.
+/// A member's record of a peer, used to detect a wiped or rolled-back data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Pin {
     #[prost(fixed64, tag = "1")]
     pub directory_id: u64,
     #[prost(message, optional, tag = "2")]
     pub incarnation: ::core::option::Option<Incarnation>,
-    /// The latest term in which it has acknowledged entries, and the last of them.
+    /// The latest term in which the peer acknowledged entries. `index` is the last of those entries.
     #[prost(uint64, tag = "3")]
     pub term: u64,
     #[prost(uint64, tag = "4")]
@@ -134,10 +135,11 @@ pub struct Pin {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HandshakeReply {
-    /// Missing if the two have no common protocol version, or different clusters.
+    /// The responder's identity. Absent if the two members have no common protocol version, or belong
+    /// to different clusters.
     #[prost(message, optional, tag = "3")]
     pub hello: ::core::option::Option<Hello>,
-    /// Why the connection is closed, for the log.
+    /// The reason for rejecting the connection, for logging. Absent if the connection is accepted.
     #[prost(string, optional, tag = "4")]
     pub refusal: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint32, tag = "5")]
@@ -158,7 +160,7 @@ pub struct Members {
     pub cluster_id: u64,
     #[prost(message, repeated, tag = "2")]
     pub members: ::prost::alloc::vec::Vec<MemberAddress>,
-    /// As in a hello.
+    /// The state that the cluster was bootstrapped with.
     #[prost(message, optional, tag = "4")]
     pub initial_state: ::core::option::Option<InitialState>,
     #[prost(fixed64, tag = "5")]
@@ -168,7 +170,7 @@ pub struct Members {
 pub struct MemberAddress {
     #[prost(fixed64, tag = "1")]
     pub id: u64,
-    /// Empty until the member has started.
+    /// The name of the member; empty until the member has started.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "3")]
@@ -225,7 +227,7 @@ pub mod raft {
         NewerTerm(super::NewerTerm),
     }
 }
-/// The place of an entry; both zero before the first entry of a log.
+/// The term and index of an entry. The position before the first entry is an absent EntryId.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EntryId {
     #[prost(uint64, tag = "1")]
@@ -263,7 +265,7 @@ pub struct RequestVoteReply {
 pub struct AppendEntries {
     #[prost(message, optional, tag = "1")]
     pub prev: ::core::option::Option<EntryId>,
-    /// The one after `prev` first, each one index after the other.
+    /// The entries after `prev`, with consecutive indexes.
     #[prost(message, repeated, tag = "2")]
     pub entries: ::prost::alloc::vec::Vec<Entry>,
     #[prost(uint64, tag = "3")]
@@ -273,12 +275,12 @@ pub struct AppendEntries {
 pub struct Entry {
     #[prost(uint64, tag = "1")]
     pub term: u64,
-    /// As in the log on disk.
+    /// The kind of the payload, encoded as in the log on disk.
     #[prost(uint32, tag = "2")]
     pub kind: u32,
     #[prost(bytes = "bytes", tag = "3")]
     pub data: ::prost::bytes::Bytes,
-    /// When its leader made it, by the cluster's clock, in microseconds.
+    /// The cluster time at which the leader created the entry, in microseconds.
     #[prost(uint64, tag = "4")]
     pub time: u64,
 }
@@ -315,7 +317,7 @@ pub struct Heartbeat {
     pub commit_index: u64,
     #[prost(uint64, tag = "2")]
     pub round: u64,
-    /// What the cluster's clock shows at the sender, in microseconds.
+    /// The current cluster time at the sender, in microseconds.
     #[prost(uint64, tag = "3")]
     pub time: u64,
 }
@@ -333,20 +335,20 @@ pub struct CommitNotice {
 pub struct InstallSnapshot {
     #[prost(message, optional, tag = "1")]
     pub last_included: ::core::option::Option<EntryId>,
-    /// As in the log on disk.
+    /// The membership configuration of the snapshot, encoded as in the log on disk.
     #[prost(bytes = "bytes", tag = "2")]
     pub configuration: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "3")]
     pub offset: u64,
-    /// Without any, and not the last: a question how far the receiver has come.
+    /// The bytes of the chunk. An empty chunk without `done` is a probe for the receiver's offset.
     #[prost(bytes = "bytes", tag = "4")]
     pub data: ::prost::bytes::Bytes,
     #[prost(bool, tag = "5")]
     pub done: bool,
-    /// Only what lies above this index is sent; zero: all of it.
+    /// The index after which changes are sent, in an incremental snapshot; 0 for a full snapshot.
     #[prost(uint64, tag = "6")]
     pub above: u64,
-    /// Of the last entry included.
+    /// The cluster time of the last included entry, in microseconds.
     #[prost(uint64, tag = "7")]
     pub time: u64,
 }
@@ -369,7 +371,7 @@ pub mod install_snapshot_reply {
         Missing(super::SnapshotMissing),
     }
 }
-/// All up to here is kept.
+/// The receiver has stored all data before `next_offset`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotReceived {
     #[prost(uint64, tag = "1")]
@@ -377,7 +379,7 @@ pub struct SnapshotReceived {
     #[prost(uint64, tag = "2")]
     pub above: u64,
 }
-/// A chunk did not go on from what came before: what lies from here on is to be sent.
+/// A chunk did not follow the previous chunks: the leader must resend from `next_offset`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotMissing {
     #[prost(uint64, tag = "1")]
@@ -404,7 +406,7 @@ pub struct ReadIndex {
 pub struct ReadIndexReply {
     #[prost(uint64, tag = "1")]
     pub read: u64,
-    /// Absent when the sender does not lead.
+    /// The read index. Absent if the sender is not the leader.
     #[prost(uint64, optional, tag = "2")]
     pub index: ::core::option::Option<u64>,
 }
@@ -425,7 +427,7 @@ pub struct ForwardRefused {
     pub term: u64,
     #[prost(fixed64, tag = "2")]
     pub boot: u64,
-    /// Fixed, so that a short frame cannot claim a long list.
+    /// The rejected attempts. Fixed-width, so that a short frame cannot decode to a long list.
     #[prost(fixed64, repeated, tag = "3")]
     pub attempts: ::prost::alloc::vec::Vec<u64>,
     #[prost(enumeration = "forward_refused::Reason", tag = "4")]
@@ -449,7 +451,7 @@ pub mod forward_refused {
         Unspecified = 0,
         NotLeader = 1,
         Overloaded = 2,
-        /// The leader is of another version, and cannot execute it.
+        /// The leader runs another release, and cannot execute the command.
         Unsupported = 3,
         NoSpace = 4,
     }
@@ -480,7 +482,7 @@ pub mod forward_refused {
         }
     }
 }
-/// Which of these attempts did not arrive?
+/// Asks the leader which of these forwarded attempts it has not received.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ForwardProbe {
     #[prost(uint64, tag = "1")]
@@ -492,7 +494,7 @@ pub struct ForwardProbe {
     #[prost(fixed64, repeated, tag = "4")]
     pub attempts: ::prost::alloc::vec::Vec<u64>,
 }
-/// These did not.
+/// The response to a ForwardProbe: the attempts that the leader has not received.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ForwardMissing {
     #[prost(uint64, tag = "1")]
@@ -502,7 +504,8 @@ pub struct ForwardMissing {
     #[prost(fixed64, repeated, tag = "3")]
     pub attempts: ::prost::alloc::vec::Vec<u64>,
 }
-/// What a follower has applied, for its leader. The leader returns it if its own log contradicts it.
+/// A hash of the entries that a follower has applied, sent to the leader. The leader sends it back
+/// if its own log contradicts the hash.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogHash {
     #[prost(uint64, tag = "1")]
@@ -512,7 +515,7 @@ pub struct LogHash {
     #[prost(fixed64, tag = "3")]
     pub hash: u64,
 }
-/// The sender's state after the entry at an index, for the leader, which compares them.
+/// The hash of the sender's state after the entry at `index`, sent to the leader for comparison.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateHash {
     #[prost(uint64, tag = "1")]
@@ -520,10 +523,12 @@ pub struct StateHash {
     #[prost(fixed64, tag = "2")]
     pub hash: u64,
 }
-/// The state that the sender has inherited from etcd, for the leader, which chooses one.
+/// A digest of the state that the sender has inherited from etcd. The leader chooses one state for
+/// all members from these reports.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateReport {
-    /// The member whose database it descends from; 0 if the sender has no state to compare.
+    /// The member whose etcd database the state descends from; 0 if the sender has no state to
+    /// compare.
     #[prost(fixed64, tag = "1")]
     pub origin: u64,
     #[prost(fixed64, tag = "2")]
@@ -533,7 +538,7 @@ pub struct StateReport {
     #[prost(uint64, tag = "4")]
     pub rank: u64,
 }
-/// A command that extends timers while the disks stall, for whichever voter leads.
+/// A command that extends timers while the disks stall, addressed to whichever voter is the leader.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExtendTimers {
     #[prost(uint64, tag = "1")]
@@ -543,7 +548,7 @@ pub struct ExtendTimers {
     #[prost(bytes = "bytes", tag = "3")]
     pub command: ::prost::bytes::Bytes,
 }
-/// From a voter that has appended that command, or does not lead.
+/// The response to ExtendTimers, from a voter that has appended the command or is not the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExtendTimersReply {
     #[prost(uint64, tag = "1")]
@@ -559,12 +564,12 @@ pub struct ExtendTimersReply {
     #[prost(fixed32, tag = "6")]
     pub voters_hash: u32,
 }
-/// Asks for that report before a snapshot is sent.
+/// The leader's request for a StateReport, before it sends a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateQuery {
     #[prost(uint64, tag = "1")]
     pub term: u64,
-    /// The last entry of etcd.
+    /// The term of the last entry that was inherited from etcd. `last_index` is that entry's index.
     #[prost(uint64, tag = "2")]
     pub last_term: u64,
     #[prost(uint64, tag = "3")]
@@ -572,7 +577,7 @@ pub struct StateQuery {
     #[prost(fixed64, tag = "4")]
     pub data_hash: u64,
 }
-/// Help for a member with damaged or obsolete files.
+/// A message about repairing a member's corrupt or obsolete files.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Repair {
     #[prost(oneof = "repair::Body", tags = "1, 2, 3, 4")]
@@ -582,45 +587,48 @@ pub struct Repair {
 pub mod repair {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Body {
-        /// Both in the state machine's own format.
+        /// A request for data. Both request and response are in the state machine's own format.
         #[prost(bytes, tag = "1")]
         Request(::prost::bytes::Bytes),
         #[prost(bytes, tag = "2")]
         Response(::prost::bytes::Bytes),
-        /// The index of an entry that the sender cannot apply.
+        /// The index of an entry that the sender cannot apply. The sender needs a snapshot that covers
+        /// it.
         #[prost(uint64, tag = "3")]
         NeedsSnapshot(u64),
-        /// The index of the sender's last checkpoint.
+        /// The index of the sender's last checkpoint. The sender needs a later entry for its next
+        /// checkpoint.
         #[prost(uint64, tag = "4")]
         NeedsEntry(u64),
     }
 }
-/// Sent to all members when it changes, and repeated while the disk is low on space.
+/// Whether the sender is low on disk space. Sent to all members when that changes, and repeated
+/// while space is low.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DiskSpace {
     #[prost(bool, tag = "1")]
     pub is_short: bool,
 }
-/// Said by the leader of a term to all members, now and then.
+/// The log progress of all members and of the backup, which the leader broadcasts periodically.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Acknowledged {
     #[prost(uint64, tag = "1")]
     pub term: u64,
     #[prost(message, repeated, tag = "2")]
     pub members: ::prost::alloc::vec::Vec<acknowledged::Member>,
-    /// The continuous backup needs no entry up to this one.
+    /// The index up to which the continuous backup no longer needs entries.
     #[prost(uint64, tag = "3")]
     pub archived_index: u64,
-    /// The time of the newest state that was read back, in microseconds since 1970.
+    /// The time of the newest state that was read back from the backup, in microseconds since 1970.
     #[prost(uint64, tag = "4")]
     pub verified_us: u64,
-    /// The time of the newest state that was uploaded.
+    /// The time of the newest state that was uploaded, in microseconds since 1970.
     #[prost(uint64, tag = "5")]
     pub uploaded_us: u64,
-    /// The time of the last successful replay of the backup.
+    /// The time of the last successful replay of the backup, in microseconds since 1970.
     #[prost(uint64, tag = "6")]
     pub replayed_us: u64,
-    /// The name of the object that ends at archived_index.
+    /// The name of the backup object that ends at `archived_index`.
     #[prost(string, tag = "7")]
     pub archived_object: ::prost::alloc::string::String,
 }
@@ -630,7 +638,7 @@ pub mod acknowledged {
     pub struct Member {
         #[prost(fixed64, tag = "1")]
         pub id: u64,
-        /// Up to where it has the log durably.
+        /// The index of the last entry that the member has stored durably.
         #[prost(uint64, tag = "2")]
         pub index: u64,
     }
@@ -642,13 +650,14 @@ pub struct ChangeMembers {
     /// The sender's number for the request.
     #[prost(uint64, tag = "2")]
     pub number: u64,
-    /// Even if those that answer would be no quorum any more.
+    /// Whether to make the change even if the reachable members would no longer form a quorum.
     #[prost(bool, tag = "3")]
     pub force: bool,
-    /// The term whose leader is asked.
+    /// The term of the leader that the request is addressed to.
     #[prost(uint64, tag = "9")]
     pub term: u64,
-    /// The credentials of the requester, which only the state machine can read; empty if there are none.
+    /// The credentials of the requester, which only the state machine can read; empty if there are
+    /// none.
     #[prost(bytes = "bytes", tag = "10")]
     pub caller: ::prost::bytes::Bytes,
     #[prost(oneof = "change_members::Change", tags = "4, 5, 6, 7, 8")]
@@ -676,7 +685,8 @@ pub struct AddMember {
     pub id: u64,
     #[prost(string, repeated, tag = "2")]
     pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// That it gets by itself once it has caught up; 0 if it waits to be promoted.
+    /// The number of votes that the learner gets automatically once it has caught up; 0 if it must be
+    /// promoted explicitly.
     #[prost(uint32, tag = "3")]
     pub votes: u32,
 }
@@ -698,7 +708,7 @@ pub struct PromoteMember {
     pub id: u64,
     #[prost(uint32, optional, tag = "2")]
     pub votes: ::core::option::Option<u32>,
-    /// A voter that goes in the same step.
+    /// The id of a voter that is removed in the same step.
     #[prost(fixed64, optional, tag = "3")]
     pub replaces: ::core::option::Option<u64>,
 }
@@ -706,7 +716,7 @@ pub struct PromoteMember {
 pub struct PublishMember {
     #[prost(fixed64, tag = "1")]
     pub id: u64,
-    /// What the member says of itself, as a configuration has it.
+    /// The member's own description of itself, encoded as in a configuration.
     #[prost(bytes = "bytes", tag = "2")]
     pub info: ::prost::bytes::Bytes,
 }
@@ -716,7 +726,7 @@ pub struct MembersChanged {
     pub boot: u64,
     #[prost(uint64, tag = "2")]
     pub number: u64,
-    /// As in the request.
+    /// The term from the request.
     #[prost(uint64, tag = "5")]
     pub term: u64,
     #[prost(oneof = "members_changed::Response", tags = "3, 4")]
@@ -726,7 +736,7 @@ pub struct MembersChanged {
 pub mod members_changed {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Response {
-        /// Done, as of the entry at this index.
+        /// The change succeeded, as of the entry at this index.
         #[prost(uint64, tag = "3")]
         Done(u64),
         #[prost(message, tag = "4")]
@@ -737,14 +747,15 @@ pub mod members_changed {
 pub struct ChangeRefused {
     #[prost(enumeration = "change_refused::Reason", tag = "1")]
     pub reason: i32,
-    /// Of WOULD_LOSE_QUORUM: `needed` of `of` votes, `reachable` are there.
+    /// For WOULD_LOSE_QUORUM: a quorum would need `needed` of the `of` votes, but only `reachable`
+    /// votes are available.
     #[prost(uint64, tag = "2")]
     pub needed: u64,
     #[prost(uint64, tag = "3")]
     pub of: u64,
     #[prost(uint64, tag = "4")]
     pub reachable: u64,
-    /// Of UNSAFE.
+    /// For UNSAFE: the reason why the configuration would be invalid.
     #[prost(string, tag = "5")]
     pub why: ::prost::alloc::string::String,
 }
@@ -815,7 +826,7 @@ pub mod change_refused {
 #[repr(i32)]
 pub enum Lane {
     Unspecified = 0,
-    /// Heartbeats, votes and all that must not wait.
+    /// Heartbeats, votes and all other messages that must not be delayed.
     Urgent = 1,
     /// Entries, snapshots, forwarded writes.
     Bulk = 2,
