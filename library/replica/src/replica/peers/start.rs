@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use tenure_raft::takeover::follows_predecessor;
+use tenure_raft::takeover::{follows_predecessor, has_inherited_log, inherit_log};
 use tenure_raft::{EntryId, Index, Message, Node, NodeId, Restored, Time};
 
 use crate::Options;
@@ -118,6 +118,7 @@ impl StartState {
         if let Some(bootstrap) = self.bootstrap.take_if(is_due) {
             let restored = bootstrap.restored;
             let seed = bootstrap.seed;
+            let is_inherited = has_inherited_log(&shared.node);
             shared.node = Node::new(
                 shared.node.id(),
                 shared.options.raft.clone(),
@@ -125,6 +126,9 @@ impl StartState {
                 restored,
                 shared.now,
             );
+            if is_inherited {
+                inherit_log(&mut shared.node);
+            }
         }
     }
 
@@ -167,5 +171,31 @@ impl StartState {
             | Message::RequestVoteReply { .. } => has_history,
             _ => false,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_raft::Configuration;
+
+    use super::*;
+    use crate::Identity;
+    use crate::test_machine::Text;
+
+    #[test]
+    fn the_log_is_still_inherited_after_the_wait_for_the_other_founders() {
+        let id = NodeId::new(1).unwrap();
+        let restored = Restored::bootstrap(Configuration::from_voters([id]));
+        let options = Options { bootstrap_timeout_us: 1000, ..Options::default() };
+        let mut start = StartState::new(id, &restored, 1, &options, Time(0));
+        let mut node = Node::new(id, options.raft.clone(), 1, restored, Time(0));
+        inherit_log(&mut node);
+
+        let deadline = start.bootstrap_deadline().expect("a founder waits");
+        let identity = Identity { cluster_id: 1, member_id: id, directory_id: 1, boot: 1 };
+        let mut shared = Shared::<Text>::new(identity, options, node, deadline);
+        start.end_bootstrap_if_due(&mut shared);
+        assert_eq!(start.bootstrap_deadline(), None);
+        assert!(follows_predecessor(&shared.node));
     }
 }
