@@ -128,8 +128,9 @@ impl Reader {
 
     fn on_header(&mut self, payload: &[u8]) -> Result<(), CheckpointError> {
         let header = Header::parse(payload)?;
-        // A part with the complete state does not build on the base.
-        if header.since == 0 {
+        // A part with the complete state does not build on the base. A negative revision is
+        // invalid, and is rejected below as having no first part.
+        if header.since <= 0 {
             self.base = None;
         }
         let base = self.base.take();
@@ -171,5 +172,25 @@ impl Reader {
         restoring.end_part()?;
         let is_as_it_says = restoring.progress.is_known || state_hash == restoring.state.hash();
         require(is_as_it_says, "state hash does not match the footer")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkpoint::part::{FORMAT_VERSION, MAGIC};
+    use crate::wire::{put_signed, put_varint};
+
+    #[test]
+    fn a_part_that_starts_at_a_negative_revision_is_rejected() {
+        let store = Store::default();
+        let mut header = MAGIC.to_vec();
+        header.push(FORMAT_VERSION);
+        put_signed(-1, &mut header);
+        put_varint(store.applied_index(), &mut header);
+        put_signed(store.revision(), &mut header);
+        put_signed(store.compact_revision(), &mut header);
+        let error = CheckpointError::Invalid { why: "the first part is missing" };
+        assert_eq!(Reader::onto(store).on_header(&header), Err(error));
     }
 }
