@@ -7,7 +7,7 @@ pub enum Part {
     /// The server is a follower or a backup, or is otherwise passive.
     #[default]
     Follows,
-    /// The server is trying to become the leader, or is waiting for a decision.
+    /// The server is a candidate or a proposer, or waits to learn whether a transaction commits.
     Tries,
     /// The server is a leader, a primary or a coordinator, or holds the lock or lease.
     Leads,

@@ -333,7 +333,8 @@ impl Words<'_> {
         self.expect(1).and_then(|()| self.machine(0))
     }
 
-    /// Parses the duration in arguments such as `n1 300`, and returns it in microseconds.
+    /// Parses the duration in arguments such as `n1 300`, given in milliseconds, and returns it in
+    /// microseconds.
     fn lasts_us(&self) -> Result<u64, String> {
         self.expect(2)?;
         Ok(parse_ms(self.words[1]).ok_or("for how many milliseconds?")?)

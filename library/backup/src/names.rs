@@ -109,7 +109,8 @@ pub struct ReplayRecord {
     pub index: u64,
     /// The time of the replay, by the clock of the machine that ran it.
     pub time: Timestamp,
-    /// Whether the replay succeeded, that is, all states could be restored.
+    /// Whether every restorable range of the timeline was replayed without an error. A gap between
+    /// two ranges is not an error of the replay.
     pub is_ok: bool,
 }
 

@@ -97,8 +97,8 @@ pub enum Failure {
     /// sequence number.
     #[error("the session has expired, or has already executed a later command")]
     SessionExpired,
-    /// Executed earlier: the command's session has no stored output for it that this release can
-    /// decode.
+    /// The command is a retry, and was already executed. The output of that execution was not
+    /// stored, or this release cannot decode it.
     #[error("the command was applied, but its stored output cannot be decoded")]
     OutputLost,
 }

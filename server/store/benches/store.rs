@@ -10,7 +10,8 @@ use tenure_store::{Command, PutRequest, RangeRequest, Store};
 /// The sizes of the state, in keys.
 const KEYS: [u64; 2] = [10_000, 1_000_000];
 const VALUE_BYTES: usize = 256;
-/// The number of puts between two snapshots, which a server takes to respond to reads.
+/// The number of puts after which the benchmark takes a read-only snapshot of the store, as a
+/// server does to serve reads.
 const PUTS_A_SNAPSHOT: u64 = 100;
 
 fn main() {

@@ -77,7 +77,8 @@ async fn wipe(servers: &[Rc<Server>]) {
 }
 
 /// Waits until each of `servers` has exited because its data directory or its flags were rejected.
-/// Then pauses, so that they can be restarted automatically. No faults may be active.
+/// Then sleeps for up to 3 s, during which their supervisors may restart them. Call this only while
+/// no faults are injected.
 async fn await_rejection(cluster: &Cluster, servers: &[Rc<Server>]) {
     for server in servers {
         let rejected = async {

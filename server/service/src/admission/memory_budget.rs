@@ -167,7 +167,7 @@ impl MemoryBudget {
         self.connected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The memory that all clients use beyond the `FREE_BYTES` of each connection, and the limit on
+    /// The memory that all clients use beyond their connections' free allowances, and the limit on
     /// it, in bytes.
     pub fn usage(&self) -> Usage {
         Usage { used: self.reserved_bytes.load(Ordering::Relaxed), limit: self.max_bytes }

@@ -83,8 +83,8 @@ impl Events {
     }
 }
 
-/// Loading values copies the events that have values in files, which are then no longer shared with
-/// other watches. [Split](Events::split_off) a large response first.
+/// Events are shared between watches. Loading an event's value from a file makes a private copy of
+/// the event, so [split](Events::split_off) a large response before loading it.
 impl HasValues for Events {
     fn for_each_value(&mut self, visit: &mut dyn FnMut(&mut Value)) {
         if matches!(self.0, Source::Large(_)) && !self.is_loaded() {

@@ -72,8 +72,9 @@ struct Arriving {
     term: Term,
     /// Whether the sender is a member, as far as the receiver knows.
     is_known: bool,
-    /// Whether the receiver may ignore the message's term. This holds for pre-vote and ordinary
-    /// vote requests, and for a transfer's vote request or TimeoutNow from an unknown sender.
+    /// Whether the receiver may keep its own term although the message has a later one. True for
+    /// PreVote and an ordinary RequestVote. For the messages of a leadership transfer, true only if
+    /// the sender is unknown.
     may_be_unheard: bool,
 }
 
