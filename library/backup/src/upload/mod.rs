@@ -152,7 +152,11 @@ async fn upload_applied<M: StateMachine>(context: &Context<M>) -> Option<()> {
         {
             return Some(());
         }
-        _ => resume::find_tail(context, known).await?,
+        _ => match resume::find_tail(context, known).await {
+            // Reports of uploads lag, so this member's log may not reach back to the known object.
+            None if known.is_some() => resume::find_tail(context, None).await?,
+            start => start?,
+        },
     };
     let mut tail = start.tail?;
     let mark = confirmed.or(context.local_mark().await)?;

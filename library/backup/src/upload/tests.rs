@@ -147,6 +147,17 @@ async fn count_at(archive: &Archive, target: Target) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_flush_lists_the_bucket_if_the_last_reported_upload_is_older_than_the_log() {
+    let (member, _, archive) = single_member().await;
+    let outdated = member.inspect(|replica| replica.archived().clone()).await.unwrap();
+    count_to_fifty(&member).await;
+    member.report_archived(outdated).await;
+    member.propose(1).await.unwrap();
+    assert!(archive.flush(&member, Settings::default(), SETTLED).await);
+    assert_eq!(restored_count(&archive).await, 101);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_panic_of_the_bucket_raises_an_alert_and_stops_neither_member_nor_backup() {
     let (member, bucket, archive) = single_member().await;
     bucket.panics.store(true, Ordering::Relaxed);
