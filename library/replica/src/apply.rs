@@ -417,9 +417,8 @@ pub struct ApplyDone<M: StateMachine> {
 }
 
 impl<M: StateMachine> ApplyJob<M> {
-    /// Applies the entries in order. Stops early after an error, before an entry that settles or
-    /// rejects a state inherited from another Raft implementation, or when the state machine's
-    /// `unsaved_bytes` reach the job's limit.
+    /// Applies the entries in order. Stops early after an error, before an entry that the replica
+    /// must check first, or when the state machine's `unsaved_bytes` reach the job's limit.
     #[must_use]
     pub fn run(self) -> ApplyDone<M> {
         let ApplyJob { state, entries, level, compare_entries, max_unsaved_bytes } = self;
