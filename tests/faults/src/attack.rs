@@ -366,7 +366,7 @@ async fn weigh_down(ports: Vec<u16>) {
     for number in 0..WEIGHTS {
         if let Some(client) = client::connect(ports[number % ports.len()], 5 * ASK_TIMEOUT).await {
             // A failed write does not matter, because more writes follow.
-            let _ = client.weigh_down(WEIGHT_BYTES).await;
+            let _ = client.put_padding(WEIGHT_BYTES).await;
         }
     }
 }

@@ -142,7 +142,7 @@ impl Cluster {
 
 async fn reads(port: u16, timeout: Duration) -> bool {
     match client::connect(port, timeout).await {
-        Some(client) => client.reads().await,
+        Some(client) => client.can_read().await,
         None => false,
     }
 }
