@@ -222,7 +222,7 @@ impl Range {
                     .rfind(|(after, _)| *after <= base.index)
                     .map_or(&[][..], |(_, log)| log);
                 let log = run[run.partition_point(|log| log.last < base.index)..].to_vec();
-                let first = base.moment(directory.timeline);
+                let first = start_of_run(base, &log, directory.timeline);
                 let last = end_of_run(&log, directory.timeline).unwrap_or(first);
                 let size_bytes = listing.log_bytes(log.iter());
                 ranges.push(Range { first, last, size_bytes, directory, bases: Vec::new(), log });
@@ -235,6 +235,18 @@ impl Range {
         }
         ranges
     }
+}
+
+/// The state of a range's first base, with the earliest time that the range covers.
+///
+/// After a gap, only the base and the log object that ends at the same index can date the state. If
+/// they disagree, one of their clocks may have been behind, so the later time counts.
+fn start_of_run(base: &BaseName, log: &[LogName], timeline: Timeline) -> Moment {
+    let time = match log.first() {
+        Some(first) if first.last == base.index => base.time.max(first.earliest),
+        _ => base.time,
+    };
+    Moment { time, ..base.moment(timeline) }
 }
 
 /// Returns the newest state in `log`, a sequence of log objects without gaps. The result has the

@@ -104,6 +104,16 @@ async fn a_clock_that_is_set_back_does_not_extend_a_range_into_the_past() {
 }
 
 #[tokio::test]
+async fn a_base_whose_clock_was_behind_does_not_extend_its_range_into_a_gap() {
+    let behind = BaseName { time: Timestamp(5), ..base(40) };
+    let log = [log(10, 20), log(40, 40), log(40, 50)];
+    let archive = archive(&[&timeline(0, &[base(10), behind], &log)]);
+    let in_gap = find(&archive, None, time(30)).await;
+    assert!(matches!(in_gap, Err(ArchiveError::NotCovered { .. })), "{in_gap:?}");
+    assert_eq!(find(&archive, None, time(45)).await.unwrap(), 40);
+}
+
+#[tokio::test]
 async fn the_last_upload_of_a_stopping_member_does_not_move_the_end_of_a_range_back() {
     let end_time = async |log: &[LogName]| {
         let catalog = archive(&[&timeline(0, &[base(10)], log)]).catalog().await.unwrap();
