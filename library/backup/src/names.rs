@@ -66,7 +66,8 @@ pub(crate) struct LogName {
     pub(crate) hash_before: u64,
     /// The hash of the whole log up to `last`.
     pub(crate) log_hash: u64,
-    /// The minimum of `time` and the times of the object's entries.
+    /// The minimum of `time` and the times of the object's entries. In an object without entries,
+    /// a value below `time` means that the leader's wall clock has jumped from there to `time`.
     pub(crate) earliest: Timestamp,
     /// The maximum of `time` and the times of the object's entries.
     pub(crate) latest: Timestamp,
@@ -143,6 +144,13 @@ impl Lifetime {
 }
 
 impl LogName {
+    /// The size in microseconds of the jump that this object records, if the leader's wall clock
+    /// has skipped `time` while the cluster was idle; otherwise 0.
+    pub(crate) fn jump_over_us(&self, time: Timestamp) -> u64 {
+        let is_skipped = self.after == self.last && (self.earliest..self.time).contains(&time);
+        if is_skipped { self.time.0 - self.earliest.0 } else { 0 }
+    }
+
     pub(crate) fn moment(&self, timeline: Timeline) -> Moment {
         Moment {
             point: Point::new(timeline, self.last, self.log_hash),

@@ -127,7 +127,10 @@ impl Archive {
         branch: &Branch,
         time: Timestamp,
     ) -> Result<Option<u64>, ArchiveError> {
-        let mut cut = Cut { time, certain: None, possible: None };
+        // If a clock has jumped over the target, it may have been behind by as much before.
+        let jump_us = branch.log.iter().map(|log| log.jump_over_us(time)).max().unwrap_or(0);
+        let min_time = Timestamp(time.0.saturating_sub(jump_us));
+        let mut cut = Cut { time, min_time, certain: None, possible: None };
         let mut unreadable = Vec::new();
         for &name in &branch.log {
             if time < name.earliest || name.latest <= time {
@@ -156,7 +159,7 @@ impl Archive {
         // set back.
         let is_covered = |&index: &u64| {
             let beginning = branch.ranges.iter().find(|range| range.first.point.index == index);
-            beginning.map_or(Some(index) == cut.possible, |range| range.first.time <= time)
+            beginning.map_or(Some(index) == cut.possible, |range| range.first.time <= min_time)
         };
         let index = certain.filter(is_covered);
 
@@ -185,6 +188,8 @@ impl Archive {
 /// bounds can differ because the times of entries are estimates.
 struct Cut {
     time: Timestamp,
+    /// The lowest reading that a leader's clock may have shown at `time`.
+    min_time: Timestamp,
     /// The lower bound: the index before the first entry that may have been written after `time`.
     certain: Option<u64>,
     /// The upper bound: the index of the last entry that may have been written by `time`.
@@ -194,7 +199,7 @@ struct Cut {
 impl Cut {
     /// Updates the bounds for the entries in `(after, last]`, which were written within `span`.
     fn add(&mut self, after: u64, last: u64, span: Span) {
-        if span.latest > self.time {
+        if span.latest > self.min_time {
             self.certain = Some(self.certain.map_or(after, |certain| certain.min(after)));
         }
         if span.earliest <= self.time {

@@ -72,7 +72,7 @@ impl<M: StateMachine> Writer<'_, M> {
             cursor: position.cursor,
             ..LogName::default()
         };
-        Tail { name, clock: mark.clock }
+        Tail::new(name, mark.clock)
     }
 
     /// Uploads one log object with the entries that follow `tail`, the last uploaded object, up to
@@ -107,7 +107,15 @@ impl<M: StateMachine> Writer<'_, M> {
         name.latest =
             log.entries.iter().map(|(_, span)| span.latest).fold(name.time, Timestamp::max);
 
-        let next = Tail { name, clock: log.clock };
+        let mut next = Tail::new(name, log.clock);
+        if log.entries.is_empty() && !log.clock.agrees_with(&mark.clock) {
+            // No entry's time span records this adjustment of the wall clock, so the name does.
+            next.newest_clock = mark.clock;
+            if !tail.newest_clock.agrees_with(&mark.clock) {
+                name.earliest = name.time.min(tail.newest_clock.time_of(mark.clock.cluster_time));
+                next.name = name;
+            }
+        }
         let content = log.encode();
         drop(log);
         let bytes = self.store(Object::Log(name), &content, u32::MAX).await.unwrap_or(0);

@@ -235,8 +235,7 @@ async fn continue_timeline<M: StateMachine>(
         start.uptime_ms = start.uptime_ms.max(name.lifetime.uptime_ms);
         let state = (name.last, name.log_hash);
         if Some(state) == end || ancestry(context, state, mark).await == Ancestry::Ancestor {
-            start.tail =
-                Some(Tail { name, clock: inherited_sample(context, &name, log, mark).await });
+            start.tail = Some(Tail::new(name, inherited_sample(context, &name, log, mark).await));
             return Ok(start);
         }
     }

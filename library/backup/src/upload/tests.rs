@@ -284,6 +284,32 @@ async fn writes_during_an_outage_keep_their_times_although_the_archived_log_was_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_time_that_the_clock_of_an_idle_leader_has_skipped_is_ambiguous() {
+    const OFFSET: Duration = Duration::from_hours(1);
+    let cluster = Cluster::new(1, 1);
+    let archive = Archive::new(Arc::new(Memory::default()), Encryption::none());
+    cluster.machine(0).set_clock_behind(OFFSET);
+    let member = start(&cluster, 0, &archive).await;
+    count_to_fifty(&member).await;
+    let between_writes = Timestamp::from_unix(member.host().unix_time() + OFFSET);
+    sleep(Duration::from_secs(1)).await;
+    count_to_fifty(&member).await;
+    cluster.machine(0).set_clock_ahead(Duration::ZERO);
+    sleep(10 * SETTLED).await;
+    let after_correction = Timestamp::from_unix(member.host().unix_time());
+    sleep(10 * SETTLED).await;
+
+    let catalog = archive.catalog().await.unwrap();
+    let plan = archive.plan(&catalog, None, Target::Time(between_writes)).await;
+    let Err(ArchiveError::AmbiguousTime { earliest, latest }) = plan else {
+        panic!("the restore includes later writes");
+    };
+    assert_eq!(count_at(&archive, Target::Point(earliest)).await, 50);
+    assert_eq!(count_at(&archive, Target::Point(latest)).await, 100);
+    assert_eq!(count_at(&archive, Target::Time(after_correction)).await, 100);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_object_that_ends_in_an_entry_of_uncertain_time_claims_the_earliest() {
     let (cluster, bucket, archive) = crashed_member().await;
     let old_names = bucket.objects().clone();

@@ -22,6 +22,15 @@ pub(super) struct Tail {
     /// The reading of the cluster time and the wall clock that is stored in this log object. See
     /// [`Log::clock`](crate::format::Log::clock).
     pub(super) clock: ClockSample,
+    /// The newest reading of both clocks. It differs from `clock` if the wall clock was adjusted
+    /// while the cluster was idle.
+    pub(super) newest_clock: ClockSample,
+}
+
+impl Tail {
+    pub(super) fn new(name: LogName, clock: ClockSample) -> Tail {
+        Tail { name, clock, newest_clock: clock }
+    }
 }
 
 /// The state of a member's uploads to one timeline (one history of the cluster) of the continuous
