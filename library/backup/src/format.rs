@@ -36,6 +36,7 @@ pub(crate) const ENTRY_BYTES: usize = 37;
 impl Log {
     /// Computes the hash of the log up to `index`, which must be in `name.after..=name.last`.
     pub(crate) fn hash_at(&self, name: &LogName, index: u64) -> u64 {
+        assert!((name.after..=name.last).contains(&index), "the index is within the log object");
         let entries = &self.entries[..(index - name.after) as usize];
         entries.iter().fold(name.hash_before, |hash, (entry, _)| next_log_hash(hash, entry))
     }
@@ -47,6 +48,7 @@ impl Log {
         put_state_hash(self.state_hash, &mut out);
         put_clock(self.clock, &mut out);
         for (entry, span) in &self.entries {
+            assert!(span.earliest <= span.latest, "an entry's time span is ordered");
             let (kind, payload) = to_parts(&entry.payload);
             put_clock(
                 ClockSample { term: entry.id.term, cluster_time: entry.time, time: span.earliest },

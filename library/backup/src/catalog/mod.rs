@@ -212,6 +212,7 @@ impl Range {
     /// Builds the ranges of one branch from its base snapshots and log objects, both in ascending
     /// order.
     fn from_objects(listing: &Listing, bases: &[BaseName], log: &[LogName]) -> Vec<Range> {
+        assert!(bases.is_sorted_by_key(|base| base.index), "bases are ordered by index");
         let directory = listing.directory;
         let runs = contiguous_runs(log);
         let mut ranges: Vec<Range> = Vec::new();

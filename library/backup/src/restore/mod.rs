@@ -196,6 +196,7 @@ impl Archive {
             Target::Latest | Target::Time(_) | Target::Point(_) => base.index <= last.index,
         };
         let base = range.bases.iter().rposition(is_before).unwrap_or(0);
+        assert!(range.first.point.index <= last.index, "the target is not before its range");
         Ok(Plan { base, last, target, ..Plan::to_end(range) })
     }
 
@@ -403,6 +404,7 @@ impl<M: StateMachine, D: Disk> Replayer<'_, M, D> {
             if self.is_done() {
                 return Ok(());
             }
+            assert_eq!(entry.id.index.0, self.index() + 1, "a replay skips and repeats no entry");
             self.replay.apply(entry.clone())?;
             self.time = span.latest;
             observer.on_applied(&entry, self.time, self.replay.state().machine());

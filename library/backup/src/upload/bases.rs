@@ -256,6 +256,7 @@ impl<M: StateMachine> Writer<'_, M> {
         let CheckpointChunk { snapshot, position, mut chunk } =
             within(CHECKPOINT_TIMEOUT, checkpoint.next()).await?;
         let position = position.ok_or(BackupError::Unreadable)?;
+        assert_eq!(position.index, snapshot.last_included.index, "the position is the snapshot's");
         let time = self.context.mark().await.clock.time;
         let mut base = BaseName {
             index: position.index.0,
@@ -271,7 +272,10 @@ impl<M: StateMachine> Writer<'_, M> {
         *abandoned = Some(base.id());
         let mut part = Vec::new();
         let mut bytes = 0;
+        let mut offset = 0;
         loop {
+            assert_eq!(chunk.offset, offset, "a base snapshot has consecutive chunks");
+            offset += chunk.data.len() as u64;
             part.extend_from_slice(&chunk.data);
             if chunk.done || part.len() >= self.context.settings.object_bytes {
                 bytes += self
@@ -303,9 +307,14 @@ impl<M: StateMachine> Writer<'_, M> {
     async fn delete_expired(&self, survey: &mut Survey) {
         let now = self.await_tail(|_| true).await.lifetime;
         let expired = survey.listing.expired(now, survey.abandoned);
+        let end = survey.listing.end().map(|(index, _)| index);
+        let newest_base = survey.listing.bases().map(BaseName::id).max();
         for object in &expired {
             survey.listing.objects.remove(object);
         }
+        let kept = &survey.listing;
+        assert_eq!(kept.end().map(|(index, _)| index), end, "the newest state never expires");
+        assert_eq!(kept.bases().map(BaseName::id).max(), newest_base, "the newest base is kept");
         // A day's objects can expire at once. Limit the time spent on deletes, so that they do not
         // delay a base that is due.
         let deadline = Instant::now() + self.context.settings.idle_interval();

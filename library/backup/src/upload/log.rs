@@ -63,6 +63,7 @@ impl<M: StateMachine> Writer<'_, M> {
     /// requests a new base snapshot. Returns a placeholder for the last uploaded object, which the
     /// next upload continues.
     fn begin_at(&self, mark: &Mark) -> Tail {
+        assert!(mark.is_confirmed(), "only a leader with a quorum restarts the backed-up log");
         self.progress().gap_end = mark.index();
         self.base_due.notify_one();
         let position = mark.position;
@@ -79,6 +80,7 @@ impl<M: StateMachine> Writer<'_, M> {
     /// the index of `mark` or the object size limit. Returns the new object, or `None` if the
     /// entries were compacted.
     pub(super) async fn upload_next(&self, tail: &Tail, mark: &Mark) -> Option<Tail> {
+        assert!(tail.name.last <= mark.index(), "the backup has only applied entries");
         let mut log = self.read_entries(tail, mark).await?;
         let mut name = LogName {
             after: tail.name.last,
@@ -90,6 +92,7 @@ impl<M: StateMachine> Writer<'_, M> {
             nonce: self.nonce(),
             ..tail.name
         };
+        assert!(name.last <= mark.index(), "an upload ends at or before its mark");
         name.log_hash = log.hash_at(&name, name.last);
         if name.last == mark.index() {
             assert_eq!(
@@ -129,6 +132,7 @@ impl<M: StateMachine> Writer<'_, M> {
         let mut bytes = 0;
         while last < mark.index() {
             for entry in self.context.entries(last, mark).await? {
+                assert_eq!(entry.id.index.0, last + 1, "a log object has consecutive entries");
                 let span = Span::between(&tail.clock, &mark.clock, entry.id.term, entry.time);
                 last = entry.id.index.0;
                 bytes += ENTRY_BYTES + entry.size_bytes();

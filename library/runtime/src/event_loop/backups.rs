@@ -90,6 +90,8 @@ impl Backup {
     }
 
     pub(super) fn on_entries(&mut self, entries: Vec<Entry>) {
+        let is_consecutive = entries.is_sorted_by(|one, next| one.id.index.next() == next.id.index);
+        assert!(is_consecutive, "the log returns consecutive entries");
         let _ = self.entry_replies.pop_front().expect("each job has its reply").send(Some(entries));
     }
 
@@ -105,6 +107,7 @@ impl Backup {
         let request = self.request.as_ref().filter(|request| !request.reply.is_closed())?;
         if request.offset == 0 {
             let held = replica.hold_checkpoint(request.min_index)?;
+            assert!(held.index >= request.min_index, "a backup includes the acknowledged writes");
             self.held = Some((held, request.hold.clone()));
             let taken = self.newest.filter(|taken| taken.last_included == held);
             self.held_position = taken.and_then(|taken| taken.position);

@@ -139,6 +139,7 @@ pub(crate) async fn run<M: StateMachine>(
     let mut batch = Batch { inputs: Vec::new(), returned: Vec::new(), requests: Vec::new() };
     loop {
         this.finish_batch()?;
+        assert!(batch.requests.is_empty(), "every request of the last turn was handled");
         let deadline = this.replica.next_deadline();
         this.await_batch(deadline, &mut batch).await;
         this.context.observer.before_batch();
@@ -380,6 +381,10 @@ impl<M: StateMachine> EventLoop<M> {
         metrics.commit_index.set(node.log().commit_index().0 as i64);
         metrics.applied_index.set(node.log().last_applied().0 as i64);
         metrics.archive.update(self.replica.archived());
+        assert!(
+            self.context.leadership.borrow().raft_term <= node.current_term().0,
+            "the published term never decreases"
+        );
         let is_learner = !node.configuration().is_voter(node.id());
         publish(
             &self.context.leadership,
@@ -470,7 +475,7 @@ impl<M: StateMachine> EventLoop<M> {
             }
             Input::LogDone(done) => self.replica.on_log_done(now, done),
             Input::Damaged(id) => self.replica.report_damage(id),
-            Input::Fatal(_) | Input::Stop => {}
+            Input::Fatal(_) | Input::Stop => unreachable!("`run` handles the inputs that stop it"),
         }
     }
 

@@ -307,6 +307,7 @@ async fn run_record(
         check_sole_user(&disk, identity)?;
         let is_awaited = matches!(job, RecordJob::Save(_));
         if let RecordJob::Save(record) = job {
+            assert_eq!(record.identity, identity, "a process never changes its identity");
             unsaved = Some(record);
         }
         match unsaved.as_ref().map_or(Ok(()), |record| record.update(&disk)) {
