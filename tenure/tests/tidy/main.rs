@@ -32,9 +32,20 @@ const DETERMINISTIC: [&str; 11] = [
     "lab-models",
 ];
 /// Crates that are published for other programs.
-const REUSABLE: [&str; 12] = [
-    "api", "backup", "client", "disk", "net", "peer", "raft", "replica", "runtime", "testkit",
-    "tls", "wal",
+const REUSABLE: [&str; 13] = [
+    "api",
+    "backup",
+    "client",
+    "connection",
+    "disk",
+    "net",
+    "peer",
+    "raft",
+    "replica",
+    "runtime",
+    "testkit",
+    "tls",
+    "wal",
 ];
 /// The names that deterministic crates must not use: sources of time, randomness, hash order,
 /// threads, I/O, or dependence on one operating system.
@@ -203,8 +214,18 @@ fn only_clients_the_server_and_the_binary_read_a_clock() {
 fn clients_need_nothing_but_the_api() {
     /// The client-side crates, and the libraries that they use. They may depend only on each other,
     /// and `api` on none of them.
-    const FOR_CLIENTS: [&str; 9] =
-        ["api", "bench", "bolt", "client", "console", "ctl", "discovery", "launcher", "tls"];
+    const FOR_CLIENTS: [&str; 10] = [
+        "api",
+        "bench",
+        "bolt",
+        "client",
+        "connection",
+        "console",
+        "ctl",
+        "discovery",
+        "launcher",
+        "tls",
+    ];
     for name in FOR_CLIENTS {
         let manifest = fs::read_to_string(crate_directory(name).join("Cargo.toml"));
         for line in manifest.expect("a manifest").lines() {
