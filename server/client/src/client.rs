@@ -1,41 +1,34 @@
 //! The client: its endpoints, reads and at-most-once writes, and failover to the next endpoint when
 //! a member does not respond.
 
-use std::error::Error;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::kv_client::KvClient;
 use tenure_api::pb::etcdserverpb::range_request::{SortOrder, SortTarget};
 use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
 use tenure_api::pb::mvccpb;
+use tenure_connection::retry::{had_no_effect, is_transient};
+use tenure_connection::{Connection, Dialer, Failover, MIN_PING_INTERVAL};
 use tokio::time::Instant;
-use tonic::service::interceptor::InterceptedService;
-use tonic::transport::Endpoint;
-use tonic::{Code, Response, Status};
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Response, Status};
 
-use crate::credentials::{Authenticator, Connection};
+use crate::credentials::Authenticator;
 use crate::{ClientError, Credentials};
 
 /// The delay before the next member is tried.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The client endpoints of the cluster that `tenure dev` starts.
 const DEV_ENDPOINTS: &str = "127.0.0.1:22379,127.0.0.1:22381,127.0.0.1:22383";
-/// The HTTP/2 keep-alive interval, which determines how soon a dead connection is detected. Also
-/// used as the keep-alive timeout and the connect timeout.
-const KEEP_ALIVE: Duration = Duration::from_secs(2);
+/// The timeout for connecting, and for the acknowledgement of a keep-alive ping.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A client of a cluster. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
-    connections: Arc<[Connection]>,
+    pub(crate) members: Failover<Channel>,
     signed_in: Authenticator,
-    /// The number of failovers so far. Modulo the number of connections, this is the index of the
-    /// connection in use.
-    current: Arc<AtomicUsize>,
     attempt_timeout: Duration,
     call_timeout: Duration,
 }
@@ -83,7 +76,7 @@ impl Client {
     ) -> Result<Client, ClientError> {
         let tls = credentials.tls();
         let signed_in = Authenticator::new(credentials);
-        let connection = |endpoint: T| {
+        let dial = |endpoint: T| {
             let endpoint = endpoint.as_ref();
             let refused = |_| ClientError::Endpoint(endpoint.to_owned());
             let scheme = if tls.is_some() { "https" } else { "http" };
@@ -97,20 +90,14 @@ impl Client {
             if !is_socket && let Some(tls) = &tls {
                 builder = builder.tls_config(tls.clone()).map_err(refused)?;
             }
-            let builder =
-                builder.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
-            let channel = builder.connect_timeout(KEEP_ALIVE).connect_lazy();
-            Ok(InterceptedService::new(channel, signed_in.clone()))
+            Ok(Dialer::new(builder.connect_timeout(CONNECTION_TIMEOUT))
+                .with_keep_alive(MIN_PING_INTERVAL, CONNECTION_TIMEOUT)
+                .dial_lazily())
         };
-        let connections: Arc<[Connection]> =
-            endpoints.into_iter().map(connection).collect::<Result<_, _>>()?;
-        if connections.is_empty() {
-            return Err(ClientError::Endpoint(String::new()));
-        }
+        let channels = endpoints.into_iter().map(dial).collect::<Result<_, _>>()?;
         Ok(Client {
-            connections,
+            members: Failover::new(channels).ok_or(ClientError::Endpoint(String::new()))?,
             signed_in,
-            current: Arc::default(),
             attempt_timeout: Duration::from_secs(5),
             call_timeout: Duration::from_mins(1),
         })
@@ -270,10 +257,10 @@ impl Client {
     {
         let began = Instant::now();
         loop {
-            let (at, connection) = self.connection();
+            let (at, channel) = self.members.current();
             let mut is_sent = false;
             let reply = async {
-                self.signed_in.sign_in(&connection).await?;
+                let connection = self.signed_in.sign_in(channel).await?;
                 is_sent = true;
                 call(connection).await
             };
@@ -295,7 +282,7 @@ impl Client {
                 return Err(ClientError::NoResponse(status));
             }
             if !is_signed_out {
-                self.fail_over(at);
+                self.members.fail_over(at);
                 if is_sent && !may_resend(&status) {
                     return Err(ClientError::NoResponse(status));
                 }
@@ -303,45 +290,11 @@ impl Client {
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
-
-    /// Returns the number of failovers so far, and the connection in use. If that connection fails,
-    /// pass the number to [`Self::fail_over`].
-    pub(crate) fn connection(&self) -> (usize, Connection) {
-        let at = self.current.load(Ordering::Relaxed);
-        (at, self.connections[at % self.connections.len()].clone())
-    }
-
-    /// Fails over to the next member, unless another call already has. `at` is the failover count
-    /// that [`Self::connection`] returned with the connection that failed.
-    pub(crate) fn fail_over(&self, at: usize) {
-        let _ = self.current.compare_exchange(at, at + 1, Ordering::Relaxed, Ordering::Relaxed);
-    }
 }
 
 /// Returns a client of the KV service that accepts responses of any size.
 pub(crate) fn kv(connection: Connection) -> KvClient<Connection> {
     KvClient::new(connection).max_decoding_message_size(usize::MAX)
-}
-
-/// Whether the error is transient: a retry may succeed, on this member or another.
-pub(crate) fn is_transient(status: &Status) -> bool {
-    let is_overload = ApiError::from_message(status.message()) == Some(ApiError::TooManyRequests);
-    // A status with a source is a connection error.
-    let is_connection = status.source().is_some();
-    matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
-        || is_connection
-        || is_overload
-}
-
-/// Whether a transient error proves that a write was not executed, and never will be.
-fn had_no_effect(status: &Status) -> bool {
-    use ApiError::{LeaderChanged, NoLeader, NotCaughtUp, TooManyRequests};
-    let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
-    causes.any(<dyn Error>::is::<tonic::ConnectError>)
-        || matches!(
-            ApiError::from_message(status.message()),
-            Some(NoLeader | LeaderChanged | NotCaughtUp | TooManyRequests)
-        )
 }
 
 /// Returns the `range_end` that selects all keys that begin with `prefix`.
@@ -401,7 +354,7 @@ mod tests {
             listener.accept().is_ok()
         };
         assert_eq!([silent, next].map(was_tried), [true, false]);
-        assert_eq!(client.connection().0, 2, "the next call goes to the next member");
+        assert_eq!(client.members.current().0, 2, "the next call goes to the next member");
     }
 
     #[tokio::test]

@@ -3,14 +3,9 @@
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use tenure_api::ApiError;
-use tenure_api::pb::etcdserverpb::AuthenticateRequest;
-use tenure_api::pb::etcdserverpb::auth_client::AuthClient;
-use tonic::metadata::AsciiMetadataValue;
-use tonic::service::Interceptor;
-use tonic::service::interceptor::InterceptedService;
+use tenure_connection::{Connection, Token, retry};
+use tonic::Status;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
-use tonic::{Request, Status};
 
 /// The TLS certificates and the user name and password of a client. Any field may be left empty.
 #[derive(Clone, Default)]
@@ -51,86 +46,48 @@ impl Credentials {
     }
 }
 
-/// A connection whose requests carry the user's token.
-pub(crate) type Connection = InterceptedService<Channel, Authenticator>;
-
 /// The user's authentication state. Shared by all connections, since a token is valid on every
 /// member.
 #[derive(Clone, Debug)]
 pub(crate) struct Authenticator {
     credentials: Arc<Credentials>,
-    state: Arc<RwLock<State>>,
-}
-
-/// Whether the client has an auth token, or needs one.
-#[derive(Clone, Debug)]
-enum State {
-    /// The client must authenticate before its next request.
-    Out,
-    /// Authentication is disabled, or the client has no user.
-    NotNeeded,
-    In(AsciiMetadataValue),
+    /// The token for requests, or `None` if the client must log in before its next request.
+    token: Arc<RwLock<Option<Token>>>,
 }
 
 impl Authenticator {
     pub(crate) fn new(credentials: Credentials) -> Authenticator {
-        let state = if credentials.user.is_empty() { State::NotNeeded } else { State::Out };
-        Authenticator { credentials: Arc::new(credentials), state: Arc::new(RwLock::new(state)) }
+        let token = credentials.user.is_empty().then_some(Token::ANONYMOUS);
+        Authenticator { credentials: Arc::new(credentials), token: Arc::new(RwLock::new(token)) }
     }
 
-    fn state(&self) -> State {
-        self.state.read().unwrap_or_else(PoisonError::into_inner).clone()
+    fn token(&self) -> Option<Token> {
+        self.token.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn set(&self, state: State) {
-        *self.state.write().unwrap_or_else(PoisonError::into_inner) = state;
+    fn set(&self, token: Option<Token>) {
+        *self.token.write().unwrap_or_else(PoisonError::into_inner) = token;
     }
 
-    /// Authenticates the user and stores the token, unless the client has a token or needs none.
-    pub(crate) async fn sign_in(&self, connection: &Connection) -> Result<(), Status> {
-        if !matches!(self.state(), State::Out) {
-            return Ok(());
+    /// Returns a connection on `channel` that carries the user's token. Logs in first if necessary.
+    pub(crate) async fn sign_in(&self, channel: &Channel) -> Result<Connection, Status> {
+        if let Some(token) = self.token() {
+            return Ok(token.attach(channel.clone()));
         }
         let Credentials { user, password, .. } = &*self.credentials;
-        let request = AuthenticateRequest { name: user.clone(), password: password.clone() };
-        let state =
-            match AuthClient::new(connection.clone()).authenticate(request).await {
-                Ok(response) => {
-                    let token = response.into_inner().token.parse();
-                    State::In(token.map_err(|_| {
-                        Status::internal("the auth token is not a valid header value")
-                    })?)
-                }
-                Err(status) if is(&status, ApiError::AuthNotEnabled) => State::NotNeeded,
-                Err(status) => return Err(status),
-            };
-        self.set(state);
-        Ok(())
+        let token = Token::log_in(channel, user, password).await?;
+        self.set(Some(token.clone()));
+        Ok(token.attach(channel.clone()))
     }
 
-    /// Whether `status` means that the client must authenticate again and retry: its token has
-    /// expired or is outdated, or authentication has been enabled meanwhile. If so, discards the
+    /// Whether `status` means that the client must log in again and retry. If so, discards the
     /// token.
     pub(crate) fn needs_new_token(&self, status: &Status) -> bool {
-        let errors = [ApiError::InvalidAuthToken, ApiError::AuthOldRevision, ApiError::UserEmpty];
         let needs_new_token =
-            !self.credentials.user.is_empty() && errors.into_iter().any(|error| is(status, error));
+            !self.credentials.user.is_empty() && retry::needs_new_token(status.message());
         if needs_new_token {
-            self.set(State::Out);
+            self.set(None);
         }
         needs_new_token
-    }
-}
-
-fn is(status: &Status, error: ApiError) -> bool {
-    ApiError::from_message(status.message()) == Some(error)
-}
-
-impl Interceptor for Authenticator {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let State::In(token) = self.state() {
-            request.metadata_mut().insert("token", token);
-        }
-        Ok(request)
     }
 }

@@ -8,12 +8,13 @@ use tenure_api::pb::etcdserverpb::watch_client::WatchClient;
 use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
 use tenure_api::pb::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use tenure_api::pb::mvccpb::event::EventType;
+use tenure_connection::retry::is_transient;
 use tokio::sync::mpsc;
 use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::client::{end_of_prefix, is_transient};
+use crate::client::end_of_prefix;
 use crate::{Client, ClientError, KeyValue};
 
 /// A change of a key.
@@ -110,7 +111,7 @@ impl Changes {
                 // The watch resumes on the next member.
                 Ok(None) | Err(_) => {
                     self.stream = None;
-                    self.client.fail_over(at);
+                    self.client.members.fail_over(at);
                 }
             }
         }
@@ -142,7 +143,7 @@ impl Changes {
             }
         });
         let (requests, responses) = open.await?;
-        Ok(OpenStream { at: self.client.connection().0, _requests: requests, responses })
+        Ok(OpenStream { at: self.client.members.current().0, _requests: requests, responses })
     }
 
     fn take(&mut self, response: WatchResponse) {
