@@ -7,7 +7,7 @@ use axum::body::{Body, Bytes, to_bytes};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use serde_json::{Value, json};
 use tenure_api::ApiError;
-use tenure_ctl::dial::Dialer;
+use tenure_ctl::dial::Connector;
 use tenure_ctl::options::Options;
 
 use super::calls::{AUTHENTICATE, Call, Kind, MEMBER_LIST};
@@ -69,7 +69,8 @@ pub(super) struct Cluster {
 impl Cluster {
     pub(super) fn new(options: Options, endpoints: Vec<String>) -> Cluster {
         let is_encrypted = |endpoint: &String| {
-            Dialer::new(&options, endpoint, b"http/1.1").is_ok_and(|dialer| dialer.is_encrypted())
+            Connector::new(&options, endpoint, b"http/1.1")
+                .is_ok_and(|connector| connector.is_encrypted())
         };
         Cluster {
             is_encrypted: endpoints.iter().all(is_encrypted),
@@ -186,8 +187,9 @@ impl Cluster {
         option: Option<&HeaderValue>,
         body: Bytes,
     ) -> Result<GatewayResponse, Refusal> {
-        let dialer = self.dialer(endpoint)?;
-        let host = HeaderValue::from_str(dialer.authority()).map_err(|error| error.to_string())?;
+        let connector = self.connector(endpoint)?;
+        let host =
+            HeaderValue::from_str(connector.authority()).map_err(|error| error.to_string())?;
         let make = || {
             let is_get = call.method() == http::Method::GET;
             let mut request =
@@ -204,7 +206,7 @@ impl Cluster {
             );
             request
         };
-        let response = self.connections.send(endpoint, dialer, call.kind, make);
+        let response = self.connections.send(endpoint, connector, call.kind, make);
         let limit = self.options.command_timeout;
         let response = tokio::time::timeout(limit, response)
             .await
@@ -212,20 +214,20 @@ impl Cluster {
         Ok(GatewayResponse { status: response.status(), body: Body::new(response.into_body()) })
     }
 
-    /// Returns a dialer for `endpoint`. Fails unless the endpoint is configured or in the member
+    /// Returns a connector for `endpoint`. Fails unless the endpoint is configured or in the member
     /// list, so that the page cannot reach arbitrary addresses.
-    fn dialer(&self, endpoint: &str) -> Result<Dialer, String> {
+    fn connector(&self, endpoint: &str) -> Result<Connector, String> {
         let is_given = self.endpoints.iter().any(|given| given == endpoint);
         if !is_given
             && !self.learned.lock().unwrap_or_else(PoisonError::into_inner).contains(endpoint)
         {
             return Err(format!("{endpoint} is not an endpoint of any member"));
         }
-        let dialer = Dialer::new(&self.options, endpoint, b"http/1.1")?;
-        if self.is_encrypted && !dialer.is_encrypted() {
+        let connector = Connector::new(&self.options, endpoint, b"http/1.1")?;
+        if self.is_encrypted && !connector.is_encrypted() {
             return Err("it is not encrypted, unlike --endpoints".to_owned());
         }
-        Ok(dialer)
+        Ok(connector)
     }
 
     /// Records the client URLs in a member list response.

@@ -8,7 +8,7 @@ use axum::body::Body;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
-use tenure_ctl::dial::Dialer;
+use tenure_ctl::dial::Connector;
 
 use super::calls::Kind;
 
@@ -27,7 +27,7 @@ impl Connections {
     pub(super) async fn send(
         &self,
         endpoint: &str,
-        dialer: Dialer,
+        connector: Connector,
         kind: Kind,
         make: impl Fn() -> http::Request<Body>,
     ) -> Result<http::Response<Incoming>, String> {
@@ -38,7 +38,7 @@ impl Connections {
             self.keep(endpoint, used);
             return Ok(response);
         }
-        let stream = dialer.dial().await.map_err(|error| error.to_string())?;
+        let stream = connector.connect().await.map_err(|error| error.to_string())?;
         let (mut new, connection) =
             handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
         // An error of the connection is also reported to the request in flight.

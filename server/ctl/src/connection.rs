@@ -19,7 +19,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 use tower::service_fn;
 
-use super::dial::Dialer;
+use super::dial::Connector;
 use super::options::Options;
 use super::{Failure, exit};
 
@@ -196,9 +196,9 @@ pub(super) async fn with_deadline<T>(
 /// Connects to `endpoint`, and waits for the server's HTTP/2 preface. An error is a message for the
 /// user.
 async fn connect(options: &Options, endpoint: &str) -> Result<Channel, String> {
-    let dialer = Dialer::new(options, endpoint, b"h2")?;
-    // The dialer establishes the connection, including TLS, so tonic always sees `http://`.
-    let builder = Endpoint::from_shared(format!("http://{}", dialer.authority()));
+    let connector = Connector::new(options, endpoint, b"h2")?;
+    // The connector establishes the connection, including TLS, so tonic always sees `http://`.
+    let builder = Endpoint::from_shared(format!("http://{}", connector.authority()));
     let mut builder = builder.map_err(|error| root_cause(&error))?;
     if !options.keepalive_time.is_zero() && !options.keepalive_timeout.is_zero() {
         builder = builder
@@ -208,10 +208,13 @@ async fn connect(options: &Options, endpoint: &str) -> Result<Channel, String> {
     let (sender, preface) = oneshot::channel();
     let mut sender = Some(sender);
     let dial = move |_: Uri| {
-        let dialer = dialer.clone();
+        let connector = connector.clone();
         let sender = sender.take();
         async move {
-            dialer.dial().await.map(|stream| TokioIo::new(preface::Observed { stream, sender }))
+            connector
+                .connect()
+                .await
+                .map(|stream| TokioIo::new(preface::Observed { stream, sender }))
         }
     };
     let connect = Box::pin(builder.connect_with_connector(service_fn(dial)));

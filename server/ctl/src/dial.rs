@@ -18,7 +18,7 @@ pub type Stream = Either<Socket, TlsStream<Socket>>;
 
 /// A connector for one endpoint: its address and its TLS settings.
 #[derive(Clone)]
-pub struct Dialer {
+pub struct Connector {
     address: Address,
     /// For a TLS connection: the connector, and the name that the server's certificate must have.
     tls: Option<(TlsConnector, ServerName<'static>)>,
@@ -31,12 +31,12 @@ enum Address {
     UnixSocket(String),
 }
 
-impl Dialer {
-    /// Creates a dialer for `endpoint`. `protocol` is the ALPN protocol for TLS: `h2` or
+impl Connector {
+    /// Creates a connector for `endpoint`. `protocol` is the ALPN protocol for TLS: `h2` or
     /// `http/1.1`.
     ///
     /// Fails with a message for the user if the endpoint or the TLS options are invalid.
-    pub fn new(options: &Options, endpoint: &str, protocol: &[u8]) -> Result<Dialer, String> {
+    pub fn new(options: &Options, endpoint: &str, protocol: &[u8]) -> Result<Connector, String> {
         // As in etcd's client, an endpoint without a scheme uses TLS if the first endpoint does.
         let is_first_encrypted = options
             .endpoints
@@ -45,13 +45,13 @@ impl Dialer {
         let (place, is_encrypted) =
             parse_endpoint(endpoint, options.tls.is_wanted() || is_first_encrypted)?;
         if !is_encrypted {
-            return Ok(Dialer { address: place, tls: None });
+            return Ok(Connector { address: place, tls: None });
         }
         let connector = options.tls.connector(protocol).map_err(|error| error.to_string())?;
         let host = options.discovery.trusted_host().unwrap_or_else(|| place.host());
         let name =
             ServerName::try_from(host.to_owned()).map_err(|error| format!("{host:?}: {error}"))?;
-        Ok(Dialer { address: place, tls: Some((connector, name)) })
+        Ok(Connector { address: place, tls: Some((connector, name)) })
     }
 
     /// The HTTP authority of requests.
@@ -68,7 +68,7 @@ impl Dialer {
     }
 
     /// Connects to the endpoint. With TLS, also performs the handshake.
-    pub async fn dial(self) -> io::Result<Stream> {
+    pub async fn connect(self) -> io::Result<Stream> {
         let socket = match &self.address {
             Address::Network(authority) => {
                 let port = authority.port_u16().unwrap_or_default();
@@ -180,9 +180,9 @@ mod tests {
         ] {
             let command = Options::augment_args(clap::Command::new("ctl"));
             let options = Options::from_arg_matches(&command.get_matches_from(["ctl", flag]));
-            let dialer =
-                Dialer::new(&options.expect("they are valid"), "b:1", b"h2").expect("an address");
-            assert_eq!(dialer.tls.is_some(), is_encrypted, "{flag}");
+            let connector = Connector::new(&options.expect("they are valid"), "b:1", b"h2")
+                .expect("an address");
+            assert_eq!(connector.tls.is_some(), is_encrypted, "{flag}");
         }
     }
 }

@@ -4,7 +4,7 @@ use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::dial::Dialer;
+use crate::dial::Connector;
 use crate::options::Options;
 use crate::{Failure, exit, print};
 
@@ -35,9 +35,9 @@ pub(super) async fn resident_bytes(options: &Options, when: &str) -> Result<f64,
 }
 
 async fn fetch(options: &Options, endpoint: &str) -> io::Result<String> {
-    let dialer = Dialer::new(options, endpoint, b"http/1.1").map_err(io::Error::other)?;
-    let host = dialer.authority().to_owned();
-    get(dialer.dial().await?, &host).await
+    let connector = Connector::new(options, endpoint, b"http/1.1").map_err(io::Error::other)?;
+    let host = connector.authority().to_owned();
+    get(connector.connect().await?, &host).await
 }
 
 /// Requests `/metrics`, and returns the raw response. Uses HTTP/1.0, which has no chunked encoding.
