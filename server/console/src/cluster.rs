@@ -7,6 +7,7 @@ use axum::body::{Body, Bytes, to_bytes};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use serde_json::{Value, json};
 use tenure_api::ApiError;
+use tenure_connection::retry;
 use tenure_ctl::dial::Connector;
 use tenure_ctl::options::Options;
 
@@ -133,9 +134,7 @@ impl Cluster {
         if status == StatusCode::OK {
             self.learn(&said);
         }
-        let wants_token =
-            [ApiError::InvalidAuthToken, ApiError::AuthOldRevision, ApiError::UserEmpty];
-        let is_signed_out = wants_token.iter().any(|error| said["message"] == error.message());
+        let is_signed_out = said["message"].as_str().is_some_and(retry::needs_new_token);
         let response = GatewayResponse { status, body: text.into() };
         if is_signed_out { Err(Refusal::SignedOut(response, token)) } else { Ok(response) }
     }

@@ -5,19 +5,12 @@ use std::error::Error;
 use std::pin::Pin;
 use std::time::Duration;
 
-use hyper_util::rt::TokioIo;
 use tenure_api::ApiError;
 use tenure_api::error::REASON;
-use tenure_api::pb::etcdserverpb::AuthenticateRequest;
-use tenure_api::pb::etcdserverpb::auth_client::AuthClient;
+use tenure_connection::{Dialer, Token, retry};
 use tokio::sync::oneshot;
-use tonic::codegen::http::Uri;
-use tonic::metadata::AsciiMetadataValue;
-use tonic::service::Interceptor;
-use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Request, Status};
-use tower::service_fn;
+use tonic::{Code, Status};
 
 use super::dial::Connector;
 use super::options::Options;
@@ -25,17 +18,12 @@ use super::{Failure, exit};
 
 /// The delay before a request is retried after its endpoints were unavailable.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// The minimum interval between keep-alive pings. It equals grpc-go's minimum, which applies to
-/// etcdctl.
-///
-/// etcd closes a connection whose pings are less than 5 s apart, and a waiting `lock` would then
-/// lose its position in the queue.
-const MIN_PING_INTERVAL: Duration = Duration::from_secs(10);
 
 mod lasting;
 mod preface;
 
 pub(crate) use lasting::RetryingConnection;
+pub(crate) use tenure_connection::Connection;
 
 /// The kind of a request, which determines whether it may be retried on another endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,41 +35,14 @@ pub(crate) enum Kind {
     Write,
 }
 
-/// A connection to an endpoint, authenticated as a user if the options name one.
-pub(crate) type Connection = InterceptedService<Channel, Token>;
-
-/// An interceptor that adds the user's auth token, if there is one, to each request.
-#[derive(Clone, Debug)]
-pub(crate) struct Token(Option<AsciiMetadataValue>);
-
-impl Interceptor for Token {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(token) = &self.0 {
-            request.metadata_mut().insert("token", token.clone());
-        }
-        Ok(request)
-    }
-}
-
 /// Authenticates on `channel` if the options name a user. If the cluster has authentication
 /// disabled, returns a connection without a token.
 async fn sign_in(options: &Options, channel: Channel) -> Result<Connection, Status> {
-    let Some((name, password)) = options.credentials() else {
-        return Ok(InterceptedService::new(channel, Token(None)));
+    let token = match options.credentials() {
+        Some((name, password)) => Token::log_in(&channel, name, password).await?,
+        None => Token::ANONYMOUS,
     };
-    let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
-    let token = match AuthClient::new(channel.clone()).authenticate(request).await {
-        Ok(response) => {
-            let token = response.into_inner().token.parse();
-            Some(
-                token
-                    .map_err(|_| Status::internal("the auth token is not a valid header value"))?,
-            )
-        }
-        Err(status) if status.message() == ApiError::AuthNotEnabled.message() => None,
-        Err(status) => return Err(status),
-    };
-    Ok(InterceptedService::new(channel, Token(token)))
+    Ok(token.attach(channel))
 }
 
 /// Connects to `endpoint`, without failover, and authenticates.
@@ -148,11 +109,7 @@ pub(crate) async fn retry_while_unavailable<T>(
                 Err(reason) => failures.push(format!("{endpoint}: {reason}")),
                 Ok(channel) => match async { call(sign_in(options, channel).await?).await }.await {
                     Ok(response) => return Ok(response),
-                    Err(status)
-                        if status.code() == Code::Unavailable || status.source().is_some() =>
-                    {
-                        was_reached = true;
-                    }
+                    Err(status) if retry::is_unavailable(&status) => was_reached = true,
                     Err(status) => return Err(Failure::new(exit_code(&status), describe(&status))),
                 },
             }
@@ -199,26 +156,18 @@ async fn connect(options: &Options, endpoint: &str) -> Result<Channel, String> {
     let connector = Connector::new(options, endpoint, b"h2")?;
     // The connector establishes the connection, including TLS, so tonic always sees `http://`.
     let builder = Endpoint::from_shared(format!("http://{}", connector.authority()));
-    let mut builder = builder.map_err(|error| root_cause(&error))?;
+    let mut dialer = Dialer::new(builder.map_err(|error| root_cause(&error))?);
     if !options.keepalive_time.is_zero() && !options.keepalive_timeout.is_zero() {
-        builder = builder
-            .http2_keep_alive_interval(options.keepalive_time.max(MIN_PING_INTERVAL))
-            .keep_alive_timeout(options.keepalive_timeout);
+        dialer = dialer.with_keep_alive(options.keepalive_time, options.keepalive_timeout);
     }
     let (sender, preface) = oneshot::channel();
     let mut sender = Some(sender);
-    let dial = move |_: Uri| {
+    let dialer = dialer.with_connector(move || {
         let connector = connector.clone();
         let sender = sender.take();
-        async move {
-            connector
-                .connect()
-                .await
-                .map(|stream| TokioIo::new(preface::Observed { stream, sender }))
-        }
-    };
-    let connect = Box::pin(builder.connect_with_connector(service_fn(dial)));
-    let channel = match tokio::time::timeout(options.dial_timeout, connect).await {
+        async move { connector.connect().await.map(|stream| preface::Observed { stream, sender }) }
+    });
+    let channel = match tokio::time::timeout(options.dial_timeout, dialer.dial()).await {
         Ok(channel) => channel.map_err(|error| root_cause(&error))?,
         Err(_) => return Err(format!("no connection within {:?}", options.dial_timeout)),
     };
@@ -264,7 +213,7 @@ fn describe_as_etcdctl(status: &Status) -> String {
         status.message().to_owned()
     } else if status.code() == Code::DeadlineExceeded {
         format!("context deadline exceeded ({})", status.message())
-    } else if status.source().is_some() {
+    } else if retry::is_connection_error(status) {
         format!("the connection was lost ({})", root_cause(status))
     } else {
         format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
@@ -273,9 +222,7 @@ fn describe_as_etcdctl(status: &Status) -> String {
 
 fn refused(endpoint: &str, kind: Kind, status: &Status) -> Failure {
     let mut message = describe(status);
-    let outcome_unknown =
-        status.code() == Code::DeadlineExceeded || status.source().is_some() || is_timeout(status);
-    if outcome_unknown {
+    if retry::was_interrupted(status) {
         if kind == Kind::Write {
             message
                 .push_str("\nThe write may have been applied anyway: check before you retry it.");
@@ -294,21 +241,6 @@ fn exit_code(status: &Status) -> u8 {
     } else {
         exit::ERROR
     }
-}
-
-/// Whether `status` reports that the server timed out or stopped, in which case a write may still
-/// be in the log.
-fn is_timeout(status: &Status) -> bool {
-    matches!(
-        ApiError::from_message(status.message()),
-        Some(
-            ApiError::Timeout
-                | ApiError::TimeoutDueToLeaderFail
-                | ApiError::TimeoutDueToConnectionLost
-                | ApiError::TimeoutWaitAppliedIndex
-                | ApiError::Stopped
-        )
-    )
 }
 
 #[cfg(test)]

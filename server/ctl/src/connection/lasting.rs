@@ -1,10 +1,9 @@
 //! A connection for many requests, each of which is retried until it gets a response.
 
+use tenure_connection::{Failover, retry};
 use tonic::{Code, Status};
 
-use super::{
-    Connection, Kind, RETRY_PAUSE, describe, exit_code, is_timeout, open, request, with_deadline,
-};
+use super::{Connection, Kind, RETRY_PAUSE, describe, exit_code, open, request, with_deadline};
 use crate::Failure;
 use crate::options::Options;
 
@@ -12,15 +11,15 @@ use crate::options::Options;
 pub(crate) struct RetryingConnection<'a> {
     options: &'a Options,
     connection: Connection,
-    /// The number of attempts to reconnect so far, which selects the next endpoint.
-    replaced: usize,
+    endpoints: Failover<String>,
 }
 
 impl RetryingConnection<'_> {
     /// Connects to the first endpoint that responds.
     pub(crate) async fn connect(options: &Options) -> Result<RetryingConnection<'_>, Failure> {
         let connection = request(options, Kind::Read, async |connection| Ok(connection)).await?;
-        Ok(RetryingConnection { options, connection, replaced: 0 })
+        let endpoints = Failover::new(options.endpoints()?.to_vec()).expect("one has responded");
+        Ok(RetryingConnection { options, connection, endpoints })
     }
 
     /// Sends a request, and retries it on one endpoint after another until it gets a response. The
@@ -40,7 +39,7 @@ impl RetryingConnection<'_> {
     ) -> Result<Result<T, Status>, Failure> {
         loop {
             match with_deadline(self.options.command_timeout, call(self.connection.clone())).await {
-                Err(status) if is_transient(&status) => self.replace().await?,
+                Err(status) if should_reconnect(&status) => self.replace().await?,
                 response => return Ok(response),
             }
         }
@@ -48,12 +47,13 @@ impl RetryingConnection<'_> {
 
     async fn replace(&mut self) -> Result<(), Failure> {
         tokio::time::sleep(RETRY_PAUSE).await;
-        let endpoints = self.options.endpoints()?;
-        self.replaced += 1;
-        match open(self.options, &endpoints[self.replaced % endpoints.len()]).await {
+        let (at, _) = self.endpoints.current();
+        self.endpoints.fail_over(at);
+        let (_, endpoint) = self.endpoints.current();
+        match open(self.options, endpoint).await {
             Ok(connection) => self.connection = connection,
             // Keep the old connection, which may recover.
-            Err(status) if is_transient(&status) => {}
+            Err(status) if should_reconnect(&status) => {}
             Err(status) => return Err(failure(&status)),
         }
         Ok(())
@@ -64,10 +64,9 @@ fn failure(status: &Status) -> Failure {
     Failure::new(exit_code(status), describe(status))
 }
 
-/// Whether the error is transient. This includes `Unauthenticated`, because an auth token becomes
-/// invalid when its server restarts, and reconnecting obtains a new token.
-fn is_transient(status: &Status) -> bool {
-    matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Unauthenticated)
-        || std::error::Error::source(status).is_some()
-        || is_timeout(status)
+/// Whether a new connection may help. This includes `Unauthenticated`, because an auth token
+/// becomes invalid when its server restarts, and reconnecting obtains a new token.
+fn should_reconnect(status: &Status) -> bool {
+    matches!(status.code(), Code::Unavailable | Code::Unauthenticated)
+        || retry::was_interrupted(status)
 }

@@ -14,6 +14,7 @@ use tonic::server::{Grpc, UnaryService};
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response};
+use tower::service_fn;
 
 use super::*;
 
