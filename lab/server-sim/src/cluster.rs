@@ -8,8 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tenure_api::ApiError;
-use tenure_api::pb::etcdserverpb::auth_client::AuthClient;
-use tenure_api::pb::etcdserverpb::{AuthenticateRequest, PutRequest, RangeRequest};
+use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest};
 use tenure_backup::Timestamp;
 use tenure_net::socket::Socket;
 use tenure_runtime::Host;
@@ -115,19 +114,13 @@ impl Dialer {
         if let Some((token, _)) = latest.filter(|&(_, at)| now - at < TOKEN_REUSE) {
             return Some(client.with_token(Some(&token)));
         }
-        match log_in(&client, ROOT, ROOT).await {
+        match client.log_in(ROOT, ROOT).await {
             Ok(token) => {
                 Some(client.with_token(Some(&self.token.lock().ok()?.insert((token, now)).0)))
             }
             Err(status) => (error_of(&status) == Some(ApiError::AuthNotEnabled)).then_some(client),
         }
     }
-}
-
-/// Authenticates a user with a password, and returns the token.
-pub(crate) async fn log_in(client: &Client, name: &str, password: &str) -> Result<String, Status> {
-    let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
-    Ok(client.with_timeout(AuthClient::new(client.grpc()).authenticate(request)).await?.token)
 }
 
 /// Returns the etcd API error that a gRPC status carries, if any.

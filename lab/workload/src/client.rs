@@ -1,12 +1,10 @@
 //! A gRPC client on one connection to one member. It converts the workload's operations to etcd
 //! requests, and validates the responses.
 
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper_util::rt::TokioIo;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 use tenure_api::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -20,12 +18,10 @@ use tenure_api::pb::etcdserverpb::{
     StatusRequest, StatusResponse, TxnRequest, TxnResponse,
 };
 use tenure_api::pb::mvccpb::KeyValue;
+use tenure_connection::{Connection, Dialer, Token, authenticate};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::Status;
-use tonic::metadata::AsciiMetadataValue;
-use tonic::service::Interceptor;
-use tonic::service::interceptor::InterceptedService;
-use tonic::transport::{Channel, Endpoint, Uri};
+use tonic::transport::{Channel, Endpoint};
 
 use crate::history::{ClientResponse, GroupRequest, Guard, KEYS, KeyState, Operation, Scope, Seen};
 
@@ -59,22 +55,6 @@ pub struct Members {
     pub connect: Arc<dyn Fn(usize, Duration) -> Connecting + Send + Sync>,
 }
 
-/// An interceptor that adds the authentication token, if there is one, to each call.
-#[derive(Clone)]
-pub struct Token(Option<AsciiMetadataValue>);
-
-impl Interceptor for Token {
-    fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, Status> {
-        if let Some(token) = &self.0 {
-            request.metadata_mut().insert("token", token.clone());
-        }
-        Ok(request)
-    }
-}
-
-/// The channel type from which the stub of any gRPC service can be created.
-pub type Grpc = InterceptedService<Channel, Token>;
-
 /// A gRPC client on one connection to one member. Clones share the connection.
 #[derive(Clone)]
 pub struct Client {
@@ -95,15 +75,11 @@ impl Client {
         timeout: Duration,
         window_bytes: Option<u32>,
     ) -> Option<Client> {
-        let mut stream = Some(TokioIo::new(stream));
-        let connector = tower::service_fn(move |_: Uri| {
-            std::future::ready(stream.take().ok_or(io::Error::from(io::ErrorKind::ConnectionReset)))
-        });
         let endpoint =
             Endpoint::from_static("http://member").initial_stream_window_size(window_bytes);
         Some(Client {
-            channel: endpoint.connect_with_connector(connector).await.ok()?,
-            token: Token(None),
+            channel: Dialer::new(endpoint).with_stream(stream).dial().await.ok()?,
+            token: Token::ANONYMOUS,
             timeout,
         })
     }
@@ -113,18 +89,23 @@ impl Client {
     #[must_use]
     pub fn with_token(&self, token: Option<&str>) -> Client {
         Client {
-            token: Token(token.map(|token| token.parse().expect("a token is text"))),
+            token: token.map_or(Token::ANONYMOUS, |token| token.parse().expect("a token is text")),
             ..self.clone()
         }
     }
 
+    /// Authenticates a user with a password, and returns the token for [`Self::with_token`].
+    pub async fn log_in(&self, name: &str, password: &str) -> Result<String, Status> {
+        self.with_timeout(authenticate(self.grpc(), name, password)).await
+    }
+
     /// Returns the channel, for calls that have no method on this type.
-    pub fn grpc(&self) -> Grpc {
-        InterceptedService::new(self.channel.clone(), self.token.clone())
+    pub fn grpc(&self) -> Connection {
+        self.token.clone().attach(self.channel.clone())
     }
 
     /// Returns a stub of the KV service, without a limit on the size of responses.
-    pub fn kv(&self) -> KvClient<Grpc> {
+    pub fn kv(&self) -> KvClient<Connection> {
         KvClient::new(self.grpc()).max_decoding_message_size(usize::MAX)
     }
 

@@ -21,7 +21,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Request, Status};
 
 use super::watches;
-use crate::cluster::{Cluster, LIVENESS_BOUND, ROOT, TIMEOUT, error_of, get, log_in, put};
+use crate::cluster::{Cluster, LIVENESS_BOUND, ROOT, TIMEOUT, error_of, get, put};
 use crate::plan::Feature;
 use crate::server::TOKEN_TTL;
 
@@ -233,7 +233,7 @@ impl Administrator {
         }
         let client = cluster.dialer.anonymous(cluster.any_member(), TIMEOUT).await?;
         let asked_at = Instant::now();
-        let token = log_in(&client, user, PASSWORD).await;
+        let token = client.log_in(user, PASSWORD).await;
         let is_refused = |status: &Status| {
             is_denial(status) || error_of(status) == Some(ApiError::AuthNotEnabled)
         };
@@ -275,7 +275,7 @@ impl Administrator {
             report.require(is_denied, CHECKER, || {
                 "a token without a signature is accepted".to_owned()
             });
-            report.require(log_in(client, user, "wrong").await.is_err(), CHECKER, || {
+            report.require(client.log_in(user, "wrong").await.is_err(), CHECKER, || {
                 "a wrong password is accepted".to_owned()
             });
         }
@@ -287,7 +287,7 @@ impl Administrator {
         self.make(change).await;
         self.denied.push(Some(token));
         if !matches!(change, Change::RevokeRole(_)) {
-            let is_denied = log_in(&client?, user, PASSWORD).await.is_err();
+            let is_denied = client?.log_in(user, PASSWORD).await.is_err();
             report.require(is_denied, CHECKER, || {
                 format!("the old password is accepted after {change:?}")
             });
