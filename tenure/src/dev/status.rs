@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use tenure_api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
 use tenure_api::pb::etcdserverpb::{StatusRequest, StatusResponse};
+use tenure_connection::Dialer;
 use tokio::task::JoinSet;
 use tonic::transport::{Channel, Endpoint};
 
@@ -42,7 +43,7 @@ impl StatusPoller {
         let client = |url: String| -> anyhow::Result<_> {
             let endpoint = Endpoint::from_shared(url).context("the member's own URL")?;
             let endpoint = endpoint.connect_timeout(RESPONSE_TIMEOUT).timeout(RESPONSE_TIMEOUT);
-            Ok(MaintenanceClient::new(endpoint.connect_lazy()))
+            Ok(MaintenanceClient::new(Dialer::new(endpoint).dial_lazily()))
         };
         let members =
             plan.members.iter().map(|member| Ok((member.name, client(member.client_url())?)));

@@ -52,7 +52,7 @@ fn endpoint(port: u16) -> Endpoint {
 
 /// Returns a channel without a request timeout, for streams and other long calls.
 pub(crate) fn stream_channel(port: u16) -> Channel {
-    channel(&endpoint(port), port)
+    channel(endpoint(port), port)
 }
 
 /// The gRPC clients for one member. They reconnect after the member restarts.
@@ -65,7 +65,7 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(port: u16) -> Client {
-        let channel = channel(&endpoint(port).timeout(REQUEST_TIMEOUT), port);
+        let channel = channel(endpoint(port).timeout(REQUEST_TIMEOUT), port);
         let kv = KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
         let lease = LeaseClient::new(channel.clone());
         Client { kv, lease, maintenance: MaintenanceClient::new(channel) }

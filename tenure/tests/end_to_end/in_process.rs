@@ -11,7 +11,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use hyper_util::rt::TokioIo;
+use tenure_connection::Dialer;
 use tenure_net::socket::Socket;
 use tenure_runtime::simulation::{Crash, Machine, SimulatedWorld};
 use tenure_server::{Config, Host, ServeError, Url};
@@ -78,13 +78,12 @@ pub(crate) async fn dial(port: u16) -> io::Result<Socket> {
 
 /// Returns a gRPC channel that connects on demand to `port`, on a simulated machine or on
 /// localhost.
-pub(crate) fn channel(endpoint: &Endpoint, port: u16) -> Channel {
-    if port >= FIRST_REAL_PORT {
-        return endpoint.connect_lazy();
+pub(crate) fn channel(endpoint: Endpoint, port: u16) -> Channel {
+    let mut dialer = Dialer::new(endpoint);
+    if port < FIRST_REAL_PORT {
+        dialer = dialer.with_connector(move || dial(port));
     }
-    endpoint.connect_with_connector_lazy(tower::service_fn(move |_| async move {
-        dial(port).await.map(TokioIo::new)
-    }))
+    dialer.dial_lazily()
 }
 
 /// A simulated machine, and the function that adjusts the configuration of its server.

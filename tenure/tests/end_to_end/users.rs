@@ -12,6 +12,7 @@ use tenure_api::pb::etcdserverpb::kv_client::KvClient;
 use tenure_api::pb::etcdserverpb::watch_client::WatchClient;
 use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
 use tenure_client::{Change, Credentials, Session};
+use tenure_connection::{Token, authenticate};
 use tonic::codegen::tokio_stream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -36,8 +37,8 @@ pub(crate) fn with<T>(token: &str, message: T) -> Request<T> {
 }
 
 pub(crate) async fn sign_in(port: u16, name: &str, password: &str) -> Result<String, Status> {
-    let request = pb::AuthenticateRequest { name: name.into(), password: password.into() };
-    Ok(auth(port).authenticate(request).await?.into_inner().token)
+    let connection = Token::ANONYMOUS.attach(stream_channel(port));
+    Ok(authenticate(connection, name, password).await?.into_inner())
 }
 
 /// Adds the users `root` and `ann`, and enables authentication. `ann` may read and write the keys

@@ -109,6 +109,20 @@ fn only_the_wiring_knows_the_migration() {
 }
 
 #[test]
+fn grpc_clients_share_one_dialer_and_one_token_interceptor() {
+    const RESERVED: [&str; 3] = [".connect_lazy(", ".connect_with_connector", "impl Interceptor"];
+    for (file, source) in rust_files() {
+        if file.starts_with("server/connection/") || file.starts_with("tenure/tests/tidy/") {
+            continue;
+        }
+        for (line, text) in code_lines(&source) {
+            let is_reserved = RESERVED.iter().any(|name| text.contains(name));
+            assert!(!is_reserved, "{file}:{line}: use tenure-connection");
+        }
+    }
+}
+
+#[test]
 fn no_source_directory_has_too_many_files() {
     let mut counts = BTreeMap::<String, usize>::new();
     for (file, _) in rust_files().iter().filter(|(file, _)| file.contains("/src/")) {
