@@ -49,13 +49,31 @@ struct Inner {
     serial: Mutex<u64>,
     /// A counter for the names of keys that the session creates.
     names: AtomicU64,
-    is_over: watch::Receiver<bool>,
+    is_over: watch::Sender<bool>,
     renewal: JoinHandle<()>,
+}
+
+impl Inner {
+    /// Ends the session locally: no more writes or renewals are sent.
+    fn stop(&self) {
+        // An aborted task is dropped only later, possibly after the next write has begun.
+        self.is_over.send_replace(true);
+        self.renewal.abort();
+    }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
         self.renewal.abort();
+    }
+}
+
+/// A guard that marks the session as over when the renewal task exits, for whatever reason.
+struct EndOnDrop(watch::Sender<bool>);
+
+impl Drop for EndOnDrop {
+    fn drop(&mut self) {
+        self.0.send_replace(true);
     }
 }
 
@@ -73,13 +91,17 @@ impl Session {
         let request = LeaseGrantRequest { ttl: ttl_s as i64, id: 0 };
         let granted = client
             .call(|channel| async move { LeaseClient::new(channel).lease_grant(request).await });
-        let id = granted.await?.id;
-        let (over, is_over) = watch::channel(false);
-        let renewal =
-            tokio::spawn(renew(client.clone(), id, Duration::from_secs(ttl_s), asked, over));
+        Ok(Session::from_lease(client, granted.await?.id, Duration::from_secs(ttl_s), asked))
+    }
+
+    /// Creates the session of a lease that was requested at `asked`, and starts to renew the lease.
+    fn from_lease(client: &Client, lease: i64, ttl: Duration, asked: Instant) -> Session {
+        let is_over = watch::Sender::new(false);
+        let guard = EndOnDrop(is_over.clone());
+        let renewal = tokio::spawn(renew(client.clone(), lease, ttl, asked, guard));
         let inner =
             Arc::new(Inner { serial: Mutex::new(0), names: AtomicU64::new(0), is_over, renewal });
-        Ok(Session { client: client.clone(), lease: id, inner })
+        Session { client: client.clone(), lease, inner }
     }
 
     /// The client through which the session sends its requests.
@@ -100,15 +122,13 @@ impl Session {
     /// Waits until the session has ended, or may have expired. From then on other sessions may
     /// acquire its locks.
     pub async fn ended(&self) {
-        let mut is_over = self.inner.is_over.clone();
-        // If the renewal task has exited, the session is over.
-        let _ = is_over.wait_for(|is_over| *is_over).await;
+        let _ = self.inner.is_over.subscribe().wait_for(|is_over| *is_over).await;
     }
 
     /// Ends the session by revoking its lease, which deletes all attached keys. Succeeds if the
     /// lease has already expired.
     pub async fn end(self) -> Result<(), ClientError> {
-        self.inner.renewal.abort();
+        self.inner.stop();
         let request = LeaseRevokeRequest { id: self.lease };
         let revoke = self
             .client
@@ -206,8 +226,10 @@ impl Session {
             async move { kv(channel).txn(request).await }
         });
         let response = tokio::select! {
-            response = response => response,
+            // The end is checked first, so that no attempt begins after it.
+            biased;
             () = self.ended() => return Err(ClientError::SessionEnded),
+            response = response => response,
         };
         let error = match response {
             Ok(response) => return Ok(response),
@@ -222,7 +244,7 @@ impl Session {
         if let ClientError::NoResponse(_) = error {
             // The write may still be in flight, and must not be executed after a later write, so
             // the session ends here.
-            self.inner.renewal.abort();
+            self.inner.stop();
         }
         Err(error)
     }
@@ -303,17 +325,11 @@ fn compare(key: Bytes, target: CompareTarget, given: TargetUnion) -> Compare {
     }
 }
 
-/// Renews a lease periodically until it has expired or may have expired, and then sets `over`.
+/// Renews a lease periodically until it has expired or may have expired, which ends the session.
 ///
 /// To be safe, the TTL is counted from when the last acknowledged renewal was sent, not from when
 /// its response arrived.
-async fn renew(
-    client: Client,
-    lease: i64,
-    ttl: Duration,
-    granted: Instant,
-    over: watch::Sender<bool>,
-) {
+async fn renew(client: Client, lease: i64, ttl: Duration, granted: Instant, _guard: EndOnDrop) {
     let mut ends = granted + ttl;
     loop {
         tokio::time::sleep_until((Instant::now() + ttl / RENEWALS_PER_TTL).min(ends)).await;
@@ -336,12 +352,25 @@ async fn renew(
             _ => break,
         }
     }
-    let _ = over.send(true);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn no_write_begins_after_a_write_whose_outcome_is_unknown() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let client = Client::new([silent.local_addr().expect("an address").to_string()])
+            .expect("an endpoint")
+            .with_call_timeout(Duration::from_millis(10));
+        let session = Session::from_lease(&client, 1, Duration::from_hours(1), Instant::now());
+        let first = session.execute(TxnRequest::default()).await;
+        assert!(matches!(first, Err(ClientError::NoResponse(_))), "{first:?}");
+        let second = session.execute(TxnRequest::default()).await;
+        assert!(matches!(second, Err(ClientError::SessionEnded)), "{second:?}");
+        assert_eq!(*session.inner.serial.lock().await, 1, "the second write has begun");
+    }
 
     #[test]
     fn errors_that_sessions_do_not_store_leave_earlier_attempts_unknown() {
