@@ -29,7 +29,8 @@ impl Counter {
     /// Adds `more` to the counter, and returns the new value. Retries if another process changes
     /// the counter first.
     ///
-    /// Fails with [`ClientError::Value`] if the key's value is not a decimal integer.
+    /// Fails with [`ClientError::Value`] if the key's value is not a decimal integer, and with
+    /// [`ClientError::Overflow`] if the sum does not fit in an `i64`.
     pub async fn add(&self, session: &Session, more: i64) -> Result<i64, ClientError> {
         loop {
             let pair = session.client().get(self.key.clone()).await?;
@@ -37,7 +38,7 @@ impl Counter {
                 Some(pair) => (self.number(pair)?, pair.mod_revision),
                 None => (0, 0),
             };
-            let sum = value + more;
+            let sum = value.checked_add(more).ok_or_else(|| ClientError::Overflow(self.name()))?;
             let put = PutRequest {
                 key: self.key.clone(),
                 value: sum.to_string().into(),
@@ -56,6 +57,10 @@ impl Counter {
 
     fn number(&self, pair: &KeyValue) -> Result<i64, ClientError> {
         let number = std::str::from_utf8(&pair.value).ok().and_then(|text| text.parse().ok());
-        number.ok_or_else(|| ClientError::Value(self.key.escape_ascii().to_string()))
+        number.ok_or_else(|| ClientError::Value(self.name()))
+    }
+
+    fn name(&self) -> String {
+        self.key.escape_ascii().to_string()
     }
 }

@@ -34,6 +34,9 @@ pub enum ClientError {
     /// The value of the named key does not have the format that the recipe expects.
     #[error("the value of {0:?} has an unexpected format")]
     Value(String),
+    /// Nothing was written, because the named counter would leave the range of an `i64`.
+    #[error("the counter {0:?} would overflow")]
+    Overflow(String),
 }
 
 impl ClientError {

@@ -71,6 +71,19 @@ async fn l2_z2_concurrent_counter_increments_each_count_once() {
 }
 
 #[tokio::test]
+async fn a_counter_that_would_overflow_keeps_its_value() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let session = session(&cluster).await;
+    for (key, limit) in [("highest", i64::MAX), ("lowest", i64::MIN)] {
+        let counter = Counter::new(key);
+        counter.add(&session, limit).await.expect("the limit fits");
+        let sum = counter.add(&session, limit.signum()).await;
+        assert!(matches!(sum, Err(ClientError::Overflow(_))), "{sum:?}");
+        assert_eq!(counter.get(session.client()).await.expect("a value"), limit);
+    }
+}
+
+#[tokio::test]
 async fn z1_exactly_one_concurrent_test_and_set_succeeds() {
     let cluster = Cluster::start_three().await;
     let register = Register::new("first");
