@@ -102,7 +102,7 @@ impl Changes {
             Mix::Calm => Plan::calm(seed),
         };
         if let Some(members) = self.members {
-            plan.members = members as usize;
+            plan.cluster.members = members as usize;
         }
         if let Some(seconds) = self.seconds {
             plan.faults_us = seconds * 1_000_000;
@@ -416,7 +416,7 @@ mod tests {
         );
         let again = parse(replay.split_once("-- ").unwrap().1).unwrap();
         assert!(again.trace_arguments.trace && again.seed == Some(17));
-        assert_eq!(again.changes.plan(17).members, 3);
+        assert_eq!(again.changes.plan(17).cluster.members, 3);
         let set = parse("sim --seed 4 --set clients=1 --set loss-ppm=0").unwrap().changes.replay(4);
         assert_eq!(
             set,

@@ -90,7 +90,7 @@ impl RunSpec {
             Source::Scene(scene) => RunSpec::from_scene(scene, set, added),
             Source::Seed(seed) => {
                 let plan = Plan::from_seed(seed);
-                let added = script::parse(added, plan.machines(), u64::MAX)?;
+                let added = script::parse(added, plan.cluster.machines(), u64::MAX)?;
                 let source = Source::Seed(seed);
                 Ok(RunSpec { source, settings: Settings::USUAL, script: Vec::new(), added })
             }

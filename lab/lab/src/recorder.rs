@@ -7,8 +7,8 @@ use tenure_kv::zookeeper::Output;
 use tenure_raft::{Entry, EntryId, NodeId, Payload, Time};
 use tenure_replica::{CheckpointDone, LogJob, PeerMessage, RequestId};
 use tenure_sim::{
-    Action, ClientResponse, Fault, LeaseAction, MemberView, Observation, OperationId, Plan,
-    Response, Traffic, machine_of,
+    Action, Activity, ClientResponse, Fault, LeaseAction, MemberView, Observation, OperationId,
+    Plan, Response, Traffic, machine_of,
 };
 
 use crate::labels::Names;
@@ -58,7 +58,7 @@ struct Latest {
 
 impl Recorder {
     pub(crate) fn new(plan: &Plan, length_us: u64) -> Recorder {
-        let machines = plan.machines();
+        let machines = plan.cluster.machines();
         Recorder {
             recording: Recording { machines, ..Recording::default() },
             length_us,
@@ -131,7 +131,7 @@ impl Recorder {
                     self.tell(at_us, Some(member.id()), kind, text);
                 }
             }
-            Observation::Committed { entry, .. } if self.tells_all => {
+            Observation::Workload(Activity::Committed { entry, .. }) if self.tells_all => {
                 let EntryId { index, term } = entry;
                 let content = self.recording.entry(index.0, term.0).to_owned();
                 self.tell(at_us, None, "log", format!("entry {index} ({content}) is committed"));
@@ -303,13 +303,13 @@ impl Recorder {
 
     fn on_request(&mut self, at_us: u64, observation: &Observation<'_>) {
         match *observation {
-            Observation::Invoked { operation, action, member, .. } => {
+            Observation::Workload(Activity::Invoked { operation, action, member, .. }) => {
                 self.on_invoked(at_us, operation, action, member);
             }
-            Observation::Accepted { operation, .. } => {
+            Observation::Workload(Activity::Accepted { operation, .. }) => {
                 self.change_request(operation, |request| request.received_us = at_us);
             }
-            Observation::Answered { operation, action, response, .. } => {
+            Observation::Workload(Activity::Answered { operation, action, response, .. }) => {
                 let seen = match (action, response) {
                     (Action::GetAll, Response::Read { result: Ok(range), .. }) => {
                         self.names.pairs(range)
@@ -324,13 +324,15 @@ impl Recorder {
                     }
                 });
             }
-            Observation::Completed { operation, action, response, .. } => {
+            Observation::Workload(Activity::Completed { operation, action, response, .. }) => {
                 self.on_completed(at_us, operation, action, response);
             }
-            Observation::ZooKeeper { client, connection, member, traffic } => {
+            Observation::Workload(Activity::ZooKeeper { client, connection, member, traffic }) => {
                 self.on_traffic(at_us, (client, connection), member, traffic);
             }
-            Observation::LeaseAsked { member, request, action } if !is_of_session(action) => {
+            Observation::Workload(Activity::LeaseAsked { member, request, action })
+                if !is_of_session(action) =>
+            {
                 let text = labels::lease_request(action);
                 if self.tells_all {
                     self.tell(at_us, Some(member), "client", format!("{text} (at {member})"));
@@ -346,7 +348,7 @@ impl Recorder {
                     ..times
                 });
             }
-            Observation::LeaseCompleted { member, request, reply } => {
+            Observation::Workload(Activity::LeaseCompleted { member, request, reply }) => {
                 let Some((at, action)) = self.lease_requests.remove(&(member, request)) else {
                     return;
                 };

@@ -182,9 +182,9 @@ impl Settings {
     /// Builds the simulator's plan for these settings.
     pub(crate) fn plan(&self) -> Plan {
         let mut plan = Plan::typical(self.seed);
-        plan.members = self.members as usize;
-        plan.spares = self.spares as usize;
-        plan.first_commit_votes = (self.commit > 0).then_some(self.commit);
+        plan.cluster.members = self.members as usize;
+        plan.cluster.spares = self.spares as usize;
+        plan.cluster.first_commit_votes = (self.commit > 0).then_some(self.commit);
         plan.faults_us = self.length * MILLISECOND_US + BEYOND_US;
         plan.clients = ClientPlan {
             count: self.clients as usize,
@@ -193,7 +193,7 @@ impl Settings {
             loyalty_ppm: 900_000,
             ..plan.clients
         };
-        plan.network = NetworkPlan {
+        plan.cluster.network = NetworkPlan {
             min_delay_us: self.delay * MILLISECOND_US,
             mean_extra_delay_us: self.delay * MILLISECOND_US / 20,
             lane_bytes: LaneBounds::BULK.max_bytes,
@@ -201,17 +201,18 @@ impl Settings {
             notice_ppm: 0,
             loss_ppm: self.loss as u32 * PERCENT_PPM,
             duplication_ppm: self.loss as u32 * PERCENT_PPM,
-            ..plan.network
+            ..plan.cluster.network
         };
         if self.loss > 0 {
-            plan.network.in_order = false;
-            plan.network.mean_extra_delay_us = self.delay * MILLISECOND_US / 2;
+            plan.cluster.network.in_order = false;
+            plan.cluster.network.mean_extra_delay_us = self.delay * MILLISECOND_US / 2;
         }
-        plan.disks = DiskPlan { mean_sync_us: self.sync * MILLISECOND_US, ..plan.disks };
-        plan.faults = FaultPlan { mean_down_us: MILLISECOND_US, ..FaultPlan::default() };
-        plan.max_clock_drift_ppm = 0;
-        plan.mean_apply_us = 0;
-        plan.publishes_names = false;
+        plan.cluster.disks =
+            DiskPlan { mean_sync_us: self.sync * MILLISECOND_US, ..plan.cluster.disks };
+        plan.cluster.faults = FaultPlan { mean_down_us: MILLISECOND_US, ..FaultPlan::default() };
+        plan.cluster.max_clock_drift_ppm = 0;
+        plan.cluster.mean_apply_us = 0;
+        plan.cluster.publishes_names = false;
         plan.rules_off = vec![CALM_RULE];
         self.set_replica(&mut plan);
         plan
@@ -219,7 +220,7 @@ impl Settings {
 
     fn set_replica(&self, plan: &mut Plan) {
         const NEVER: u64 = u32::MAX as u64;
-        let replica = &mut plan.replica;
+        let replica = &mut plan.cluster.replica;
         replica.raft = tenure_raft::Options {
             election_timeout_us: self.election * MILLISECOND_US,
             election_spread_us: self.spread * MILLISECOND_US,
@@ -241,6 +242,6 @@ impl Settings {
         (replica.acknowledged_us, replica.compare_entries) = (NEVER, 0);
         replica.checkpoint_entries = if self.checkpoint == 0 { NEVER } else { self.checkpoint };
         replica.catch_up_entries = 0;
-        plan.other_catch_up_entries = replica.catch_up_entries;
+        plan.cluster.other_catch_up_entries = replica.catch_up_entries;
     }
 }

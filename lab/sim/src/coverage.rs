@@ -7,14 +7,14 @@ use tenure_disk::Crash;
 use tenure_kv::zookeeper::Output;
 use tenure_raft::{ChangeError, Event, Message, StepDownReason};
 use tenure_replica::{
-    ChangeFailure, ChangeRefusal, CheckpointDone, CheckpointJob, Failure, LogJob, PeerMessage,
-    Repair,
+    ChangeFailure, ChangeRefusal, CheckpointDone, Failure, LogJob, PeerMessage, Repair,
 };
+use tenure_sim_cluster::CheckpointTask;
 use tenure_store::watch::WatchBody;
 
 use crate::observation::Reply;
 use crate::observation::Traffic;
-use crate::observation::{Fault, MemberView, Observation};
+use crate::observation::{Activity, Fault, MemberView, Observation};
 use crate::workload::{ClientResponse, Content, LeaseAction, LockStep, Response};
 
 /// A noteworthy situation whose occurrences [`Coverage`] counts.
@@ -310,7 +310,7 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
         Observation::LogJobBegun { job: LogJob::Read { .. }, .. } => Mark::EntriesLoaded,
         Observation::LogJobWaits { .. } => Mark::LogWaited,
         Observation::ApplyBegun { .. } => Mark::AppliedBeside,
-        Observation::CheckpointJobBegun { job: CheckpointJob::Take { .. }, .. } => {
+        Observation::CheckpointJobBegun { job: CheckpointTask::Take(_), .. } => {
             Mark::CheckpointTaken
         }
         Observation::CheckpointJobDone { is_misread: true, .. } => Mark::Misread,
@@ -321,20 +321,7 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
             CheckpointDone::NotTaken { .. } | CheckpointDone::NotKept { .. } => Mark::NoCheckpoint,
             _ => return None,
         },
-        Observation::Answered { response: Response::Read { .. }, action, .. }
-            if action.is_linearizable() =>
-        {
-            Mark::ReadCompleted
-        }
-        Observation::Answered { response: Response::Failed(Failure::NoSpace), .. } => {
-            Mark::PutRefused
-        }
-        Observation::Completed { response: ClientResponse::Refused, .. } => Mark::PermissionDenied,
-        Observation::Committed { caller: Some(_), content: Content::Operation(..), .. } => {
-            Mark::PermissionUsed
-        }
-        Observation::Completed { response: ClientResponse::NotDone, .. } => Mark::NotDone,
-        Observation::Completed { response: ClientResponse::Unknown, .. } => Mark::Unknown,
+        Observation::Workload(activity) => mark_of_activity(activity)?,
         Observation::ChangeCompleted { outcome: Ok(_), .. } => Mark::MembersChanged,
         Observation::ChangeCompleted {
             outcome: Err(ChangeFailure::Refused(ChangeRefusal::WouldLoseQuorum { .. })),
@@ -343,24 +330,6 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
         | Observation::MembersProposed {
             result: Err(ChangeError::WouldLoseQuorum { .. }), ..
         } => Mark::QuorumKept,
-        Observation::ZooKeeper { traffic: Traffic::Received(output), .. } => match output {
-            Output::Event { zxid: -1, .. } => Mark::ZnodeEventMissed,
-            Output::Event { .. } => Mark::ZnodeEvent,
-            Output::Connected(Err(_)) => Mark::SessionEnded,
-            _ => return None,
-        },
-        Observation::WatchTold { response, .. } => match response.body {
-            WatchBody::Events { .. } => Mark::WatchTold,
-            WatchBody::Compacted { .. } => Mark::WatchForgotten,
-            _ => return None,
-        },
-        Observation::LeaseAsked {
-            action: LeaseAction::Lock { step: LockStep::Write { .. }, .. },
-            ..
-        } => Mark::LockUsed,
-        Observation::LeaseCompleted { reply: Reply::KeepAlive(Ok(renewed)), .. } => {
-            if renewed.ttl_s > 0 { Mark::LeaseRenewed } else { Mark::LeaseEnded }
-        }
         Observation::Started { is_torn: true, .. } => Mark::TornTail,
         Observation::Stopped { is_starting: false, .. } => Mark::DiskFailed,
         Observation::RecoveryInterrupted { .. } => Mark::CrashedInRecovery,
@@ -377,6 +346,42 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
             Fault::Gone => Mark::DiskLost,
             _ => return None,
         },
+        _ => return None,
+    })
+}
+
+fn mark_of_activity(activity: &Activity<'_>) -> Option<Mark> {
+    Some(match activity {
+        Activity::Answered { response: Response::Read { .. }, action, .. }
+            if action.is_linearizable() =>
+        {
+            Mark::ReadCompleted
+        }
+        Activity::Answered { response: Response::Failed(Failure::NoSpace), .. } => Mark::PutRefused,
+        Activity::Completed { response: ClientResponse::Refused, .. } => Mark::PermissionDenied,
+        Activity::Committed { caller: Some(_), content: Content::Operation(..), .. } => {
+            Mark::PermissionUsed
+        }
+        Activity::Completed { response: ClientResponse::NotDone, .. } => Mark::NotDone,
+        Activity::Completed { response: ClientResponse::Unknown, .. } => Mark::Unknown,
+        Activity::ZooKeeper { traffic: Traffic::Received(output), .. } => match output {
+            Output::Event { zxid: -1, .. } => Mark::ZnodeEventMissed,
+            Output::Event { .. } => Mark::ZnodeEvent,
+            Output::Connected(Err(_)) => Mark::SessionEnded,
+            _ => return None,
+        },
+        Activity::WatchTold { response, .. } => match response.body {
+            WatchBody::Events { .. } => Mark::WatchTold,
+            WatchBody::Compacted { .. } => Mark::WatchForgotten,
+            _ => return None,
+        },
+        Activity::LeaseAsked {
+            action: LeaseAction::Lock { step: LockStep::Write { .. }, .. },
+            ..
+        } => Mark::LockUsed,
+        Activity::LeaseCompleted { reply: Reply::KeepAlive(Ok(renewed)), .. } => {
+            if renewed.ttl_s > 0 { Mark::LeaseRenewed } else { Mark::LeaseEnded }
+        }
         _ => return None,
     })
 }

@@ -4,8 +4,8 @@
 
 use tenure_disk::Crash;
 use tenure_replica::MemberChange;
+use tenure_sim_cluster::Disturbance;
 
-use crate::plan::Disturbance;
 use crate::workload::{Action, LeaseAction, ZooKeeperAction};
 
 /// A fault or a request that is injected into a run from outside.

@@ -30,30 +30,28 @@ mod shrink;
 
 mod checkers;
 mod coverage;
-mod history;
 mod intervention;
 mod observation;
 mod observers;
-mod trace;
 
 mod workload;
 mod world;
-
-mod quorum;
 
 pub use checkers::{Violation, rules};
 pub use coverage::{Coverage, Mark};
 pub use intervention::Intervention;
 pub use observation::{
-    Detail, DiskPart, Fault, Goal, MemberError, MemberView, Observation, Recovered, Reply, Sending,
-    Traffic,
+    Activity, Detail, DiskPart, Fault, Goal, MemberError, MemberView, Observation, Recovered,
+    Reply, Sending, Traffic,
 };
 pub use observers::Listener;
-pub use plan::{ClientPlan, DiskPlan, Disturbance, FaultPlan, NetworkPlan, Plan, Weights};
+pub use plan::{ClientPlan, Plan, Weights};
 pub use run::{Failure, Report, Run, Sink, run, run_traced};
 pub use shrink::{Setting, Shrunk, UnknownSetting, shrink};
+pub use tenure_sim_cluster::{
+    ClusterPlan, DiskPlan, Disturbance, FaultPlan, NetworkPlan, machine_of,
+};
 pub use workload::{
     Action, ClientResponse, Content, Expected, Filter, Frame, KeyState, LeaseAction, LockStep,
     OperationId, Response, Selection, Side, ZooKeeperAction,
 };
-pub use world::machine_of;

@@ -1,27 +1,24 @@
-//! All observers of a run: the trace, the coverage counts, the checkers, the history, and an
-//! optional listener.
+//! All observers of a run: the trace, the coverage counts, the checkers, and an optional listener.
 
 use std::fmt;
-use std::hash::{Hash, Hasher};
+use std::hash::Hasher;
 
-use tenure_raft::Configuration;
+use tenure_sim_cluster::TraceHash;
+use tenure_sim_cluster::history::History;
 
 use crate::checkers::{Checkers, Moment, Violation};
 use crate::coverage::Coverage;
-use crate::history::History;
-use crate::observation::{Detail, Observation};
+use crate::observation::{Activity, Detail, Observation, hash_observation};
 use crate::plan::Plan;
-use crate::trace::TraceHash;
 
 /// A callback that receives each observation, with its simulated time in microseconds.
 pub type Listener = Box<dyn FnMut(u64, &Observation<'_>)>;
 
-/// The consumers of a run's observations: the record of past facts, the checkers, the coverage
-/// counts, the hash of all observations, and an optional listener callback.
+/// The consumers of a run's observations: the checkers, the coverage counts, the hash of all
+/// observations, and an optional listener callback.
 #[derive(Clone, Debug)]
 pub(crate) struct Observers {
     plan: Plan,
-    pub(crate) history: History,
     checkers: Checkers,
     coverage: Coverage,
     hash: TraceHash,
@@ -46,11 +43,10 @@ impl fmt::Debug for ListenerSlot {
 }
 
 impl Observers {
-    /// Creates the observers for a run of `plan` whose initial configuration is `first`.
-    pub(crate) fn new(plan: &Plan, first: Configuration) -> Observers {
+    /// Creates the observers for a run of `plan`.
+    pub(crate) fn new(plan: &Plan) -> Observers {
         Observers {
             plan: plan.clone(),
-            history: History::new(first),
             checkers: Checkers::default(),
             coverage: Coverage::default(),
             hash: TraceHash::default(),
@@ -64,30 +60,30 @@ impl Observers {
         self.listener = ListenerSlot(Some(listener));
     }
 
-    /// Whether a listener is set. Observations that only a listener needs are not created without
-    /// one.
-    pub(crate) fn has_listener(&self) -> bool {
-        self.listener.0.is_some()
-    }
-
     /// Passes an observation to all observers. After the first violation, observations are ignored.
-    pub(crate) fn observe(&mut self, at_us: u64, observation: &Observation<'_>) {
+    pub(crate) fn observe(&mut self, at_us: u64, history: &History, observation: &Observation<'_>) {
         if self.violation.is_some() {
             return;
         }
         if let Some(listener) = &mut self.listener.0 {
             listener(at_us, observation);
         }
-        if observation.detail() <= Detail::Full {
+        // Only visualisations need to know when a message will arrive.
+        if matches!(observation, Observation::Departed { .. }) {
+            return;
+        }
+        if Detail::from_observation(observation) <= Detail::Full {
             self.hash.write_u64(at_us);
-            observation.hash(&mut self.hash);
+            hash_observation(observation, &mut self.hash);
         }
         self.coverage.observe(observation);
-        let moment = Moment { at_us, plan: &self.plan, history: &self.history };
-        match self.checkers.observe(&moment, observation) {
-            Ok(()) => self.history.record(observation),
-            Err(violation) => self.violation = Some(violation),
-        }
+        let moment = Moment { at_us, plan: &self.plan, history };
+        self.violation = self.checkers.observe(&moment, observation).err();
+    }
+
+    /// Passes an activity of the clients to all observers.
+    pub(crate) fn report(&mut self, at_us: u64, history: &History, activity: Activity<'_>) {
+        self.observe(at_us, history, &Observation::Workload(activity));
     }
 
     /// The first violation that a checker has found, if any.

@@ -18,7 +18,8 @@ use crate::intervention::Intervention;
 use crate::observation::{Detail, Goal, MemberView};
 use crate::observers::Listener;
 use crate::plan::Plan;
-use crate::world::World;
+use crate::world::clients::waiting;
+use crate::world::{self, KvWorkload, World, healing, interventions, quiescence};
 
 /// The number of checkpoint-sized disk jobs whose duration is added to a phase's time limit. A
 /// follower may have to wait for the leader's checkpoint, its own checkpoint, the read of a
@@ -97,7 +98,7 @@ pub fn run(plan: Plan) -> Result<Report, Failure> {
 pub fn run_traced(plan: Plan, detail: Detail, mut sink: Sink) -> Result<Report, Failure> {
     let mut run = Run::new(plan);
     run.listen(Box::new(move |at_us, observation| {
-        if observation.detail() <= detail {
+        if Detail::from_observation(observation) <= detail {
             let seconds = at_us / 1_000_000;
             let micros = at_us % 1_000_000;
             sink(&format!("{seconds:>5}.{micros:06} {observation}"));
@@ -170,7 +171,7 @@ impl Run {
     /// Creates a run of `plan`. No event is played yet.
     pub fn new(plan: Plan) -> Run {
         Run {
-            world: World::new(plan),
+            world: World::new(plan.cluster.clone(), |random| KvWorkload::new(plan, random)),
             phase: Phase::Before,
             look_us: 0,
             time_limit: TimeLimit::default(),
@@ -182,12 +183,13 @@ impl Run {
     /// Sets the listener, which receives all observations from now on. It replaces any earlier
     /// listener, and a copy of the run does not inherit it.
     pub fn listen(&mut self, listener: Listener) {
-        self.world.observers_mut().listen(listener);
+        self.world.workload.observers.listen(listener);
     }
 
     /// Reseeds the run's randomness with `seed`. Events that are already scheduled are kept.
     pub fn reseed(&mut self, seed: u64) {
-        self.world.reseed(seed);
+        let random = self.world.reseed(seed);
+        self.world.workload.clients.reseed(random);
     }
 
     /// Schedules an intervention (a scripted fault or request) for the simulated time `at_us`, or
@@ -197,12 +199,12 @@ impl Run {
     /// # Panics
     /// Panics if the intervention names a machine that the plan does not have.
     pub fn intervene(&mut self, at_us: u64, intervention: Intervention) {
-        self.world.intervene(at_us, intervention);
+        interventions::intervene(&mut self.world, at_us, intervention);
     }
 
     /// The current simulated time, in microseconds.
     pub fn now_us(&self) -> u64 {
-        self.world.now_us()
+        self.world.now_us
     }
 
     /// The number of events played so far.
@@ -212,7 +214,7 @@ impl Run {
 
     /// The running members.
     pub fn members(&self) -> Vec<MemberView<'_>> {
-        self.world.members()
+        self.world.members.iter().filter_map(|member| member.view(self.now_us())).collect()
     }
 
     /// Plays the next event. Returns `false` if the run is over.
@@ -244,24 +246,28 @@ impl Run {
     /// test has panicked.
     fn guard<T>(&mut self, play: impl FnOnce(&mut Run) -> T) -> Result<T, Failure> {
         let played = catch_unwind(AssertUnwindSafe(|| play(self)));
-        let violation = match (self.world.observers().violation(), played) {
+        let violation = match (self.world.workload.observers.violation(), played) {
             (Some(violation), _) => violation.clone(),
             (None, Ok(value)) => return Ok(value),
             (None, Err(panic)) => Violation::from_panic(&*panic),
         };
-        Err(Failure { seed: self.world.plan().seed, at_us: self.now_us(), violation })
+        Err(Failure {
+            seed: self.world.workload.plan.cluster.seed,
+            at_us: self.now_us(),
+            violation,
+        })
     }
 
     /// Returns the statistics of the run so far.
     pub fn report(&self) -> Report {
-        let clients = self.world.clients();
-        let observers = self.world.observers();
+        let clients = &self.world.workload.clients;
+        let observers = &self.world.workload.observers;
         Report {
             simulated_us: self.now_us(),
             events: self.world.events(),
             operations: clients.operations.count() as u64,
             answered: clients.answered,
-            committed: observers.history.committed.last_index().0,
+            committed: self.world.history.committed.last_index().0,
             checkpoint_bytes: self.world.checkpoint_bytes(),
             trace_hash: observers.hash(),
             coverage: observers.coverage().clone(),
@@ -273,7 +279,7 @@ impl Run {
     /// Plays the next event, after moving on from any phases that are over. Returns `false` if the
     /// run is over or a rule was violated.
     fn advance(&mut self) -> bool {
-        while self.phase != Phase::Over && self.world.observers().violation().is_none() {
+        while self.phase != Phase::Over && self.world.workload.observers.violation().is_none() {
             if self.phase != Phase::Before && self.world.step(self.look_us) {
                 return true;
             }
@@ -286,11 +292,11 @@ impl Run {
     fn look(&mut self) {
         match self.phase {
             Phase::Before => {
-                self.world.begin();
-                (self.phase, self.look_us) = (Phase::Faults, self.world.plan().faults_us);
+                world::begin(&mut self.world);
+                (self.phase, self.look_us) = (Phase::Faults, self.world.workload.plan.faults_us);
             }
             Phase::Faults => {
-                self.world.end_faults();
+                healing::end_faults(&mut self.world);
                 match self.world.begin_last_change() {
                     Some(in_us) => {
                         (self.phase, self.look_us) = (Phase::LastChange, self.now_us() + in_us);
@@ -314,67 +320,72 @@ impl Run {
     /// write and a read, and begins the phase `Progress`. One successful client is enough, since
     /// some members may have to catch up while the others make progress.
     fn heal_majority(&mut self) {
-        let machines = self.world.heal_majority();
-        self.probes = self.world.send_probes(&machines);
-        self.await_that(Phase::Progress, self.world.plan().progress_within_us, machines);
+        let machines = healing::heal_majority(&mut self.world);
+        self.probes = healing::send_probes(&mut self.world, &machines);
+        self.await_that(Phase::Progress, self.world.workload.plan.progress_within_us, machines);
     }
 
     /// Whether the goal of this phase is reached.
     fn is_reached(&self) -> bool {
         let world = &self.world;
         match self.phase {
-            Phase::Progress => world.has_responded_to_any(&self.probes),
+            Phase::Progress => quiescence::has_responded_to_any(world, &self.probes),
             Phase::Settling => world.is_settled(),
-            Phase::Waiting => world.has_nobody_waiting(),
-            Phase::Answering => world.has_responded_to_all(&self.probes) && world.is_at_rest(),
+            Phase::Waiting => waiting::has_nobody_waiting(world),
+            Phase::Answering => {
+                quiescence::has_responded_to_all(world, &self.probes)
+                    && quiescence::is_at_rest(world)
+            }
             // Duplicates of a former leader's messages may still be in flight, and would delay the
             // request that follows them.
-            Phase::Quiet => world.is_network_idle(),
-            Phase::Led => world.agreed_leader().is_some(),
+            Phase::Quiet => world.network.is_idle(world.now_us),
+            Phase::Led => quiescence::agreed_leader(world).is_some(),
             // An earlier request may still remove the member.
             Phase::Changing => self.moved.is_none_or(|(id, before)| {
                 // The member responds when it has applied the change, which may reach it only in a
                 // snapshot.
-                let may_be_late = MAX_CHECKPOINT_WAITS * world.checkpoint_us()
-                    > world.plan().replica.request_timeout_us;
+                let may_be_late = MAX_CHECKPOINT_WAITS * quiescence::checkpoint_us(world)
+                    > world.workload.plan.cluster.replica.request_timeout_us;
                 world.changes_made() != before
-                    || may_be_late && world.has_moved(id)
-                    || !world.observers().history.configuration().is_member(id)
+                    || may_be_late && quiescence::has_moved(world, id)
+                    || !world.history.configuration().is_member(id)
             }),
-            Phase::Resting => world.is_at_rest(),
+            Phase::Resting => quiescence::is_at_rest(world),
             Phase::Before | Phase::Faults | Phase::LastChange | Phase::Over => true,
         }
     }
 
     /// Ends the current phase, and begins the next one.
     fn go_on(&mut self) {
-        let limit_us = self.world.plan().convergence_within_us;
+        let limit_us = self.world.workload.plan.convergence_within_us;
         let machines = self.time_limit.machines.clone();
         match self.phase {
             Phase::Progress => {
-                self.world.give_up(&self.probes);
-                let all = self.world.heal_all();
+                healing::give_up(&mut self.world, &self.probes);
+                let all = healing::heal_all(&mut self.world);
                 self.await_that(Phase::Settling, limit_us, all);
             }
             Phase::Settling => self.await_that(Phase::Waiting, limit_us, machines),
             Phase::Waiting => {
-                self.probes = self.world.send_probes(&self.world.committed_members());
+                let members = self.world.committed_members();
+                self.probes = healing::send_probes(&mut self.world, &members);
                 self.await_that(Phase::Answering, limit_us, machines);
             }
             Phase::Answering => self.await_that(Phase::Quiet, limit_us, machines),
             Phase::Quiet => self.await_that(Phase::Led, limit_us, machines),
             Phase::Led => {
                 let before = self.world.changes_made();
-                self.moved = self.world.move_follower().map(|id| (id, before));
+                self.moved = quiescence::move_follower(&mut self.world).map(|id| (id, before));
                 self.await_that(Phase::Changing, limit_us, machines);
                 // Without faults, the old leader or its successor must make the change before the
                 // request times out.
-                let within_us = self.world.plan().replica.request_timeout_us.min(limit_us);
+                let within_us =
+                    self.world.workload.plan.cluster.replica.request_timeout_us.min(limit_us);
                 self.time_limit.last_deadline_us = self.now_us() + within_us;
             }
             Phase::Changing => self.await_that(Phase::Resting, limit_us, machines),
             Phase::Resting => {
-                self.world.show_at_rest();
+                quiescence::show_at_rest(&mut self.world);
                 self.phase = Phase::Over;
             }
             Phase::Before | Phase::Faults | Phase::LastChange | Phase::Over => {}
@@ -385,10 +396,10 @@ impl Run {
     /// for slow disks and links.
     fn await_that(&mut self, phase: Phase, limit_us: u64, machines: Vec<usize>) {
         let for_us = limit_us
-            + MAX_CHECKPOINT_WAITS * self.world.checkpoint_us()
-            + MAX_LONG_MESSAGE_WAITS * self.world.long_message_us();
+            + MAX_CHECKPOINT_WAITS * quiescence::checkpoint_us(&self.world)
+            + MAX_LONG_MESSAGE_WAITS * quiescence::long_message_us(&self.world);
         let now_us = self.now_us();
-        let reached = self.world.reached(&machines);
+        let reached = quiescence::reached(&self.world, &machines);
         let last_deadline_us = now_us + MAX_BACKLOG * for_us;
         self.time_limit = TimeLimit {
             machines,
@@ -406,7 +417,7 @@ impl Run {
     /// with the next phase.
     fn has_timed_out(&mut self) -> bool {
         let now_us = self.now_us();
-        let reached = self.world.reached(&self.time_limit.machines);
+        let reached = quiescence::reached(&self.world, &self.time_limit.machines);
         let events = self.world.events();
         let time_limit = &mut self.time_limit;
         if reached > time_limit.reached {
@@ -424,7 +435,7 @@ impl Run {
                 Phase::Quiet | Phase::Led | Phase::Changing => Goal::Change,
                 _ => Goal::Convergence,
             };
-            self.world.show_stuck(goal, idle_us);
+            quiescence::show_stuck(&mut self.world, goal, idle_us);
         }
         is_lost
     }

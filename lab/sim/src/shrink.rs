@@ -5,7 +5,9 @@
 //! so most steps lose the failure; steps that still violate the same rule are kept. The result is
 //! the seed and a few named settings, so that one command reproduces it.
 
-use crate::plan::{FaultPlan, Plan};
+use tenure_sim_cluster::FaultPlan;
+
+use crate::plan::Plan;
 use crate::run::{Failure, run};
 
 /// The maximum number of runs that one call of `shrink` plays.
@@ -54,44 +56,44 @@ type Set = fn(&mut Plan, u64);
 /// The name of each setting, and the function that applies it to a plan. For mean intervals between
 /// faults, zero means never.
 const SETTINGS: &[(&str, Set)] = &[
-    ("process-crash-ms", |plan, ms| plan.faults.process_crash_us = every(ms)),
-    ("power-loss-ms", |plan, ms| plan.faults.power_loss_us = every(ms)),
-    ("total-outage-ms", |plan, ms| plan.faults.total_outage_us = every(ms)),
-    ("partition-ms", |plan, ms| plan.faults.partition_us = every(ms)),
-    ("pause-ms", |plan, ms| plan.faults.pause_us = every(ms)),
-    ("disk-stall-ms", |plan, ms| plan.faults.disk_stall_us = every(ms)),
-    ("disk-error-ms", |plan, ms| plan.faults.disk_error_us = every(ms)),
-    ("transfer-ms", |plan, ms| plan.faults.transfer_us = every(ms)),
-    ("connection-loss-ms", |plan, ms| plan.faults.connection_loss_us = every(ms)),
-    ("clock-change-ms", |plan, ms| plan.faults.clock_change_us = every(ms)),
-    ("member-change-ms", |plan, ms| plan.faults.member_change_us = every(ms)),
-    ("disk-loss-ms", |plan, ms| plan.faults.disk_loss_us = every(ms)),
-    ("rot-ms", |plan, ms| plan.faults.rot_us = every(ms)),
-    ("full-disk-ms", |plan, ms| plan.faults.full_disk_us = every(ms)),
-    ("unknown-peer-ms", |plan, ms| plan.faults.unknown_peer_us = every(ms)),
-    ("replay-ms", |plan, ms| plan.faults.replay_us = every(ms)),
-    ("asks-any-member", |plan, yes| plan.faults.asks_any_member = yes > 0),
-    ("targeted-ppm", |plan, ppm| plan.faults.targeted_ppm = ppm as u32),
-    ("mid-job-ppm", |plan, ppm| plan.faults.mid_job_ppm = ppm as u32),
-    ("recovery-crash-ppm", |plan, ppm| plan.faults.recovery_crash_ppm = ppm as u32),
-    ("loss-ppm", |plan, ppm| plan.network.loss_ppm = ppm as u32),
-    ("duplication-ppm", |plan, ppm| plan.network.duplication_ppm = ppm as u32),
-    ("tail-ppm", |plan, ppm| plan.network.tail_ppm = ppm as u32),
-    ("in-order", |plan, yes| plan.network.in_order = yes > 0),
-    ("stall-ppm", |plan, ppm| plan.disks.stall_ppm = ppm as u32),
-    ("misread-ppm", |plan, ppm| plan.disks.misread_ppm = ppm as u32),
-    ("batching-us", |plan, us| plan.max_batching_us = us),
-    ("apply-us", |plan, us| plan.mean_apply_us = us),
-    ("clock-drift-ppm", |plan, ppm| plan.max_clock_drift_ppm = ppm.min(500_000)),
-    ("spares", |plan, spares| plan.spares = spares.min(MAX_MACHINES) as usize),
-    ("members", |plan, members| plan.members = members.clamp(1, MAX_MACHINES) as usize),
+    ("process-crash-ms", |plan, ms| plan.cluster.faults.process_crash_us = every(ms)),
+    ("power-loss-ms", |plan, ms| plan.cluster.faults.power_loss_us = every(ms)),
+    ("total-outage-ms", |plan, ms| plan.cluster.faults.total_outage_us = every(ms)),
+    ("partition-ms", |plan, ms| plan.cluster.faults.partition_us = every(ms)),
+    ("pause-ms", |plan, ms| plan.cluster.faults.pause_us = every(ms)),
+    ("disk-stall-ms", |plan, ms| plan.cluster.faults.disk_stall_us = every(ms)),
+    ("disk-error-ms", |plan, ms| plan.cluster.faults.disk_error_us = every(ms)),
+    ("transfer-ms", |plan, ms| plan.cluster.faults.transfer_us = every(ms)),
+    ("connection-loss-ms", |plan, ms| plan.cluster.faults.connection_loss_us = every(ms)),
+    ("clock-change-ms", |plan, ms| plan.cluster.faults.clock_change_us = every(ms)),
+    ("member-change-ms", |plan, ms| plan.cluster.faults.member_change_us = every(ms)),
+    ("disk-loss-ms", |plan, ms| plan.cluster.faults.disk_loss_us = every(ms)),
+    ("rot-ms", |plan, ms| plan.cluster.faults.rot_us = every(ms)),
+    ("full-disk-ms", |plan, ms| plan.cluster.faults.full_disk_us = every(ms)),
+    ("unknown-peer-ms", |plan, ms| plan.cluster.faults.unknown_peer_us = every(ms)),
+    ("replay-ms", |plan, ms| plan.cluster.faults.replay_us = every(ms)),
+    ("asks-any-member", |plan, yes| plan.cluster.faults.asks_any_member = yes > 0),
+    ("targeted-ppm", |plan, ppm| plan.cluster.faults.targeted_ppm = ppm as u32),
+    ("mid-job-ppm", |plan, ppm| plan.cluster.faults.mid_job_ppm = ppm as u32),
+    ("recovery-crash-ppm", |plan, ppm| plan.cluster.faults.recovery_crash_ppm = ppm as u32),
+    ("loss-ppm", |plan, ppm| plan.cluster.network.loss_ppm = ppm as u32),
+    ("duplication-ppm", |plan, ppm| plan.cluster.network.duplication_ppm = ppm as u32),
+    ("tail-ppm", |plan, ppm| plan.cluster.network.tail_ppm = ppm as u32),
+    ("in-order", |plan, yes| plan.cluster.network.in_order = yes > 0),
+    ("stall-ppm", |plan, ppm| plan.cluster.disks.stall_ppm = ppm as u32),
+    ("misread-ppm", |plan, ppm| plan.cluster.disks.misread_ppm = ppm as u32),
+    ("batching-us", |plan, us| plan.cluster.max_batching_us = us),
+    ("apply-us", |plan, us| plan.cluster.mean_apply_us = us),
+    ("clock-drift-ppm", |plan, ppm| plan.cluster.max_clock_drift_ppm = ppm.min(500_000)),
+    ("spares", |plan, spares| plan.cluster.spares = spares.min(MAX_MACHINES) as usize),
+    ("members", |plan, members| plan.cluster.members = members.clamp(1, MAX_MACHINES) as usize),
     ("clients", |plan, clients| plan.clients.count = clients.min(1_000) as usize),
     ("sessions", |plan, sessions| plan.sessions = sessions.min(1_000) as usize),
     ("watchers", |plan, watchers| plan.watchers = watchers.min(1_000) as usize),
     ("zookeeper-clients", |plan, clients| plan.zookeeper_clients = clients.min(1_000) as usize),
     ("lessees", |plan, lease_clients| plan.lease_clients = lease_clients.min(1_000) as usize),
     ("users", |plan, users| plan.users = users.min(1_000) as usize),
-    ("quota-bytes", |plan, bytes| plan.replica.quota_bytes = (bytes > 0).then_some(bytes)),
+    ("quota-bytes", |plan, bytes| plan.cluster.replica.quota_bytes = (bytes > 0).then_some(bytes)),
     ("faults-ms", |plan, ms| plan.faults_us = ms * 1_000),
 ];
 const MAX_MACHINES: u64 = 15;
@@ -156,15 +158,16 @@ fn candidates(plan: &Plan, failure: &Failure) -> Vec<Setting> {
     if failure.at_us < plan.faults_us {
         add("faults-ms", failure.at_us / 1_000 + 1);
     }
-    let happening =
-        what_happens(&plan.faults).into_iter().filter(|(_, interval_us)| interval_us.is_some());
+    let happening = what_happens(&plan.cluster.faults)
+        .into_iter()
+        .filter(|(_, interval_us)| interval_us.is_some());
     happening.for_each(|(name, _)| add(name, 0));
     let present = amounts(plan).into_iter().filter(|&(_, amount)| amount > 0);
     present.for_each(|(name, _)| add(name, 0));
-    if !plan.network.in_order {
+    if !plan.cluster.network.in_order {
         add("in-order", 1);
     }
-    (1..plan.members as u64).for_each(|members| add("members", members));
+    (1..plan.cluster.members as u64).for_each(|members| add("members", members));
     for clients in [1, plan.clients.count as u64 / 2] {
         if clients < plan.clients.count as u64 {
             add("clients", clients);
@@ -201,24 +204,24 @@ fn what_happens(faults: &FaultPlan) -> [(&'static str, Option<u64>); 16] {
 /// intervals between faults.
 fn amounts(plan: &Plan) -> [(&'static str, u64); 18] {
     [
-        ("targeted-ppm", u64::from(plan.faults.targeted_ppm)),
-        ("mid-job-ppm", u64::from(plan.faults.mid_job_ppm)),
-        ("recovery-crash-ppm", u64::from(plan.faults.recovery_crash_ppm)),
-        ("loss-ppm", u64::from(plan.network.loss_ppm)),
-        ("duplication-ppm", u64::from(plan.network.duplication_ppm)),
-        ("tail-ppm", u64::from(plan.network.tail_ppm)),
-        ("stall-ppm", u64::from(plan.disks.stall_ppm)),
-        ("misread-ppm", u64::from(plan.disks.misread_ppm)),
-        ("batching-us", plan.max_batching_us),
-        ("apply-us", plan.mean_apply_us),
-        ("clock-drift-ppm", plan.max_clock_drift_ppm),
-        ("spares", plan.spares as u64),
+        ("targeted-ppm", u64::from(plan.cluster.faults.targeted_ppm)),
+        ("mid-job-ppm", u64::from(plan.cluster.faults.mid_job_ppm)),
+        ("recovery-crash-ppm", u64::from(plan.cluster.faults.recovery_crash_ppm)),
+        ("loss-ppm", u64::from(plan.cluster.network.loss_ppm)),
+        ("duplication-ppm", u64::from(plan.cluster.network.duplication_ppm)),
+        ("tail-ppm", u64::from(plan.cluster.network.tail_ppm)),
+        ("stall-ppm", u64::from(plan.cluster.disks.stall_ppm)),
+        ("misread-ppm", u64::from(plan.cluster.disks.misread_ppm)),
+        ("batching-us", plan.cluster.max_batching_us),
+        ("apply-us", plan.cluster.mean_apply_us),
+        ("clock-drift-ppm", plan.cluster.max_clock_drift_ppm),
+        ("spares", plan.cluster.spares as u64),
         ("sessions", plan.sessions as u64),
         ("watchers", plan.watchers as u64),
         ("zookeeper-clients", plan.zookeeper_clients as u64),
         ("lessees", plan.lease_clients as u64),
         ("users", plan.users as u64),
-        ("quota-bytes", plan.replica.quota_bytes.unwrap_or(0)),
+        ("quota-bytes", plan.cluster.replica.quota_bytes.unwrap_or(0)),
     ]
 }
 
@@ -233,9 +236,9 @@ mod tests {
         assert_eq!(setting.to_string(), "partition-ms=250");
         let mut plan = Plan::from_seed(1);
         setting.apply(&mut plan);
-        assert_eq!(plan.faults.partition_us, Some(250_000));
+        assert_eq!(plan.cluster.faults.partition_us, Some(250_000));
         "partition-ms=0".parse::<Setting>().unwrap().apply(&mut plan);
-        assert_eq!(plan.faults.partition_us, None);
+        assert_eq!(plan.cluster.faults.partition_us, None);
         for wrong in ["partition-ms", "partition=1", "members=-1", ""] {
             assert!(wrong.parse::<Setting>().is_err(), "{wrong}");
         }
@@ -253,7 +256,7 @@ mod tests {
         let mut smaller = plan;
         shrunk.settings.iter().for_each(|setting| setting.apply(&mut smaller));
         assert_eq!(smaller.clients.count, 0);
-        assert!(smaller.faults.process_crash_us.is_none() && smaller.faults_us < 1_000_000);
+        assert!(smaller.cluster.faults.process_crash_us.is_none() && smaller.faults_us < 1_000_000);
         let Violation { checker, .. } = run(smaller).unwrap_err().violation;
         assert_eq!(checker, "progress");
     }

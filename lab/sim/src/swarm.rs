@@ -4,18 +4,16 @@
 //! because faults hide each other. So each kind of fault, each size and each rate is drawn for a
 //! run as a whole, and is often off.
 
-use tenure_replica::{FeatureLevel, LaneBounds};
-use tenure_testkit::{CERTAIN_PPM, Random};
+use tenure_replica::FeatureLevel;
+use tenure_sim_cluster::{CERTAIN_PPM, ClusterPlan, DiskPlan, FaultPlan, NetworkPlan, Random};
 
-use crate::plan::{ClientPlan, DiskPlan, FaultPlan, NetworkPlan, Plan, Weights};
+use crate::plan::{ClientPlan, Plan, Weights};
 
 const MILLISECOND_US: u64 = 1_000;
 const SECOND_US: u64 = 1_000_000;
 /// The mean interval between transfers of leadership in a run without faults, in microseconds. It
 /// is long enough for the previous transfer to end.
 const RARE_US: u64 = 5 * SECOND_US;
-/// A checkpoint throughput so high that nothing waits for it, in bytes per second.
-const FAST_BYTES_PER_S: u64 = 1_000_000_000;
 /// The bandwidth, in bytes per second, at or below which a link counts as slow: sending a snapshot
 /// may outlast the clients' timeout.
 const SLOW_BYTES_PER_S: u64 = 100_000;
@@ -48,10 +46,10 @@ impl Plan {
         let heartbeat_interval_us = heartbeat_interval_us * MILLISECOND_US;
         let (mut replica, max_inline_keys) =
             replica_options(&mut random, election_timeout_us, heartbeat_interval_us);
-        let network = network_plan(&mut random, heartbeat_interval_us);
-        let disks = disk_plan(&mut random, election_timeout_us);
-        let mut faults = fault_plan(&mut random, election_timeout_us);
-        faults.unknown_peer_us = unknown_peer_rate(seed, election_timeout_us);
+        let network = NetworkPlan::draw(&mut random, heartbeat_interval_us);
+        let disks = DiskPlan::draw(&mut random, election_timeout_us);
+        let mut faults = FaultPlan::draw(&mut random, election_timeout_us);
+        faults.draw_unknown_peers(&mut Random::new(!seed).split(), election_timeout_us);
         let faults_us = random.between(10, 60) * SECOND_US;
         let spares =
             if faults.member_change_us.is_some() { random.between(0, 3) as usize } else { 0 };
@@ -73,10 +71,6 @@ impl Plan {
         let sets_quorums = random.chance(CERTAIN_PPM / 3) && faults.asks_any_member;
         let first_commit_votes = sets_quorums.then(|| random.between(1, members as u64));
         let mut plan = Plan {
-            seed,
-            members,
-            first_commit_votes,
-            spares,
             faults_us,
             progress_within_us: 30 * election_timeout_us
                 + 3 * clients.timeout_us
@@ -89,35 +83,41 @@ impl Plan {
             lease_clients: 0,
             zookeeper_clients: 0,
             users: users(seed),
-            network,
-            disks,
-            faults,
             max_inline_keys,
             // See `values_on_disk`.
             has_value_files: false,
-            mean_apply_us: random.pick(&[
-                0,
-                1_000,
-                election_timeout_us / 4,
-                2 * election_timeout_us,
-            ]),
-            max_batching_us: random.pick(&[0, 0, 0, 50, 500]),
-            max_clock_drift_ppm: random.pick(&[0, 200, 50_000]),
-            other_catch_up_entries: random.pick(&[replica.catch_up_entries, 1_000]),
-            publishes_names: true,
-            replica,
-            log: tenure_wal::Options {
-                first_segment_bytes: first_segment_bytes(seed),
-                segment_bytes: random.pick(&[8, 16, 64]) << 10,
-                max_spares: random.pick(&[0, 1, 2]),
-                salt: random.next_u64(),
+            cluster: ClusterPlan {
+                seed,
+                members,
+                first_commit_votes,
+                spares,
+                network,
+                disks,
+                faults,
+                mean_apply_us: random.pick(&[
+                    0,
+                    1_000,
+                    election_timeout_us / 4,
+                    2 * election_timeout_us,
+                ]),
+                max_batching_us: random.pick(&[0, 0, 0, 50, 500]),
+                max_clock_drift_ppm: random.pick(&[0, 200, 50_000]),
+                other_catch_up_entries: random.pick(&[replica.catch_up_entries, 1_000]),
+                publishes_names: true,
+                replica,
+                log: tenure_wal::Options {
+                    first_segment_bytes: first_segment_bytes(seed),
+                    segment_bytes: random.pick(&[8, 16, 64]) << 10,
+                    max_spares: random.pick(&[0, 1, 2]),
+                    salt: random.next_u64(),
+                },
             },
             rules_off: Vec::new(),
         };
-        if plan.replica.raft.max_apply_bytes == 1 {
+        if plan.cluster.replica.raft.max_apply_bytes == 1 {
             // The duration is drawn for each job. With one entry per job, apply would never keep up
             // with the clients.
-            plan.mean_apply_us = plan.mean_apply_us.min(election_timeout_us / 4);
+            plan.cluster.mean_apply_us = plan.cluster.mean_apply_us.min(election_timeout_us / 4);
         }
         draw_apart(&mut plan);
         plan
@@ -127,14 +127,14 @@ impl Plan {
     /// power losses and partitions, and at least twenty operations per second.
     pub fn typical(seed: u64) -> Plan {
         let mut plan = Plan::swarm(seed);
-        (plan.members, plan.spares, plan.first_commit_votes) = (3, 0, None);
-        plan.replica = tenure_replica::Options {
+        (plan.cluster.members, plan.cluster.spares, plan.cluster.first_commit_votes) = (3, 0, None);
+        plan.cluster.replica = tenure_replica::Options {
             checkpoint_entries: 500,
             catch_up_entries: 100,
             request_timeout_us: 3 * SECOND_US,
             ..tenure_replica::Options::default()
         };
-        plan.other_catch_up_entries = plan.replica.catch_up_entries;
+        plan.cluster.other_catch_up_entries = plan.cluster.replica.catch_up_entries;
         plan.clients = ClientPlan {
             count: 5,
             think_us: 150 * MILLISECOND_US,
@@ -144,17 +144,11 @@ impl Plan {
             weights: TYPICAL_WEIGHTS,
             loyalty_ppm: 900_000,
         };
-        plan.network = quiet_network();
-        plan.network.loss_ppm = 1_000;
-        plan.network.duplication_ppm = 1_000;
-        plan.disks = DiskPlan {
-            mean_sync_us: 300,
-            stall_ppm: 0,
-            mean_stall_us: 0,
-            misread_ppm: 0,
-            checkpoint_bytes_per_s: FAST_BYTES_PER_S,
-        };
-        plan.faults = FaultPlan {
+        plan.cluster.network = NetworkPlan::quiet();
+        plan.cluster.network.loss_ppm = 1_000;
+        plan.cluster.network.duplication_ppm = 1_000;
+        plan.cluster.disks = DiskPlan::fast();
+        plan.cluster.faults = FaultPlan {
             process_crash_us: Some(20 * SECOND_US),
             power_loss_us: Some(20 * SECOND_US),
             mean_down_us: 2 * SECOND_US,
@@ -167,9 +161,9 @@ impl Plan {
         (plan.watchers, plan.lease_clients, plan.sessions, plan.users) = (0, 0, 0, 0);
         plan.zookeeper_clients = 0;
         plan.has_value_files = false;
-        plan.max_batching_us = 0;
-        plan.mean_apply_us = 1_000;
-        plan.log.segment_bytes = 64 << 10;
+        plan.cluster.max_batching_us = 0;
+        plan.cluster.mean_apply_us = 1_000;
+        plan.cluster.log.segment_bytes = 64 << 10;
         plan
     }
 
@@ -177,78 +171,70 @@ impl Plan {
     pub fn calm(seed: u64) -> Plan {
         let mut plan = Plan::typical(seed);
         let mut random = Random::new(seed);
-        plan.members = random.pick(&[1, 2, 3, 5]);
-        plan.network = quiet_network();
-        plan.network.bandwidth_bytes_per_s = random.pick(&[100_000, 100_000_000]);
-        let election_timeout_us = plan.replica.raft.election_timeout_us;
+        plan.cluster.members = random.pick(&[1, 2, 3, 5]);
+        plan.cluster.network = NetworkPlan::quiet();
+        plan.cluster.network.bandwidth_bytes_per_s = random.pick(&[100_000, 100_000_000]);
+        let election_timeout_us = plan.cluster.replica.raft.election_timeout_us;
         // Clients wait for the first election, which may take two timeouts, and for two executions,
         // each of which takes at most three heartbeat intervals.
         plan.clients.timeout_us = 3 * election_timeout_us;
-        plan.mean_apply_us = random.pick(&[0, election_timeout_us / 10]);
+        plan.cluster.mean_apply_us = random.pick(&[0, election_timeout_us / 10]);
         plan.max_inline_keys = random.pick(&[0, 256]);
-        plan.disks.checkpoint_bytes_per_s = random.pick(&[FAST_BYTES_PER_S, 2_000]);
+        plan.cluster.disks.checkpoint_bytes_per_s =
+            random.pick(&[DiskPlan::FAST_BYTES_PER_S, 2_000]);
         if random.chance(CERTAIN_PPM / 3) {
             // Requests are heavy: they take several election timeouts to execute, and clients wait
             // that long.
-            plan.mean_apply_us = 2 * election_timeout_us;
+            plan.cluster.mean_apply_us = 2 * election_timeout_us;
             plan.max_inline_keys = 0;
-            plan.replica.request_timeout_us = TIME_LIMIT_US;
+            plan.cluster.replica.request_timeout_us = TIME_LIMIT_US;
             plan.clients.timeout_us = TIME_LIMIT_US;
             plan.progress_within_us = 3 * TIME_LIMIT_US;
         }
-        plan.faults =
+        plan.cluster.faults =
             FaultPlan { transfer_us: random.pick(&[None, Some(RARE_US)]), ..FaultPlan::default() };
-        plan.max_clock_drift_ppm = 0;
+        plan.cluster.max_clock_drift_ppm = 0;
         plan
     }
 
     /// Whether the plan has no faults, so that an unexpected election or a failed operation is a
     /// bug in the members.
     pub fn is_calm(&self) -> bool {
-        let is_quick = self.disks.stall_ppm == 0 && self.disks.mean_sync_us <= MILLISECOND_US;
+        let is_quick =
+            self.cluster.disks.stall_ppm == 0 && self.cluster.disks.mean_sync_us <= MILLISECOND_US;
         // The first election takes some time.
-        let is_patient = self.clients.timeout_us >= 2 * self.replica.raft.election_timeout_us;
-        self.faults.is_none() && self.network.is_quiet() && is_quick && is_patient
+        let is_patient =
+            self.clients.timeout_us >= 2 * self.cluster.replica.raft.election_timeout_us;
+        has_no_faults(&self.cluster.faults)
+            && self.cluster.network.is_quiet()
+            && is_quick
+            && is_patient
     }
 }
 
-impl NetworkPlan {
-    /// The time within which most requests get their response, in microseconds.
-    pub(crate) fn round_trip_us(&self) -> u64 {
-        2 * (self.min_delay_us + 2 * self.mean_extra_delay_us)
-    }
-
-    fn is_quiet(&self) -> bool {
-        let is_faithful = self.loss_ppm == 0 && self.duplication_ppm == 0 && self.in_order;
-        is_faithful && self.tail_ppm == 0 && self.mean_extra_delay_us <= MILLISECOND_US
-    }
-}
-
-impl FaultPlan {
-    /// Whether there are no faults. (Occasional transfers of leadership do not count.)
-    fn is_none(&self) -> bool {
-        let kinds = [
-            self.process_crash_us,
-            self.power_loss_us,
-            self.total_outage_us,
-            self.partition_us,
-            self.pause_us,
-            self.disk_stall_us,
-            self.disk_error_us,
-            self.connection_loss_us,
-            self.clock_change_us,
-            self.member_change_us,
-            self.disk_loss_us,
-            self.rot_us,
-            self.full_disk_us,
-            self.unknown_peer_us,
-        ];
-        let is_rare = self.transfer_us.is_none_or(|interval_us| interval_us >= RARE_US);
-        kinds.iter().all(Option::is_none)
-            && is_rare
-            && self.targeted_ppm == 0
-            && self.bad_sectors_ppm == 0
-    }
+/// Whether there are no faults. (Occasional transfers of leadership do not count.)
+fn has_no_faults(faults: &FaultPlan) -> bool {
+    let kinds = [
+        faults.process_crash_us,
+        faults.power_loss_us,
+        faults.total_outage_us,
+        faults.partition_us,
+        faults.pause_us,
+        faults.disk_stall_us,
+        faults.disk_error_us,
+        faults.connection_loss_us,
+        faults.clock_change_us,
+        faults.member_change_us,
+        faults.disk_loss_us,
+        faults.rot_us,
+        faults.full_disk_us,
+        faults.unknown_peer_us,
+    ];
+    let is_rare = faults.transfer_us.is_none_or(|interval_us| interval_us >= RARE_US);
+    kinds.iter().all(Option::is_none)
+        && is_rare
+        && faults.targeted_ppm == 0
+        && faults.bad_sectors_ppm == 0
 }
 
 const TYPICAL_WEIGHTS: Weights = Weights {
@@ -266,53 +252,38 @@ const TYPICAL_WEIGHTS: Weights = Weights {
     compact: 1,
 };
 
-fn quiet_network() -> NetworkPlan {
-    NetworkPlan {
-        min_delay_us: 100,
-        mean_extra_delay_us: 200,
-        tail_ppm: 0,
-        mean_tail_us: 0,
-        loss_ppm: 0,
-        duplication_ppm: 0,
-        in_order: true,
-        bandwidth_bytes_per_s: 100_000_000,
-        lane_bytes: LaneBounds::BULK.max_bytes,
-        notice_ppm: 900_000,
-    }
-}
-
 /// Draws those parameters of the plan that each use a separate random number generator, so that
 /// adding such a parameter does not change the rest of a seed's plan.
 fn draw_apart(plan: &mut Plan) {
     fill_disks(plan);
     values_on_disk(plan);
-    let mut random = Random::new(plan.seed.rotate_left(52)).split();
-    let timeout_us = plan.replica.raft.election_timeout_us;
-    plan.faults.replay_us = rate(&mut random, 600_000, timeout_us / 4, 8 * timeout_us);
-    plan.disks.checkpoint_bytes_per_s = slow_checkpoints(plan.seed);
-    let has_slow_links = plan.network.bandwidth_bytes_per_s <= SLOW_BYTES_PER_S;
-    if has_slow_links || plan.disks.checkpoint_bytes_per_s < FAST_BYTES_PER_S {
+    let mut random = Random::new(plan.cluster.seed.rotate_left(52)).split();
+    let timeout_us = plan.cluster.replica.raft.election_timeout_us;
+    plan.cluster.faults.draw_replays(&mut random, timeout_us);
+    plan.cluster.disks.checkpoint_bytes_per_s = slow_checkpoints(plan.cluster.seed);
+    let has_slow_links = plan.cluster.network.bandwidth_bytes_per_s <= SLOW_BYTES_PER_S;
+    if has_slow_links || plan.cluster.disks.checkpoint_bytes_per_s < DiskPlan::FAST_BYTES_PER_S {
         // If the log is compacted before a checkpoint can be sent and installed, no follower ever
         // catches up.
-        plan.replica.max_held_log_bytes = 1 << 30;
+        plan.cluster.replica.max_held_log_bytes = 1 << 30;
     }
-    (plan.watchers, plan.lease_clients, plan.sessions) = waiting_clients(plan.seed);
-    let raft = &mut plan.replica.raft;
+    (plan.watchers, plan.lease_clients, plan.sessions) = waiting_clients(plan.cluster.seed);
+    let raft = &mut plan.cluster.replica.raft;
     raft.first_election_timeout_us =
-        campaign_at_start(plan.seed).then_some(raft.heartbeat_interval_us);
+        campaign_at_start(plan.cluster.seed).then_some(raft.heartbeat_interval_us);
     raft.read_overlap_us =
-        Random::new(plan.seed.rotate_left(27)).split().pick(&[0, 1_000, u64::MAX]);
-    plan.replica.suspect_silent_leader =
-        Random::new(plan.seed.rotate_left(12)).split().pick(&[false, true]);
-    plan.replica.quota_bytes = quota(plan.seed);
-    if plan.replica.quota_bytes.is_some() {
+        Random::new(plan.cluster.seed.rotate_left(27)).split().pick(&[0, 1_000, u64::MAX]);
+    plan.cluster.replica.suspect_silent_leader =
+        Random::new(plan.cluster.seed.rotate_left(12)).split().pick(&[false, true]);
+    plan.cluster.replica.quota_bytes = quota(plan.cluster.seed);
+    if plan.cluster.replica.quota_bytes.is_some() {
         // The responses that sessions keep count towards the quota, and no delete removes them.
         plan.sessions = 0;
     }
     // The probes that free space under a quota do not delete znodes.
-    if plan.replica.quota_bytes.is_none() {
+    if plan.cluster.replica.quota_bytes.is_none() {
         plan.zookeeper_clients =
-            Random::new(plan.seed.rotate_left(41)).split().pick(&[0, 0, 0, 0, 4, 8]);
+            Random::new(plan.cluster.seed.rotate_left(41)).split().pick(&[0, 0, 0, 0, 4, 8]);
     }
     if has_slow_links {
         // Each part of a checkpoint contains the stored responses of all sessions. With many
@@ -320,7 +291,7 @@ fn draw_apart(plan: &mut Plan) {
         plan.sessions = plan.sessions.min(1);
     }
     if plan.zookeeper_clients > 0
-        && Random::new(plan.seed.rotate_left(19)).split().chance(CERTAIN_PPM / 4)
+        && Random::new(plan.cluster.seed.rotate_left(19)).split().chance(CERTAIN_PPM / 4)
     {
         reconfigure_without_restarts(plan);
     }
@@ -330,11 +301,12 @@ fn draw_apart(plan: &mut Plan) {
 /// leader keep its volatile state across several configurations, which hardly ever happens in runs
 /// with restarts.
 fn reconfigure_without_restarts(plan: &mut Plan) {
-    let timeout_us = plan.replica.raft.election_timeout_us;
-    (plan.members, plan.spares, plan.faults_us) = (3, plan.spares.min(1), 60 * SECOND_US);
+    let timeout_us = plan.cluster.replica.raft.election_timeout_us;
+    (plan.cluster.members, plan.cluster.spares, plan.faults_us) =
+        (3, plan.cluster.spares.min(1), 60 * SECOND_US);
     plan.clients.count = 1;
     plan.clients.think_us = plan.clients.think_us.max(100 * MILLISECOND_US);
-    plan.faults = FaultPlan {
+    plan.cluster.faults = FaultPlan {
         partition_us: Some(5 * timeout_us),
         mean_partition_us: 4 * timeout_us,
         member_change_us: Some(timeout_us),
@@ -347,31 +319,37 @@ fn reconfigure_without_restarts(plan: &mut Plan) {
 /// Draws the parameters of full disks, from a separate random stream so that the rest of the plan
 /// does not change.
 fn fill_disks(plan: &mut Plan) {
-    let mut random = Random::new(plan.seed).split();
+    let mut random = Random::new(plan.cluster.seed).split();
     let random = &mut random.split();
-    plan.replica.reserve_bytes = random.pick(&[500, 4_000, 16 << 20]);
-    plan.replica.space_retry_us = random.pick(&[100 * MILLISECOND_US, SECOND_US]);
-    let timeout_us = plan.replica.raft.election_timeout_us;
-    plan.faults.full_disk_us = rate(random, 700_000, 2 * timeout_us, 30 * timeout_us);
-    plan.faults.mean_full_disk_us = random.pick(&[timeout_us / 2, 4 * timeout_us, 20 * timeout_us]);
+    plan.cluster.replica.reserve_bytes = random.pick(&[500, 4_000, 16 << 20]);
+    plan.cluster.replica.space_retry_us = random.pick(&[100 * MILLISECOND_US, SECOND_US]);
+    let timeout_us = plan.cluster.replica.raft.election_timeout_us;
+    plan.cluster.faults.draw_full_disks(random, timeout_us);
 }
 
 /// Draws whether members store the values of keys in files, and how those files are corrupted, from
 /// a separate random stream.
 fn values_on_disk(plan: &mut Plan) {
-    let mut random = Random::new(plan.seed.rotate_left(28)).split();
+    let mut random = Random::new(plan.cluster.seed.rotate_left(28)).split();
     plan.has_value_files = random.chance(400_000);
     if !plan.has_value_files {
         return;
     }
-    plan.replica.max_unsaved_bytes = random.pick(&[2_000, 20_000, 32 << 20]);
-    plan.replica.scrub_interval_us = random.pick(&[0, 3 * SECOND_US]);
-    plan.replica.raft.max_backlog_bytes = random.pick(&[10_000, 128 << 20]);
+    plan.cluster.replica.max_unsaved_bytes = random.pick(&[2_000, 20_000, 32 << 20]);
+    plan.cluster.replica.scrub_interval_us = random.pick(&[0, 3 * SECOND_US]);
+    plan.cluster.replica.raft.max_backlog_bytes = random.pick(&[10_000, 128 << 20]);
     // Every value must have an intact copy: so only one machine is damaged, and no other is lost.
-    if plan.members >= 3 && plan.first_commit_votes.is_none() && random.chance(CERTAIN_PPM / 2) {
-        plan.faults.bad_sectors_ppm = random.pick(&[1, 20_000, 200_000]);
-        (plan.faults.member_change_us, plan.faults.disk_loss_us, plan.faults.rot_us, plan.spares) =
-            (None, None, None, 0);
+    if plan.cluster.members >= 3
+        && plan.cluster.first_commit_votes.is_none()
+        && random.chance(CERTAIN_PPM / 2)
+    {
+        plan.cluster.faults.bad_sectors_ppm = random.pick(&[1, 20_000, 200_000]);
+        (
+            plan.cluster.faults.member_change_us,
+            plan.cluster.faults.disk_loss_us,
+            plan.cluster.faults.rot_us,
+            plan.cluster.spares,
+        ) = (None, None, None, 0);
     }
 }
 
@@ -411,93 +389,7 @@ fn quota(seed: u64) -> Option<u64> {
 /// Draws the checkpoint throughput in bytes per second, from a separate random stream.
 fn slow_checkpoints(seed: u64) -> u64 {
     let mut random = Random::new(seed.rotate_left(32)).split();
-    random.pick(&[200_000, 2_000_000, FAST_BYTES_PER_S, FAST_BYTES_PER_S])
-}
-
-fn network_plan(random: &mut Random, heartbeat_interval_us: u64) -> NetworkPlan {
-    NetworkPlan {
-        min_delay_us: random.pick(&[10, 100, 100, 1_000]),
-        mean_extra_delay_us: random.pick(&[20, 200, 200, 1_000, heartbeat_interval_us / 8]),
-        tail_ppm: random.pick(&[0, 0, 1_000, 20_000, 100_000]),
-        mean_tail_us: random.pick(&[heartbeat_interval_us, 10 * heartbeat_interval_us]),
-        loss_ppm: random.pick(&[0, 0, 1_000, 10_000, 50_000, 200_000]),
-        duplication_ppm: random.pick(&[0, 0, 1_000, 50_000, 200_000]),
-        in_order: random.chance(500_000),
-        bandwidth_bytes_per_s: random.pick(&[100_000, 2_000_000, 10_000_000, 100_000_000]),
-        lane_bytes: random.pick(&[
-            2_000,
-            30_000,
-            LaneBounds::BULK.max_bytes,
-            LaneBounds::BULK.max_bytes,
-        ]),
-        notice_ppm: random.pick(&[0, 500_000, 1_000_000]),
-    }
-}
-
-fn disk_plan(random: &mut Random, election_timeout_us: u64) -> DiskPlan {
-    DiskPlan {
-        mean_sync_us: random.pick(&[20, 300, 300, 2_000, 10_000]),
-        stall_ppm: random.pick(&[0, 0, 1_000, 20_000]),
-        mean_stall_us: random.pick(&[election_timeout_us / 4, 2 * election_timeout_us]),
-        misread_ppm: random.pick(&[0, 0, 0, 20_000, 200_000]),
-        // See `slow_checkpoints`.
-        checkpoint_bytes_per_s: FAST_BYTES_PER_S,
-    }
-}
-
-/// Draws the mean interval between two faults, or `None` with the probability `never_ppm`. The
-/// interval is roughly log-uniform, from `at_least_us` to at most twice `at_most_us`.
-fn rate(random: &mut Random, never_ppm: u32, at_least_us: u64, at_most_us: u64) -> Option<u64> {
-    let doublings = random.below(u64::from((at_most_us / at_least_us).ilog2()) + 1);
-    let shortest_us = at_least_us << doublings;
-    let interval_us = random.between(shortest_us, 2 * shortest_us);
-    (!random.chance(never_ppm)).then_some(interval_us)
-}
-
-fn fault_plan(random: &mut Random, election_timeout_us: u64) -> FaultPlan {
-    let timeout_us = election_timeout_us;
-    let asks_any_member = random.chance(400_000);
-    // An operator that asks for a change cannot know which members will be lost before it is made.
-    let never_lost_ppm = if asks_any_member { CERTAIN_PPM } else { 700_000 };
-    FaultPlan {
-        process_crash_us: rate(random, 400_000, timeout_us, 30 * timeout_us),
-        power_loss_us: rate(random, 400_000, timeout_us, 30 * timeout_us),
-        mid_job_ppm: random.pick(&[0, 300_000, 700_000]),
-        recovery_crash_ppm: random.pick(&[0, 100_000, 400_000]),
-        mean_down_us: random.pick(&[timeout_us / 10, timeout_us, 4 * timeout_us, 15 * timeout_us]),
-        total_outage_us: rate(random, 850_000, 10 * timeout_us, 40 * timeout_us),
-        partition_us: rate(random, 400_000, timeout_us, 30 * timeout_us),
-        mean_partition_us: random.pick(&[timeout_us / 2, 3 * timeout_us, 10 * timeout_us]),
-        pause_us: rate(random, 600_000, 2 * timeout_us, 30 * timeout_us),
-        mean_pause_us: random.pick(&[timeout_us / 4, 2 * timeout_us, 6 * timeout_us]),
-        disk_stall_us: rate(random, 700_000, timeout_us, 20 * timeout_us),
-        mean_disk_stall_us: random.pick(&[timeout_us / 10, timeout_us, 4 * timeout_us]),
-        disk_error_us: rate(random, 700_000, 4 * timeout_us, 30 * timeout_us),
-        transfer_us: rate(random, 600_000, timeout_us / 2, 20 * timeout_us),
-        connection_loss_us: rate(random, 600_000, timeout_us / 2, 20 * timeout_us),
-        clock_change_us: rate(random, 800_000, 4 * timeout_us, 20 * timeout_us),
-        member_change_us: rate(random, 600_000, timeout_us, 30 * timeout_us),
-        asks_any_member,
-        disk_loss_us: rate(random, never_lost_ppm, 10 * timeout_us, 60 * timeout_us),
-        rot_us: rate(random, never_lost_ppm, 4 * timeout_us, 60 * timeout_us),
-        // See `values_on_disk`.
-        bad_sectors_ppm: 0,
-        // See `fill_disks`.
-        full_disk_us: None,
-        mean_full_disk_us: 0,
-        unknown_peer_us: None,
-        // See `draw_apart`.
-        replay_us: None,
-        at_leader_ppm: random.pick(&[0, 500_000, 900_000]),
-        targeted_ppm: random.pick(&[0, 0, 0, 200_000, 600_000]),
-    }
-}
-
-/// Draws the mean interval between messages from unknown peers, from a separate random stream so
-/// that the rest of the plan does not change.
-fn unknown_peer_rate(seed: u64, election_timeout_us: u64) -> Option<u64> {
-    let mut random = Random::new(!seed).split();
-    rate(&mut random, 700_000, election_timeout_us / 8, 4 * election_timeout_us)
+    random.pick(&[200_000, 2_000_000, DiskPlan::FAST_BYTES_PER_S, DiskPlan::FAST_BYTES_PER_S])
 }
 
 fn client_plan(random: &mut Random, request_timeout_us: u64, faults_us: u64) -> ClientPlan {

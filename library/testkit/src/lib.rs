@@ -7,15 +7,11 @@
 mod checker;
 mod cluster;
 mod member;
-mod queue;
-mod random;
 mod reference;
 mod report;
 mod simulation;
 
-#[doc(hidden)]
-pub use queue::Queue;
-pub use random::{CERTAIN_PPM, Random};
 pub use reference::Testable;
 pub use report::{Report, Violation};
 pub use simulation::Simulation;
+pub use tenure_sim_cluster::{CERTAIN_PPM, Random};

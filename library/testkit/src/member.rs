@@ -11,7 +11,7 @@ use tenure_replica::{
     StartedJob, StateMachine, prepare_log, start,
 };
 
-use crate::random::Random;
+use tenure_sim_cluster::Random;
 
 /// A simulated machine, with its disks and its current process.
 pub(crate) struct Host<Old: StateMachine, New: StateMachine> {

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use tenure_raft::{ClusterTime, Configuration, Entry, Index, NodeId, Payload};
 use tenure_replica::{Codec, SnapshotReader, State, StateMachine, command_bytes};
 
-use crate::random::Random;
 use crate::report::{Violation, diff};
+use tenure_sim_cluster::Random;
 
 /// The number of entries between two checks that the state machine's state survives `save` and
 /// `load`.

@@ -9,9 +9,9 @@ use std::time::Duration;
 use tenure_replica::StateMachine;
 
 use crate::cluster::Cluster;
-use crate::random::Random;
 use crate::reference::{Subject, Testable, View};
 use crate::report::{Report, Violation, diff};
+use tenure_sim_cluster::Random;
 
 /// A simulation test of the state machine `M`. After [`upgrade_to`](Self::upgrade_to), the test
 /// covers a rolling upgrade from the release `Old` to `M`.

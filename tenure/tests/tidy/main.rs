@@ -18,7 +18,7 @@ const PRODUCTS: [&str; 3] = ["library", "server", "lab"];
 /// The name of the crate that builds the `tenure` executable.
 const BINARY: &str = "tenure";
 /// Crates that must always give the same result from the same inputs.
-const DETERMINISTIC: [&str; 11] = [
+const DETERMINISTIC: [&str; 12] = [
     "raft",
     "disk",
     "wal",
@@ -27,6 +27,7 @@ const DETERMINISTIC: [&str; 11] = [
     "kv",
     "testkit",
     "sim",
+    "sim-cluster",
     "linearizability",
     "lab",
     "lab-models",

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use crate::history::History;
+use tenure_sim_cluster::history::History;
+
 use crate::observation::Observation;
 use crate::plan::Plan;
 

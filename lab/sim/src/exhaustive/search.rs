@@ -10,12 +10,13 @@ use std::hash::{BuildHasherDefault, Hash};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
+use tenure_sim_cluster::TraceHash;
+
 use super::history::History;
 use super::scenarios::{MAX_SERVERS, Scenario};
 use super::server::{Input, Output, Server};
 use crate::checkers::{Verdict, Violation};
 use crate::machine_of;
-use crate::trace::TraceHash;
 
 type Table<K, V> = HashMap<K, V, BuildHasherDefault<TraceHash>>;
 type Id = u32;

@@ -6,129 +6,133 @@ use std::mem::discriminant;
 
 use tenure_kv::KvReplica;
 use tenure_raft::{AppendReply, Message, SnapshotReply};
-use tenure_replica::takeover::TakeoverMessage;
 use tenure_replica::{LogJob, PeerMessage};
+use tenure_sim_cluster::observation::kind_of;
 
-use super::{Fault, Observation};
+use super::{Activity, Fault, Observation};
 use crate::workload::ClientResponse;
 
-impl Hash for Observation<'_> {
-    #[expect(clippy::too_many_lines, reason = "it is a list")]
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        discriminant(self).hash(state);
-        let mut put = |facts: &[u64]| put_all(facts, state);
-        match *self {
-            Observation::Sent { member, to, message, sending } => {
-                put(&[member.id().as_u64(), to.as_u64(), sending as u64]);
-                hash_message(message, state);
-            }
-            Observation::Returned { from, to, message }
-            | Observation::Departed { from, to, message, .. }
-            | Observation::Lost { from, to, message } => {
-                put(&[from.as_u64(), to.as_u64()]);
-                hash_message(message, state);
-            }
-            Observation::Arrived { member, from, message, is_heard }
-            | Observation::UnknownPeerSpoke { member, from, message, is_heard } => {
-                put(&[member.id().as_u64(), from.as_u64(), u64::from(is_heard)]);
-                hash_message(message, state);
-            }
-            Observation::Disconnected { member, peer } => put(&[member.as_u64(), peer.as_u64()]),
-            Observation::Raft { member, event } => {
-                let node = member.node();
-                put(&[member.id().as_u64(), node.current_term().0, node.log().commit_index().0]);
-                discriminant(event).hash(state);
-            }
-            Observation::Committed { entry, .. } => put(&[entry.index.0, entry.term.0]),
-            Observation::Handled { member }
-            | Observation::UnknownPeerIgnored { member }
-            | Observation::Settled { member, .. } => {
-                let store = member.replica.store();
-                put(&[member.id().as_u64(), store.applied_index(), store.state_hash().0]);
-            }
-            Observation::LogJobBegun { member, job, takes_us } => {
-                let entries =
-                    if let LogJob::Write { entries, .. } = job { entries.len() } else { 0 };
-                put(&[member.as_u64(), takes_us, entries as u64]);
-                discriminant(job).hash(state);
-            }
-            Observation::LogJobWaits { member }
-            | Observation::LogJobDone { member }
-            | Observation::Stopped { member, .. }
-            | Observation::RecoveryInterrupted { member }
-            | Observation::DamageFound { member, .. } => put(&[member.as_u64()]),
-            Observation::ApplyBegun { member, takes_us } => put(&[member.as_u64(), takes_us]),
-            Observation::CheckpointJobBegun { member, job, takes_us } => {
-                put(&[member.id().as_u64(), takes_us]);
-                discriminant(job).hash(state);
-            }
-            Observation::CheckpointJobDone { member, done, is_misread, .. } => {
-                put(&[member.as_u64(), u64::from(is_misread)]);
-                discriminant(done).hash(state);
-            }
-            Observation::Invoked { client, operation, member, .. } => {
-                put(&[client as u64, u64::from(operation.0), member.as_u64()]);
-            }
-            Observation::Accepted { member, operation, .. }
-            | Observation::Answered { member, operation, .. } => {
-                put(&[member.as_u64(), u64::from(operation.0)]);
-            }
-            Observation::WatchBegun { watcher, member, next, .. } => {
-                put(&[watcher as u64, member.as_u64(), next as u64]);
-            }
-            Observation::WatchTold { watcher, response } => {
-                put(&[watcher as u64, response.revision.unwrap_or(0) as u64]);
-                discriminant(&response.body).hash(state);
-            }
-            Observation::ZooKeeper { connection, member, traffic, .. } => {
-                put(&[connection, member.as_u64()]);
-                discriminant(&traffic).hash(state);
-            }
-            Observation::LeaseAsked { member, request, action } => {
-                put(&[member.as_u64(), request.0, action.id() as u64]);
-            }
-            Observation::LeaseCompleted { member, request, .. } => {
-                put(&[member.as_u64(), request.0]);
-            }
-            Observation::Rejected { operation } => put(&[u64::from(operation.0)]),
-            Observation::Completed { client, operation, response, .. } => {
-                put(&[client as u64, u64::from(operation.0), number_of(response)]);
-            }
-            Observation::Started { member, recovered, .. } => {
-                let last = recovered.last();
-                let hash = member.replica.store().state_hash();
-                put(&[member.id().as_u64(), last.index.0, last.term.0, hash.0]);
-            }
-            Observation::Crashed { member, crash, is_in_job } => {
-                put(&[member.as_u64(), crash as u64, u64::from(is_in_job)]);
-            }
-            Observation::Cut { links, .. } | Observation::Healed { links, .. } => {
-                for &(from, to) in links {
-                    put(&[from as u64, to as u64]);
-                }
-            }
-            Observation::Fault { member, fault } => {
-                put(&[member.as_u64(), number_in(fault)]);
-                discriminant(&fault).hash(state);
-            }
-            Observation::ChangeAsked { member, request, change, .. }
-            | Observation::ChangeCompleted { member, request, change, .. } => {
-                put(&[member.id().as_u64(), request.0, change.id().as_u64()]);
-            }
-            Observation::MembersProposed { member, result, .. } => {
-                put(&[member.as_u64(), u64::from(result.is_ok())]);
-            }
-            Observation::Recycled { member, next } => put(&[member.as_u64(), next.as_u64()]),
-            Observation::FaultsEnded { members } | Observation::AtRest { members } => {
-                put(&[members.len() as u64]);
-            }
-            Observation::MachinesHealed { machines, .. } => {
-                for &machine in machines {
-                    put(&[machine as u64]);
-                }
-            }
-            Observation::Stuck { goal, idle_us, .. } => put(&[goal as u64, idle_us]),
+pub(crate) fn hash_observation<H: Hasher>(observation: &Observation<'_>, state: &mut H) {
+    discriminant(observation).hash(state);
+    let mut put = |facts: &[u64]| put_all(facts, state);
+    match *observation {
+        Observation::Sent { member, to, message, sending } => {
+            put(&[member.id().as_u64(), to.as_u64(), sending as u64]);
+            hash_message(message, state);
         }
+        Observation::Returned { from, to, message }
+        | Observation::Departed { from, to, message, .. }
+        | Observation::Lost { from, to, message } => {
+            put(&[from.as_u64(), to.as_u64()]);
+            hash_message(message, state);
+        }
+        Observation::Arrived { member, from, message, is_heard }
+        | Observation::UnknownPeerSpoke { member, from, message, is_heard } => {
+            put(&[member.id().as_u64(), from.as_u64(), u64::from(is_heard)]);
+            hash_message(message, state);
+        }
+        Observation::Disconnected { member, peer } => put(&[member.as_u64(), peer.as_u64()]),
+        Observation::Raft { member, event } => {
+            let node = member.node();
+            put(&[member.id().as_u64(), node.current_term().0, node.log().commit_index().0]);
+            discriminant(event).hash(state);
+        }
+        Observation::Workload(ref activity) => hash_activity(activity, state),
+        Observation::Handled { member }
+        | Observation::UnknownPeerIgnored { member }
+        | Observation::Settled { member, .. } => {
+            let store = member.replica.store();
+            put(&[member.id().as_u64(), store.applied_index(), store.state_hash().0]);
+        }
+        Observation::LogJobBegun { member, job, takes_us } => {
+            let entries = if let LogJob::Write { entries, .. } = job { entries.len() } else { 0 };
+            put(&[member.as_u64(), takes_us, entries as u64]);
+            discriminant(job).hash(state);
+        }
+        Observation::LogJobWaits { member }
+        | Observation::LogJobDone { member }
+        | Observation::Stopped { member, .. }
+        | Observation::RecoveryInterrupted { member }
+        | Observation::DamageFound { member, .. } => put(&[member.as_u64()]),
+        Observation::ApplyBegun { member, takes_us } => put(&[member.as_u64(), takes_us]),
+        Observation::CheckpointJobBegun { member, job, takes_us } => {
+            put(&[member.id().as_u64(), takes_us]);
+            discriminant(&job).hash(state);
+        }
+        Observation::CheckpointJobDone { member, done, is_misread, .. } => {
+            put(&[member.as_u64(), u64::from(is_misread)]);
+            discriminant(done).hash(state);
+        }
+        Observation::Started { member, recovered, .. } => {
+            let last = recovered.last();
+            let hash = member.replica.store().state_hash();
+            put(&[member.id().as_u64(), last.index.0, last.term.0, hash.0]);
+        }
+        Observation::Crashed { member, crash, is_in_job } => {
+            put(&[member.as_u64(), crash as u64, u64::from(is_in_job)]);
+        }
+        Observation::Cut { links, .. } | Observation::Healed { links, .. } => {
+            for &(from, to) in links {
+                put(&[from as u64, to as u64]);
+            }
+        }
+        Observation::Fault { member, fault } => {
+            put(&[member.as_u64(), number_in(fault)]);
+            discriminant(&fault).hash(state);
+        }
+        Observation::ChangeAsked { member, request, change, .. }
+        | Observation::ChangeCompleted { member, request, change, .. } => {
+            put(&[member.id().as_u64(), request.0, change.id().as_u64()]);
+        }
+        Observation::MembersProposed { member, result, .. } => {
+            put(&[member.as_u64(), u64::from(result.is_ok())]);
+        }
+        Observation::Recycled { member, next } => put(&[member.as_u64(), next.as_u64()]),
+        Observation::MachinesHealed { machines, .. } => {
+            for &machine in machines {
+                put(&[machine as u64]);
+            }
+        }
+    }
+}
+
+fn hash_activity<H: Hasher>(activity: &Activity<'_>, state: &mut H) {
+    discriminant(activity).hash(state);
+    let mut put = |facts: &[u64]| put_all(facts, state);
+    match *activity {
+        Activity::Committed { entry, .. } => put(&[entry.index.0, entry.term.0]),
+        Activity::Invoked { client, operation, member, .. } => {
+            put(&[client as u64, u64::from(operation.0), member.as_u64()]);
+        }
+        Activity::Accepted { member, operation, .. }
+        | Activity::Answered { member, operation, .. } => {
+            put(&[member.as_u64(), u64::from(operation.0)]);
+        }
+        Activity::WatchBegun { watcher, member, next, .. } => {
+            put(&[watcher as u64, member.as_u64(), next as u64]);
+        }
+        Activity::WatchTold { watcher, response } => {
+            put(&[watcher as u64, response.revision.unwrap_or(0) as u64]);
+            discriminant(&response.body).hash(state);
+        }
+        Activity::ZooKeeper { connection, member, traffic, .. } => {
+            put(&[connection, member.as_u64()]);
+            discriminant(&traffic).hash(state);
+        }
+        Activity::LeaseAsked { member, request, action } => {
+            put(&[member.as_u64(), request.0, action.id() as u64]);
+        }
+        Activity::LeaseCompleted { member, request, .. } => {
+            put(&[member.as_u64(), request.0]);
+        }
+        Activity::Rejected { operation } => put(&[u64::from(operation.0)]),
+        Activity::Completed { client, operation, response, .. } => {
+            put(&[client as u64, u64::from(operation.0), number_of(response)]);
+        }
+        Activity::FaultsEnded { members } | Activity::AtRest { members } => {
+            put(&[members.len() as u64]);
+        }
+        Activity::Stuck { goal, idle_us, .. } => put(&[goal as u64, idle_us]),
     }
 }
 
@@ -156,29 +160,6 @@ fn number_in(fault: Fault<'_>) -> u64 {
         Fault::ClockChanged { rate_ppm, jump_us } => rate_ppm ^ jump_us,
         Fault::Link { to, how } => to.as_u64() << 3 | how.map_or(0, |how| how as u64 + 1),
         Fault::Resumed | Fault::DiskHasSpace | Fault::DiskRotted { .. } | Fault::Gone => 0,
-    }
-}
-
-/// Returns a number for the kind of a message. The numbers are part of the trace's hash and
-/// determine the order of replays, so a change to them changes the runs of existing seeds.
-pub(crate) fn kind_of(message: &PeerMessage) -> isize {
-    match message {
-        PeerMessage::Raft(_) => 0,
-        PeerMessage::Forward(_) => 1,
-        PeerMessage::ForwardRefused(_) => 2,
-        PeerMessage::ForwardProbe(_) => 3,
-        PeerMessage::ForwardMissing(_) => 4,
-        PeerMessage::ChangeMembers(_) => 5,
-        PeerMessage::MembersChanged(_) => 6,
-        PeerMessage::DiskSpace { .. } => 7,
-        PeerMessage::Acknowledged(_) => 8,
-        PeerMessage::LogHash(_) => 9,
-        PeerMessage::StateHash { .. } => 10,
-        PeerMessage::Takeover(TakeoverMessage::StateReport(_)) => 11,
-        PeerMessage::Takeover(TakeoverMessage::StateQuery(_)) => 12,
-        PeerMessage::Repair(_) => 13,
-        PeerMessage::ExtendTimers(_) => 14,
-        PeerMessage::ExtendTimersReply(_) => 15,
     }
 }
 

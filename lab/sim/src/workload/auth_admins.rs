@@ -2,8 +2,8 @@
 //! authentication.
 
 use bytes::Bytes;
+use tenure_sim_cluster::{CERTAIN_PPM, Random};
 use tenure_store::{Caller, Permission, Proof, ROOT, UserCommand, Users};
-use tenure_testkit::{CERTAIN_PPM, Random};
 
 use crate::workload::callers::{root, user_name};
 use crate::workload::keys::{FIRST_KEY, KEYS_END, MAX_KEYS, end_of, name_of};

@@ -4,8 +4,8 @@
 //! Requests are random. Each client remembers the latest revision and the last state of each key
 //! that it has seen, which makes comparisons succeed often enough to matter.
 
+use tenure_sim_cluster::{CERTAIN_PPM, Random};
 use tenure_store::{Command, Relation};
-use tenure_testkit::{CERTAIN_PPM, Random};
 
 use super::action::Action;
 use super::callers::ClientCredentials;
@@ -131,9 +131,9 @@ impl Clients {
     /// run with users all clients have credentials.
     pub(crate) fn new(plan: &Plan, mut random: Random) -> Clients {
         let Plan { sessions, users, .. } = *plan;
-        let members = plan.machines();
+        let members = plan.cluster.machines();
         let has_users = users > 0;
-        let has_quota = plan.replica.quota_bytes.is_some();
+        let has_quota = plan.cluster.replica.quota_bytes.is_some();
         let plan = plan.clients.clone();
         let each = (0..plan.count).map(|number| {
             let lease = FIRST_SESSION + number as i64;

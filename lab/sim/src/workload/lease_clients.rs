@@ -1,8 +1,8 @@
 //! Clients that hold leases. Each client renews its lease in time, lets it expire, or revokes it.
 //! Meanwhile the clients contend for a lock.
 
+use tenure_sim_cluster::{CERTAIN_PPM, Random};
 use tenure_store::{Command, LeaseCommand};
-use tenure_testkit::{CERTAIN_PPM, Random};
 
 use crate::workload::claims::{LockStep, QueuePosition};
 use crate::workload::pace::Backoff;

@@ -1,7 +1,7 @@
 //! The request rate of open-loop clients, which do not wait for responses: clients with leases, and
 //! operators who change the users.
 
-use tenure_testkit::Random;
+use tenure_sim_cluster::Random;
 
 /// The maximum number of times that the backoff doubles the delay between requests.
 const MAX_DOUBLINGS: u32 = 5;

@@ -2,8 +2,8 @@
 
 use std::cmp::Ordering;
 
+use tenure_sim_cluster::Random;
 use tenure_store::{RangeRequest, SortOrder, SortTarget};
-use tenure_testkit::Random;
 
 use super::keys::KeyState;
 

@@ -2,8 +2,8 @@
 //! member after the last revision that it received. It does so when its member crashes, when the
 //! revisions that it needs are compacted, or at random.
 
+use tenure_sim_cluster::{CERTAIN_PPM, Random};
 use tenure_store::watch::{WatchBody, WatchRequest, WatchResponse};
-use tenure_testkit::{CERTAIN_PPM, Random};
 
 use super::keys::{MAX_KEYS, end_of, name_of};
 

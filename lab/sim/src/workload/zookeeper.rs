@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use tenure_kv::zookeeper::{Output, Read, Request, SetWatches, WatchKinds};
+use tenure_sim_cluster::{CERTAIN_PPM, Random};
 use tenure_store::znodes::{
     Acl, AclEntry, Code, Connect, EventType, Kind, Op, Password, Refusal, Write, perms,
 };
-use tenure_testkit::{CERTAIN_PPM, Random};
 
 const PATHS: [&str; 6] = ["/a", "/a", "/b", "/a/x", "/a/y", "/b/x"];
 /// The path prefix of sequential znodes. They are ephemeral, so that the tree stays small.

@@ -1,159 +1,48 @@
-//! Heals a cluster after the phase of faults: first a minimal set of machines that form a quorum,
-//! then all machines.
+//! Ends the faults, and directs the clients to the healed machines.
 
-use tenure_disk::Crash;
-use tenure_testkit::CERTAIN_PPM;
-
+use super::World;
+use super::clients::waiting;
 use super::event::Event;
-use super::network::Cut;
-use super::{World, views};
-use crate::observation::{DiskPart, Observation};
+use crate::observation::Activity;
 
-/// The number of the random choice in `degrade_others` that cuts a random subset of the links
-/// between the healed machines and the others.
-const SOME_LINKS: u64 = 5;
+/// Emits the observation that the phase of faults is over.
+pub(crate) fn end_faults(world: &mut World) {
+    let members: Vec<_> = world.members.iter().filter_map(|it| it.view(world.now_us)).collect();
+    let ended = Activity::FaultsEnded { members: &members };
+    world.workload.observers.report(world.now_us, &world.history, ended);
+}
 
-impl World {
-    /// Emits the observation that the phase of faults is over.
-    pub(crate) fn end_faults(&mut self) {
-        let all: Vec<usize> = (0..self.members.len()).collect();
-        let members = views(&self.members, self.now_us, &all);
-        self.observers.observe(self.now_us, &Observation::FaultsEnded { members: &members });
+/// Heals a minimal set of machines that form a quorum, and returns those machines.
+pub(crate) fn heal_majority(world: &mut World) -> Vec<usize> {
+    // With a quota, the random load would fill it again before a probe can write.
+    world.workload.clients.closed = world.workload.plan.cluster.replica.quota_bytes.is_some();
+    let machines = world.heal_majority();
+    world.workload.clients.reachable.clone_from(&machines);
+    machines
+}
+
+/// Heals all machines, and stops the random load. Returns the machines that are to run.
+pub(crate) fn heal_all(world: &mut World) -> Vec<usize> {
+    world.workload.clients.closed = true;
+    waiting::end_waiting(world);
+    let machines = world.heal_all();
+    world.workload.clients.reachable.clone_from(&machines);
+    machines
+}
+
+/// Starts a probe for each of `machines`: a new client that sends requests until a write and a
+/// read have completed. Returns the clients' numbers.
+pub(crate) fn send_probes(world: &mut World, machines: &[usize]) -> Vec<usize> {
+    let mut probes = Vec::new();
+    for &member in machines {
+        let client = world.workload.clients.add_probe(member);
+        world.schedule(0, Event::Act { client });
+        probes.push(client);
     }
+    probes
+}
 
-    /// Begins one more membership change, in half of the runs that have such changes, so that the
-    /// faults end in the middle of a change. Returns the delay until they should end, in
-    /// microseconds, or `None` if no change was begun.
-    pub(crate) fn begin_last_change(&mut self) -> Option<u64> {
-        if self.plan.faults.member_change_us.is_none()
-            || !self.nemesis.random.chance(CERTAIN_PPM / 2)
-        {
-            return None;
-        }
-        self.begin_change(self.leader());
-        // The leader has received the request by then.
-        let in_us = self.nemesis.random.exponential(2 * self.plan.network.round_trip_us());
-        Some(self.plan.max_batching_us + 1 + in_us)
-    }
-
-    /// Stops injecting faults, and restarts and connects a minimal set of machines that form a
-    /// quorum. Returns those machines.
-    pub(crate) fn heal_majority(&mut self) -> Vec<usize> {
-        let machines = self.healed_majority();
-        self.nemesis.is_over = true;
-        self.network.calm_down();
-        self.plan.disks.stall_ppm = 0;
-        self.plan.disks.misread_ppm = 0;
-        let healed = Observation::MachinesHealed { machines: &machines, are_all: false };
-        self.observers.observe(self.now_us, &healed);
-        self.network.heal_between(&machines);
-        self.operators.restartable.clone_from(&machines);
-        self.clients.reachable.clone_from(&machines);
-        // With a quota, the random load would fill it again before a probe can write.
-        self.clients.closed = self.plan.replica.quota_bytes.is_some();
-        for &member in &machines {
-            self.heal_member(member);
-        }
-        self.degrade_others(&machines);
-        machines
-    }
-
-    /// Restarts and connects all machines, and stops the random load. Returns the machines that are
-    /// to run, which excludes spare machines that are in no configuration.
-    pub(crate) fn heal_all(&mut self) -> Vec<usize> {
-        let all: Vec<usize> = (0..self.members.len()).collect();
-        let healed = Observation::MachinesHealed { machines: &all, are_all: true };
-        self.observers.observe(self.now_us, &healed);
-        self.network.heal_between(&all);
-        self.clients.closed = true;
-        self.end_waiting();
-        for member in all {
-            let id = self.members[member].id;
-            let is_named = self.members.iter().any(|other| other.in_force().is_member(id));
-            if is_named && !self.operators.restartable.contains(&member) {
-                self.operators.restartable.push(member);
-            }
-        }
-        let machines = self.operators.restartable.clone();
-        self.clients.reachable.clone_from(&machines);
-        for &member in &machines {
-            self.heal_member(member);
-        }
-        machines
-    }
-
-    fn heal_member(&mut self, member: usize) {
-        self.members[member].disks.checkpoints.set_bad_sectors_ppm(0);
-        if self.members[member].disks.has_power_failed() {
-            self.crash(member, Crash::Power);
-        }
-        if self.members[member].is_stalled(self.now_us) {
-            // A machine with a stalled disk is restarted.
-            self.members[member].end_stalls();
-            self.crash(member, Crash::Power);
-        }
-        let it = &mut self.members[member];
-        for disk in it.disks.all() {
-            disk.clear_faults();
-        }
-        it.disks.unlimit_capacity();
-        it.disks.disarm();
-        it.faults.armed_crash = None;
-        self.resume(member);
-        self.boot(member);
-    }
-
-    /// Leaves the machines outside `healed` in a random bad state: down, partly or completely cut
-    /// off, able only to send or only to receive, with stalled disks, or as they are.
-    fn degrade_others(&mut self, healed: &[usize]) {
-        let members = self.members.len();
-        let others: Vec<usize> = (0..members).filter(|member| !healed.contains(member)).collect();
-        if others.is_empty() || healed.is_empty() {
-            return;
-        }
-        // The hardest case is an unhealed leader that still reaches some of the healed machines.
-        let is_left_out = self.leader().is_some_and(|leader| others.contains(&leader));
-        let how = if is_left_out && self.nemesis.random.chance(CERTAIN_PPM / 2) {
-            SOME_LINKS
-        } else {
-            self.nemesis.random.below(7)
-        };
-        match how {
-            0 => {
-                for member in others {
-                    let crash = self.nemesis.any_crash();
-                    self.crash(member, crash);
-                }
-            }
-            1 => self.cut(&Cut::split(members, &others), 0),
-            2 => self.cut(&Cut::muted(members, &others), 0),
-            3 => self.cut(&Cut::deafened(members, &others), 0),
-            4 => others.iter().for_each(|&member| self.stall(member, DiskPart::Log, u64::MAX)),
-            SOME_LINKS => {
-                let cut = self.nemesis.some_links(healed, &others);
-                self.cut(&cut, 0);
-            }
-            // The machines stay as they are: some down, some paused, some cut off.
-            _ => {}
-        }
-    }
-
-    // ---- Probes ---------------------------------------------------------------------------------
-
-    /// Starts a probe for each of `machines`: a new client that sends requests until a write and a
-    /// read have completed. Returns the clients' numbers.
-    pub(crate) fn send_probes(&mut self, machines: &[usize]) -> Vec<usize> {
-        let mut probes = Vec::new();
-        for &member in machines {
-            let client = self.clients.add_probe(member);
-            self.add_in(0, Event::Act { client });
-            probes.push(client);
-        }
-        probes
-    }
-
-    /// Stops the clients numbered `probes`, which were testing whether members serve requests.
-    pub(crate) fn give_up(&mut self, probes: &[usize]) {
-        self.clients.give_up(probes);
-    }
+/// Stops the clients numbered `probes`, which were testing whether members serve requests.
+pub(crate) fn give_up(world: &mut World, probes: &[usize]) {
+    world.workload.clients.give_up(probes);
 }

@@ -1,353 +1,246 @@
-//! The simulated world: members, network, clients and faults, driven by one event queue.
-//!
-//! One thread, one seed, no clock: the current time is the time of the current event. Everything
-//! that happens is emitted as [`Observation`]s; whether it was correct is not checked here. A copy
-//! of a world continues independently.
-//!
-//! Each submodule handles one kind of event. For a member, these are its input (`hosting`), its
-//! messages (`messages`), its workers (`workers`), and its starts and crashes (`lifecycle`). The
-//! others come from clients (`clients`), faults and unknown peers (`faults`), and operators
-//! (`membership`).
+//! The simulated world: the key-value store and its clients, as the workload of a simulated
+//! cluster. The cluster provides the members, the network, the disks and the faults.
 
 pub(crate) mod clients;
-mod clock;
-mod disks;
 mod event;
-pub(crate) mod faults;
-mod handshakes;
-mod healing;
-mod hosting;
-mod interventions;
-mod lifecycle;
-mod majority;
-mod member;
-pub(crate) mod membership;
-mod messages;
-mod network;
-mod process;
+mod front_end;
+pub(crate) mod healing;
+pub(crate) mod interventions;
 pub(crate) mod quiescence;
-mod workers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use bytes::Bytes;
+use tenure_kv::{Compacted, Kv, ValueCache, ValueOptions};
+use tenure_raft::{ClusterTime, Entry, Index, Payload, Time};
+use tenure_replica::{Notice, RecoveryError, RequestId, command_bytes};
+use tenure_sim_cluster::history::History;
+use tenure_sim_cluster::{AnyReply, Cluster, Hosted, Launch, Random, Workload};
+use tenure_store::{Caller, ClusterCommand, Command, PutRequest, Rejection, Store};
 
-use tenure_raft::{Node, NodeId, RoleKind};
-use tenure_store::Store;
-use tenure_testkit::{Queue, Random};
-
-use self::clients::zookeeper::ZooKeeper;
-use self::clock::Clock;
+use self::clients::zookeeper::{self, ZooKeeper};
+use self::clients::{requests, users, waiting};
 use self::event::{Event, Packet};
-use self::faults::nemesis::{FaultKind, Nemesis};
-use self::member::{Member, number_of};
-use self::network::Network;
-use crate::observation::MemberView;
+use self::front_end::{FrontEnd, Process, Waiter};
+use crate::observation::{Activity, Observation};
 use crate::observers::Observers;
 use crate::plan::Plan;
-use crate::workload::{AuthAdmins, ClientResponse, Clients, LeaseClients, Watchers};
+use crate::workload::{AuthAdmins, ClientResponse, Clients, Content, LeaseClients, Watchers};
 
-/// The number of the machine on which `member` runs or once ran. Machines are numbered from 0.
-pub fn machine_of(member: NodeId) -> usize {
-    number_of(member)
-}
+/// The complete state of a simulation.
+pub(crate) type World = Cluster<KvWorkload>;
 
-/// The complete state of a simulation: the machines, network, clients, faults, event queue and
-/// observers.
+/// The clients of the key-value store, and the observers of the run.
 #[derive(Clone)]
-pub(crate) struct World {
-    plan: Plan,
-    now_us: u64,
-    events: u64,
-    queue: Queue<Event>,
-    network: Network,
-    archive: faults::replays::Archive,
-    members: Vec<Member>,
-    clients: Clients,
+pub(crate) struct KvWorkload {
+    pub(crate) plan: Plan,
+    pub(crate) clients: Clients,
     watchers: Watchers,
     lease_clients: LeaseClients,
     zookeeper: ZooKeeper,
     auth_admins: AuthAdmins,
-    nemesis: Nemesis,
-    operators: Operators,
-    /// The randomness for events inside members: the durations of disk jobs, batching delays, and
-    /// the seed of each start.
-    random: Random,
-    /// The number of snapshot chunks that members have stored. It counts as progress, since a
-    /// member's log does not grow while it receives a snapshot.
-    chunks_stored: u64,
-    /// The total number of bytes that members have written when taking checkpoints, not counting
-    /// received snapshots.
-    checkpoint_bytes: u64,
     /// In runs with a quota, a real store that has applied all committed entries. It determines
     /// which entries the quota rejects, since the checkers' model does not track sizes.
     quota_store: Option<Store>,
-    /// For each ordered pair of machines, the two processes (identified by their `start` counters)
-    /// that last completed a handshake. A restart of either machine requires a new handshake.
-    connections: BTreeMap<(usize, usize), (u64, u64)>,
-    observers: Observers,
+    pub(crate) observers: Observers,
 }
 
-/// The bookkeeping of the simulated operators, who restart machines and change the membership.
-#[derive(Clone, Default, Debug)]
-struct Operators {
-    /// The machines that are restarted when they crash.
-    restartable: Vec<usize>,
-    /// The number of requested membership changes whose outcome is unknown.
-    open_changes: u64,
-    /// The number of membership changes that were reported as done.
-    changes_made: u64,
-    /// The members whose addition an operator has requested.
-    asked_to_come: BTreeSet<NodeId>,
-    /// The members of each configuration that a leader's Raft core has accepted as a proposal, each
-    /// paired with the number of configurations committed by then. Such a member's machine is not
-    /// wiped until another configuration is committed.
-    proposed: BTreeSet<(NodeId, usize)>,
-}
-
-impl World {
-    pub(crate) fn new(plan: Plan) -> World {
-        let mut random = Random::new(plan.seed ^ 0x5eed);
-        let mut nemesis = Nemesis::new(&plan, random.split());
-        let members: Vec<Member> = (0..plan.machines())
-            .map(|number| {
-                let rate_ppm = nemesis.clock_rate_ppm();
-                Member::new(number, &plan, Clock::new(nemesis.random.below(1 << 40), rate_ppm))
-            })
-            .collect();
-        let observers = Observers::new(&plan, members[0].in_force().clone());
+impl KvWorkload {
+    pub(crate) fn new(plan: Plan, random: Random) -> KvWorkload {
         // Drawn separately: without them the rest of the run is unchanged.
-        let mut waiting = Random::new(plan.seed ^ 0x7a17);
-        World {
-            now_us: 0,
-            events: 0,
-            queue: Queue::default(),
-            network: Network::new(plan.network.clone(), plan.machines(), random.split()),
-            archive: faults::replays::Archive::new(plan.seed),
-            members,
-            clients: Clients::new(&plan, random.split()),
+        let mut waiting = Random::new(plan.cluster.seed ^ 0x7a17);
+        KvWorkload {
+            clients: Clients::new(&plan, random),
             watchers: Watchers::new(plan.watchers, plan.clients.keys, waiting.split()),
             lease_clients: LeaseClients::new(plan.lease_clients, waiting.split()),
             zookeeper: ZooKeeper::new(&plan),
             auth_admins: AuthAdmins::new(plan.users, plan.clients.keys, waiting.split()),
-            nemesis,
-            operators: Operators {
-                restartable: (0..plan.members).collect(),
-                ..Operators::default()
-            },
-            random: random.split(),
-            chunks_stored: 0,
-            checkpoint_bytes: 0,
-            connections: BTreeMap::new(),
-            quota_store: plan.replica.quota_bytes.map(|_| Store::new()),
-            observers,
+            quota_store: plan.cluster.replica.quota_bytes.map(|_| Store::new()),
+            observers: Observers::new(&plan),
             plan,
         }
     }
+}
 
-    /// Starts the members, and schedules the first events of clients and faults.
-    pub(crate) fn begin(&mut self) {
-        for member in 0..self.plan.members {
-            self.boot(member);
-        }
-        for client in 0..self.clients.each.len() {
-            let in_us = self.clients.first_act_us();
-            self.add_in(in_us, Event::Act { client });
-        }
-        self.begin_leases();
-        self.begin_zookeeper();
-        self.await_auth_admin();
-        for kind in FaultKind::ALL {
-            if let Some(in_us) = self.nemesis.next_in_us(kind) {
-                self.add_in(in_us, Event::Fault(kind));
-            }
-        }
+/// Starts the members, and schedules the first events of clients and faults.
+pub(crate) fn begin(world: &mut World) {
+    world.start_founders();
+    for client in 0..world.workload.clients.each.len() {
+        let in_us = world.workload.clients.first_act_us();
+        world.schedule(in_us, Event::Act { client });
+    }
+    waiting::begin_leases(world);
+    zookeeper::begin_zookeeper(world);
+    users::await_auth_admin(world);
+    world.begin_faults();
+}
+
+/// Passes an activity to the observers.
+fn report(world: &mut World, activity: Activity<'_>) {
+    world.workload.observers.report(world.now_us, &world.history, activity);
+}
+
+impl Workload for KvWorkload {
+    type Replica = Hosted<Kv>;
+    type FrontEnd = FrontEnd;
+    type Event = Event;
+    type Activity<'a> = Activity<'a>;
+
+    fn start(&mut self, launch: Launch, random: &mut Random) -> Result<Process, RecoveryError> {
+        let plan = &self.plan;
+        // These options differ between members and starts, since state hashes must not depend on
+        // them.
+        let (threshold_bytes, file_bytes, cache_bytes) = if plan.has_value_files {
+            (
+                random.pick(&[0, 0, 16, usize::MAX]),
+                random.pick(&[500, 10_000, 64 << 20]),
+                random.pick(&[0, 2_000, 1 << 20]),
+            )
+        } else {
+            (usize::MAX, 0, 0)
+        };
+        let small_state_bytes = if plan.has_value_files { random.pick(&[0, 0, 5_000]) } else { 0 };
+        let values = ValueOptions {
+            threshold_bytes,
+            small_state_bytes,
+            file_bytes,
+            compress: false,
+            ..ValueOptions::default()
+        };
+        let machine = Kv::default().with_max_inline_keys(plan.max_inline_keys).with_values(values);
+        let (replica, workers) = launch.recover(machine)?;
+        Ok(Process::new(replica, workers, FrontEnd::new(ValueCache::new(cache_bytes))))
     }
 
-    /// Reseeds the faults, the network, the key-value clients and the members. Events that are
-    /// already scheduled are kept.
-    pub(crate) fn reseed(&mut self, seed: u64) {
-        let mut random = Random::new(seed);
-        self.nemesis.random = random.split();
-        self.network.reseed(random.split());
-        self.clients.reseed(random.split());
-        self.random = random.split();
-        for process in self.members.iter_mut().filter_map(|member| member.process.as_mut()) {
-            process.replica.reseed(random.next_u64());
-        }
-    }
-
-    // ---- Time -----------------------------------------------------------------------------------
-
-    fn add_in(&mut self, in_us: u64, event: Event) {
-        self.queue.add(self.now_us.saturating_add(in_us), event);
-    }
-
-    /// Plays the next event if it is due by `until_us`, and otherwise advances the time to
-    /// `until_us`. Returns whether an event was played.
-    pub(crate) fn step(&mut self, until_us: u64) -> bool {
-        if self.queue.next_at_us().is_none_or(|at_us| at_us > until_us) {
-            self.now_us = self.now_us.max(until_us);
-            return false;
-        }
-        let Some((at_us, event)) = self.queue.pop() else { return false };
-        self.now_us = at_us;
-        self.events += 1;
-        self.happen(event);
-        true
-    }
-
-    fn happen(&mut self, event: Event) {
-        if let Some(held) = self.waiting_space(&event) {
-            held.push(event);
-            return;
-        }
-        if self.is_for_nobody(&event) {
-            return;
-        }
+    fn on_event(world: &mut World, event: Event) {
         match event {
-            Event::To { member, start, input } => self.on_input(member, start, input),
-            Event::Arrival { from, to, message } => self.on_arrival(from, to, message),
-            Event::Wire(way) => self.depart(way),
-            Event::Request { client, request } => self.on_request(client, request),
+            Event::Request { client, request } => requests::on_request(world, client, request),
             Event::ClientResponse { client, operation, response } => {
-                self.on_response(client, operation, response);
+                requests::on_response(world, client, operation, response);
             }
             Event::Timeout { client, operation } => {
-                self.on_response(client, operation, ClientResponse::Unknown);
+                requests::on_response(world, client, operation, ClientResponse::Unknown);
             }
-            Event::Act { client } => self.act(client),
-            Event::LeaseClient { lease_client } => self.on_lease_client(lease_client),
-            Event::ZooKeeperClient { client } => self.on_zookeeper_client(client),
-            Event::Packet { connection, packet } => self.on_packet(connection, *packet),
-            Event::AuthAdmin => self.on_auth_admin(),
-            Event::Fault(kind) => self.on_fault(kind),
-            Event::TargetedFault { member, .. } => self.hit(member),
-            Event::Crash { member, crash, .. } => self.crash(member, crash),
-            Event::Boot { member, .. } => self.boot(member),
-            Event::Resume { member, .. } => self.resume(member),
-            Event::Emptied { member, fillings } => self.free_disk_space(member, fillings),
-            Event::Mend(cut) => self.heal_cut(&cut),
-            Event::Flap { cut, every_us, left } => self.flap(&cut, every_us, left),
-            Event::Intervention(intervention) => self.carry_out(*intervention),
+            Event::Act { client } => requests::act(world, client),
+            Event::LeaseClient { lease_client } => waiting::on_lease_client(world, lease_client),
+            Event::ZooKeeperClient { client } => zookeeper::on_zookeeper_client(world, client),
+            Event::Packet { connection, packet } => {
+                zookeeper::on_packet(world, connection, *packet);
+            }
+            Event::AuthAdmin => users::on_auth_admin(world),
+            Event::Intervention(intervention) => interventions::carry_out(world, *intervention),
         }
     }
 
-    /// The queue in which `event` has to wait, if the event is addressed to a paused process.
-    fn waiting_space(&mut self, event: &Event) -> Option<&mut Vec<Event>> {
-        let member = match event {
-            Event::To { member, .. } => *member,
-            Event::Request { request, .. } => request.member,
-            Event::Arrival { to, .. } => number_of(*to),
-            Event::Packet { packet, .. } => {
-                let Packet::ToMember { member, .. } = **packet else { return None };
-                member
-            }
+    fn on_reply(world: &mut World, member: usize, request: RequestId, reply: AnyReply, _: Index) {
+        requests::on_reply(world, member, request, Hosted::<Kv>::downcast_reply(reply));
+    }
+
+    fn observe(&mut self, at_us: u64, history: &History, observation: &Observation<'_>) {
+        self.observers.observe(at_us, history, observation);
+    }
+
+    fn has_failed(&self) -> bool {
+        self.observers.violation().is_some()
+    }
+
+    fn receiver(event: &Event) -> Option<usize> {
+        match event {
+            Event::Request { request, .. } => Some(request.member),
+            Event::Packet { packet, .. } => match **packet {
+                Packet::ToMember { member, .. } => Some(member),
+                Packet::ToClient(_) | Packet::Reset => None,
+            },
             Event::ClientResponse { .. }
-            | Event::Wire(_)
             | Event::Timeout { .. }
             | Event::Act { .. }
             | Event::LeaseClient { .. }
             | Event::ZooKeeperClient { .. }
             | Event::AuthAdmin
-            | Event::Fault(_)
-            | Event::TargetedFault { .. }
-            | Event::Crash { .. }
-            | Event::Boot { .. }
-            | Event::Resume { .. }
-            | Event::Emptied { .. }
-            | Event::Mend(_)
-            | Event::Flap { .. }
-            | Event::Intervention(_) => return None,
-        };
-        self.members[member].held.as_mut()
-    }
-
-    /// Whether the event is obsolete: its member has crashed or restarted since it was scheduled,
-    /// or it is a fault and the phase of faults is over.
-    fn is_for_nobody(&self, event: &Event) -> bool {
-        match *event {
-            Event::TargetedFault { member, start } | Event::Crash { member, start, .. } => {
-                self.nemesis.is_over || self.members[member].start != start
-            }
-            Event::Boot { member, start } | Event::Resume { member, start } => {
-                self.members[member].start != start
-            }
-            // `on_input` and `on_arrival` themselves check whether an input or a message is
-            // obsolete.
-            Event::To { .. }
-            | Event::Arrival { .. }
-            | Event::Wire(_)
-            | Event::Request { .. }
-            | Event::Packet { .. }
-            | Event::ClientResponse { .. }
-            | Event::Timeout { .. }
-            | Event::Act { .. }
-            | Event::LeaseClient { .. }
-            | Event::ZooKeeperClient { .. }
-            | Event::AuthAdmin
-            | Event::Fault(_)
-            | Event::Emptied { .. }
-            | Event::Mend(_)
-            | Event::Flap { .. }
-            | Event::Intervention(_) => false,
+            | Event::Intervention(_) => None,
         }
     }
 
-    // ---- Accessors ------------------------------------------------------------------------------
-
-    /// The current simulated time, in microseconds.
-    pub(crate) fn now_us(&self) -> u64 {
-        self.now_us
+    fn on_committed(world: &mut World, entry: &Entry) {
+        let &Entry { id, time, ref payload } = entry;
+        let KvWorkload { clients, quota_store, .. } = &mut world.workload;
+        let (caller, mut content) = clients.operations.content_of(payload);
+        if quota_store.as_mut().is_some_and(|store| finds_no_space(store, time, payload)) {
+            content = Content::Command(Box::new(Command::Cluster(ClusterCommand::NoSpace)));
+        }
+        let caller = caller.as_ref();
+        report(world, Activity::Committed { entry: id, time, caller, content: &content });
     }
 
-    /// The parameters of the run. Their rates of disk stalls and corrupt reads are set to zero when
-    /// the faults end.
-    pub(crate) fn plan(&self) -> &Plan {
-        &self.plan
+    fn on_notice(front_end: &mut FrontEnd, notice: Notice) {
+        // The server also hashes the compacted history, but only for operators: that hash is not
+        // part of the state.
+        if let Some(Compacted { before, .. }) = notice.get()
+            && front_end.watches.is_some()
+        {
+            front_end.compacted.push(before.history());
+        }
+        if let Some(port) = &mut front_end.zookeeper {
+            port.notices.push(notice);
+        }
     }
 
-    /// The observers of the run.
-    pub(crate) fn observers(&self) -> &Observers {
-        &self.observers
+    fn on_crash(world: &mut World, member: usize, front_end: FrontEnd) {
+        world.workload.watchers.forget(member);
+        for Waiter { client, operation } in front_end.requests.into_values() {
+            requests::send_response(world, client, operation, ClientResponse::Unknown);
+        }
     }
 
-    /// Mutable access to the observers, for setting a listener.
-    pub(crate) fn observers_mut(&mut self) -> &mut Observers {
-        &mut self.observers
+    fn before_jobs(world: &mut World, member: usize) {
+        let it = &mut world.members[member];
+        if let Some(process) = &mut it.process {
+            process.front_end.renew_leases(it.clock.time_at(world.now_us), &mut process.replica);
+        }
     }
 
-    /// The key-value clients.
-    pub(crate) fn clients(&self) -> &Clients {
-        &self.clients
+    fn on_idle(world: &mut World, member: usize) -> bool {
+        zookeeper::serve_zookeeper(world, member)
     }
 
-    /// The number of events played so far.
-    pub(crate) fn events(&self) -> u64 {
-        self.events
+    fn after_jobs(world: &mut World, member: usize) {
+        waiting::tell_watchers(world, member);
     }
 
-    /// The total number of bytes that members have written when taking checkpoints, not counting
-    /// received snapshots.
-    pub(crate) fn checkpoint_bytes(&self) -> u64 {
-        self.checkpoint_bytes
+    fn next_deadline(front_end: &FrontEnd) -> Time {
+        front_end.renewals.next_deadline()
     }
 
-    /// The running members.
-    pub(crate) fn members(&self) -> Vec<MemberView<'_>> {
-        self.members.iter().filter_map(|member| member.view(self.now_us)).collect()
+    fn installed_bytes(replica: &Hosted<Kv>) -> u64 {
+        replica.checkpointed_machine().map_or(0, |kv| kv.store().checkpoint_bytes())
     }
 
-    /// The machine of the running leader with the highest term, if there is a running leader.
-    fn leader(&self) -> Option<usize> {
-        let leads = |node: &&Node| node.role() == RoleKind::Leader;
-        let leaders = self.members.iter().enumerate().filter_map(|(number, member)| {
-            let node = Some(member.process.as_ref()?.replica.node()).filter(leads)?;
-            Some((node.current_term(), number))
-        });
-        leaders.max().map(|(_, number)| number)
+    fn credentials() -> Option<Bytes> {
+        Some(Caller::Member.to_bytes())
+    }
+
+    fn forge_command(attempt: u64, out: &mut Vec<u8>) {
+        let key = if attempt == 1 { Bytes::from_static(b"intruder") } else { Bytes::new() };
+        Command::put(PutRequest {
+            key,
+            value: Bytes::from_static(b"lie"),
+            ..PutRequest::default()
+        })
+        .encode(out);
+    }
+
+    fn allows_overlapping_transfers(&self) -> bool {
+        !self.plan.is_calm()
     }
 }
 
-/// Returns read-only views of the members on `machines`, leaving out those that are down.
-fn views<'a>(members: &'a [Member], now_us: u64, machines: &[usize]) -> Vec<MemberView<'a>> {
-    machines.iter().filter_map(|&machine| members[machine].view(now_us)).collect()
+/// Applies the next committed entry to `store`, and returns whether it is rejected because the
+/// state exceeds its size quota. The checker `quota` verifies those rejections.
+fn finds_no_space(store: &mut Store, time: ClusterTime, payload: &Payload) -> bool {
+    let index = store.applied_index() + 1;
+    let command = if let Payload::Command(bytes) = payload { command_bytes(bytes) } else { None };
+    let Some(command) = command.and_then(|bytes| Command::decode(&bytes).ok()) else {
+        store.apply_nothing(index);
+        return false;
+    };
+    store.set_time(time.0);
+    store.apply_without_response(index, &command).result == Err(Rejection::NoSpace)
 }

@@ -13,10 +13,10 @@ fn play(first_seed: u64, seeds: u64, change: impl Fn(&mut Plan)) -> Coverage {
     let mut coverage = Coverage::default();
     for seed in first_seed..first_seed + seeds {
         let mut plan = Plan::typical(seed);
-        (plan.members, plan.spares) = (3, 0);
+        (plan.cluster.members, plan.cluster.spares) = (3, 0);
         (plan.watchers, plan.lease_clients, plan.sessions) = (0, 0, 0);
         plan.faults_us = 10 * SECOND_US;
-        plan.faults = FaultPlan {
+        plan.cluster.faults = FaultPlan {
             process_crash_us: Some(3 * SECOND_US),
             mean_down_us: SECOND_US,
             partition_us: Some(3 * SECOND_US),
@@ -43,8 +43,8 @@ fn assert_reached(coverage: &Coverage, marks: &[Mark]) {
 fn l2_write_retried_until_answered_is_executed_once() {
     let coverage = play(31_000, 15, |plan| {
         plan.sessions = 100;
-        plan.clients.timeout_us = plan.replica.raft.election_timeout_us;
-        plan.network.loss_ppm = 50_000;
+        plan.clients.timeout_us = plan.cluster.replica.raft.election_timeout_us;
+        plan.cluster.network.loss_ppm = 50_000;
     });
     assert_reached(&coverage, &[Mark::Unknown, Mark::ProcessCrashed, Mark::Partitioned]);
 }
@@ -73,9 +73,9 @@ fn z5_z6_multi_key_writes_are_atomic_and_reads_see_completed_writes() {
 fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
     let coverage = play(34_000, 20, |plan| {
         plan.lease_clients = 6;
-        plan.max_clock_drift_ppm = 50_000;
-        plan.faults.pause_us = Some(3 * SECOND_US);
-        plan.faults.mean_pause_us = 2 * SECOND_US;
+        plan.cluster.max_clock_drift_ppm = 50_000;
+        plan.cluster.faults.pause_us = Some(3 * SECOND_US);
+        plan.cluster.faults.mean_pause_us = 2 * SECOND_US;
     });
     assert_reached(
         &coverage,
@@ -90,8 +90,8 @@ fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
 fn a2_a4_z4_z7_lock_passes_to_the_next_client_when_its_lease_expires() {
     let coverage = play(35_000, 20, |plan| {
         plan.lease_clients = 6;
-        plan.faults.power_loss_us = Some(4 * SECOND_US);
-        plan.faults.total_outage_us = Some(8 * SECOND_US);
+        plan.cluster.faults.power_loss_us = Some(4 * SECOND_US);
+        plan.cluster.faults.total_outage_us = Some(8 * SECOND_US);
     });
     assert_reached(&coverage, &[Mark::PowerLost, Mark::LeaseEnded, Mark::LockUsed]);
 }

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use tenure_sim::{Observation, Plan, Run};
+use tenure_sim::{Activity, Observation, Plan, Run};
 
 /// Returns the plan of a seed, with a short phase of faults. Such plans exercise everything that a
 /// cloned run could share with its original by mistake: disks, logs, checkpoints, clients and
@@ -56,7 +56,7 @@ fn listener_receives_observations_and_is_not_inherited_by_a_fork() {
     let counts = Rc::clone(&seen);
     run.listen(Box::new(move |_, observation| match observation {
         Observation::Started { .. } => counts.borrow_mut().0 += 1,
-        Observation::Invoked { .. } => counts.borrow_mut().1 += 1,
+        Observation::Workload(Activity::Invoked { .. }) => counts.borrow_mut().1 += 1,
         _ => {}
     }));
     assert!(run.step().unwrap());

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use tenure_sim::{Action, ClientResponse, Intervention, Observation, Plan, Run};
+use tenure_sim::{Action, Activity, ClientResponse, Intervention, Observation, Plan, Run};
 
 const HALF_US: u64 = 2_000_000;
 
@@ -46,7 +46,7 @@ fn intervention_changes_only_later_events() {
 #[test]
 fn a_machine_that_was_taken_down_stays_down_until_it_is_started() {
     let mut quiet = Plan::calm(1);
-    (quiet.members, quiet.faults_us, quiet.clients.count) = (3, 10_000_000, 0);
+    (quiet.cluster.members, quiet.faults_us, quiet.clients.count) = (3, 10_000_000, 0);
     quiet.rules_off.push("calm");
     let mut run = Run::new(quiet);
     run.intervene(3_000_000, Intervention::Crash { machine: 0, crash: tenure_disk::Crash::Power });
@@ -55,7 +55,11 @@ fn a_machine_that_was_taken_down_stays_down_until_it_is_started() {
     let done = Rc::new(RefCell::new(0));
     let count = Rc::clone(&done);
     run.listen(Box::new(move |_, observation| {
-        if let Observation::Completed { response: ClientResponse::Done { .. }, .. } = observation {
+        if let Observation::Workload(Activity::Completed {
+            response: ClientResponse::Done { .. },
+            ..
+        }) = observation
+        {
             *count.borrow_mut() += 1;
         }
     }));
@@ -77,7 +81,7 @@ fn intervention_on_an_unknown_machine_is_rejected() {
 #[test]
 fn l2_resent_write_is_executed_once() {
     let mut quiet = Plan::calm(1);
-    (quiet.members, quiet.faults_us, quiet.clients.count) = (3, 10_000_000, 0);
+    (quiet.cluster.members, quiet.faults_us, quiet.clients.count) = (3, 10_000_000, 0);
     quiet.rules_off.push("calm");
     let mut run = Run::new(quiet);
     let put = Action::Put { key: 0 };
@@ -89,8 +93,10 @@ fn l2_resent_write_is_executed_once() {
     let responses = Rc::new(RefCell::new(Vec::new()));
     let listener = Rc::clone(&responses);
     run.listen(Box::new(move |_, observation| {
-        if let Observation::Completed { response: ClientResponse::Done { pair, .. }, .. } =
-            observation
+        if let Observation::Workload(Activity::Completed {
+            response: ClientResponse::Done { pair, .. },
+            ..
+        }) = observation
         {
             listener.borrow_mut().push(pair.map(|pair| (pair.writer.0, pair.version)));
         }

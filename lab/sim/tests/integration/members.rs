@@ -12,10 +12,10 @@ fn changing(first_seed: u64, seeds: u64, change: impl Fn(&mut Plan)) -> (Coverag
     let mut answered = 0;
     for seed in first_seed..first_seed + seeds {
         let mut plan = Plan::from_seed(seed);
-        (plan.members, plan.spares) = (3, 2);
+        (plan.cluster.members, plan.cluster.spares) = (3, 2);
         plan.faults_us = 8_000_000;
-        let timeout_us = plan.replica.raft.election_timeout_us;
-        plan.faults.member_change_us = Some(2 * timeout_us);
+        let timeout_us = plan.cluster.replica.raft.election_timeout_us;
+        plan.cluster.faults.member_change_us = Some(2 * timeout_us);
         change(&mut plan);
         let report = run(plan).unwrap_or_else(|failure| panic!("{failure}"));
         coverage.add(&report.coverage);
@@ -32,15 +32,15 @@ fn assert_reached(coverage: &Coverage, marks: &[Mark]) {
 
 #[test]
 fn c1_a_change_is_joint_and_continues_under_another_leader() {
-    let (coverage, _) = changing(1_000, 30, |plan| plan.faults.targeted_ppm = 600_000);
+    let (coverage, _) = changing(1_000, 30, |plan| plan.cluster.faults.targeted_ppm = 600_000);
     assert_reached(&coverage, &[Mark::Joint, Mark::ElectedWhileJoint]);
 }
 
 #[test]
 fn c2_a_configuration_is_in_force_when_appended_and_rolled_back_with_its_entry() {
     let (coverage, _) = changing(2_000, 25, |plan| {
-        plan.faults.at_leader_ppm = 900_000;
-        plan.faults.partition_us = Some(3 * plan.replica.raft.election_timeout_us);
+        plan.cluster.faults.at_leader_ppm = 900_000;
+        plan.cluster.faults.partition_us = Some(3 * plan.cluster.replica.raft.election_timeout_us);
     });
     assert_reached(&coverage, &[Mark::Joint, Mark::Truncated]);
 }
@@ -48,24 +48,24 @@ fn c2_a_configuration_is_in_force_when_appended_and_rolled_back_with_its_entry()
 #[test]
 fn c3_no_two_leaders_are_elected_in_a_term_during_a_change() {
     let (coverage, _) = changing(3_000, 25, |plan| {
-        let timeout_us = plan.replica.raft.election_timeout_us;
-        plan.faults.partition_us = Some(2 * timeout_us);
-        plan.faults.power_loss_us = Some(4 * timeout_us);
+        let timeout_us = plan.cluster.replica.raft.election_timeout_us;
+        plan.cluster.faults.partition_us = Some(2 * timeout_us);
+        plan.cluster.faults.power_loss_us = Some(4 * timeout_us);
     });
     assert_reached(&coverage, &[Mark::Joint, Mark::Elected, Mark::Partitioned]);
 }
 
 #[test]
 fn c4_a_removed_member_stops_and_does_not_disrupt() {
-    let (coverage, _) = changing(4_000, 25, |plan| plan.spares = 3);
+    let (coverage, _) = changing(4_000, 25, |plan| plan.cluster.spares = 3);
     assert_reached(&coverage, &[Mark::LeaderRemoved, Mark::Recycled]);
 }
 
 #[test]
 fn c5_cluster_stays_available_during_membership_changes() {
     let (coverage, answered) = changing(5_000, 30, |plan| {
-        let member_change_us = plan.faults.member_change_us;
-        plan.faults =
+        let member_change_us = plan.cluster.faults.member_change_us;
+        plan.cluster.faults =
             tenure_sim::FaultPlan { member_change_us, ..tenure_sim::FaultPlan::default() };
     });
     assert_reached(&coverage, &[Mark::Joint, Mark::ReadCompleted]);
@@ -75,8 +75,8 @@ fn c5_cluster_stays_available_during_membership_changes() {
 #[test]
 fn c5_any_member_reports_the_true_result_of_a_change() {
     let (coverage, _) = changing(7_000, 50, |plan| {
-        plan.faults.asks_any_member = true;
-        plan.faults.disk_loss_us = None;
+        plan.cluster.faults.asks_any_member = true;
+        plan.cluster.faults.disk_loss_us = None;
     });
     assert_reached(&coverage, &[Mark::Joint, Mark::MembersChanged, Mark::QuorumKept]);
 }
@@ -85,6 +85,6 @@ fn c5_any_member_reports_the_true_result_of_a_change() {
 fn q5_votes_and_quorums_can_be_changed_under_faults() {
     // One proposal in eight changes votes, and one in four changes quorums, so this many seeds
     // include both.
-    let (coverage, _) = changing(6_000, 25, |plan| plan.members = 5);
+    let (coverage, _) = changing(6_000, 25, |plan| plan.cluster.members = 5);
     assert_reached(&coverage, &[Mark::Joint, Mark::QuorumKept]);
 }

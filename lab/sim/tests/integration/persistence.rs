@@ -34,8 +34,8 @@ fn assert_reached(coverage: &Coverage, marks: &[Mark]) {
 #[test]
 fn p1_state_is_persisted_before_messages_that_depend_on_it_are_sent() {
     let (coverage, _) = play(11_000, 10, |plan| {
-        plan.disks = DiskPlan { mean_sync_us: 5_000, ..plan.disks.clone() };
-        plan.faults = FaultPlan {
+        plan.cluster.disks = DiskPlan { mean_sync_us: 5_000, ..plan.cluster.disks.clone() };
+        plan.cluster.faults = FaultPlan {
             power_loss_us: Some(2 * SECOND_US),
             process_crash_us: Some(4 * SECOND_US),
             mid_job_ppm: 700_000,
@@ -55,14 +55,14 @@ fn p1_state_is_persisted_before_messages_that_depend_on_it_are_sent() {
 #[test]
 fn p2_a_restarted_member_catches_up_by_the_log_or_by_a_checkpoint() {
     let (coverage, _) = play(12_000, 10, |plan| {
-        plan.faults = FaultPlan {
+        plan.cluster.faults = FaultPlan {
             process_crash_us: Some(3 * SECOND_US),
             mean_down_us: 2 * SECOND_US,
             ..FaultPlan::default()
         };
         plan.clients.think_us = 20_000;
-        (plan.replica.checkpoint_entries, plan.replica.catch_up_entries) = (50, 10);
-        plan.replica.raft.max_recent_bytes = 2_000;
+        (plan.cluster.replica.checkpoint_entries, plan.cluster.replica.catch_up_entries) = (50, 10);
+        plan.cluster.replica.raft.max_recent_bytes = 2_000;
     });
     assert_reached(
         &coverage,
@@ -83,9 +83,9 @@ fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
         plan.clients.weights.compact = 0;
         // In each run a checker verifies that the log is never longer than this, plus a bounded
         // part for followers that are behind.
-        (plan.replica.checkpoint_entries, plan.replica.catch_up_entries) = (20, 0);
-        plan.replica.max_checkpoint_delay = 8;
-        plan.replica.max_dead_checkpoint_bytes = 0;
+        (plan.cluster.replica.checkpoint_entries, plan.cluster.replica.catch_up_entries) = (20, 0);
+        plan.cluster.replica.max_checkpoint_delay = 8;
+        plan.cluster.replica.max_dead_checkpoint_bytes = 0;
     });
     assert_reached(
         &coverage,
@@ -106,7 +106,7 @@ fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
 #[test]
 fn p3_deleted_and_compacted_keys_do_not_reappear() {
     let (coverage, _) = play(14_000, 15, |plan| {
-        plan.faults = FaultPlan {
+        plan.cluster.faults = FaultPlan {
             process_crash_us: Some(SECOND_US),
             power_loss_us: Some(2 * SECOND_US),
             mean_down_us: SECOND_US / 4,
@@ -115,7 +115,7 @@ fn p3_deleted_and_compacted_keys_do_not_reappear() {
         plan.clients.think_us = 10_000;
         plan.clients.keys = 12;
         (plan.clients.weights.delete, plan.clients.weights.compact) = (30, 10);
-        (plan.replica.checkpoint_entries, plan.replica.catch_up_entries) = (40, 0);
+        (plan.cluster.replica.checkpoint_entries, plan.cluster.replica.catch_up_entries) = (40, 0);
     });
     assert_reached(&coverage, &[Mark::CheckpointExtended, Mark::PowerLost]);
 }
@@ -123,7 +123,7 @@ fn p3_deleted_and_compacted_keys_do_not_reappear() {
 #[test]
 fn l1_operations_on_any_member_are_linearizable() {
     let (coverage, reports) = play(15_000, 10, |plan| {
-        plan.faults = FaultPlan {
+        plan.cluster.faults = FaultPlan {
             partition_us: Some(2 * SECOND_US),
             mean_partition_us: SECOND_US,
             pause_us: Some(3 * SECOND_US),
@@ -148,7 +148,7 @@ fn l1_operations_on_any_member_are_linearizable() {
 #[test]
 fn l3_read_index_reads_are_never_stale() {
     let (coverage, _) = play(16_000, 15, |plan| {
-        plan.faults = FaultPlan {
+        plan.cluster.faults = FaultPlan {
             partition_us: Some(2 * SECOND_US),
             mean_partition_us: 3 * SECOND_US,
             transfer_us: Some(SECOND_US),

@@ -54,7 +54,7 @@ fn a_member_that_is_lost_for_good_is_replaced() {
     let coverage = run_seeds(1, 20, 10_000_000, |seed| {
         let mut plan = Plan::from_seed(seed);
         // Only plans that already lose disks have an operator that can replace a member.
-        plan.faults.disk_loss_us = plan.faults.disk_loss_us.map(|_| 1_000_000);
+        plan.cluster.faults.disk_loss_us = plan.cluster.faults.disk_loss_us.map(|_| 1_000_000);
         plan
     });
     assert!(
@@ -67,7 +67,8 @@ fn a_member_that_is_lost_for_good_is_replaced() {
 fn a_log_that_has_used_up_its_reserve_waits_for_disk_space() {
     let coverage = run_seeds(1, 20, 10_000_000, |seed| {
         let mut plan = Plan::from_seed(seed);
-        (plan.faults.full_disk_us, plan.faults.mean_full_disk_us) = (Some(1_000_000), 10_000_000);
+        (plan.cluster.faults.full_disk_us, plan.cluster.faults.mean_full_disk_us) =
+            (Some(1_000_000), 10_000_000);
         plan
     });
     assert!(
@@ -83,14 +84,16 @@ fn a_log_that_has_used_up_its_reserve_waits_for_disk_space() {
 fn a_member_with_damaged_values_is_repaired_or_sent_a_snapshot() {
     let plan = |seed| {
         let mut plan = Plan::typical(seed);
-        (plan.has_value_files, plan.faults.bad_sectors_ppm) = (true, 300_000);
-        (plan.faults.process_crash_us, plan.faults.mean_down_us) = (Some(4_000_000), 4_000_000);
+        (plan.has_value_files, plan.cluster.faults.bad_sectors_ppm) = (true, 300_000);
+        (plan.cluster.faults.process_crash_us, plan.cluster.faults.mean_down_us) =
+            (Some(4_000_000), 4_000_000);
         (
             plan.clients.weights.touch,
             plan.clients.weights.compact,
-            plan.replica.checkpoint_entries,
+            plan.cluster.replica.checkpoint_entries,
         ) = (30, 10, 20);
-        (plan.replica.catch_up_entries, plan.other_catch_up_entries) = (1_000, 1_000);
+        (plan.cluster.replica.catch_up_entries, plan.cluster.other_catch_up_entries) =
+            (1_000, 1_000);
         plan
     };
     let marks = [Mark::RepairServed, Mark::SnapshotRequested, Mark::SnapshotInstalled];
@@ -125,19 +128,19 @@ fn p2_a_member_far_behind_catches_up_under_load() {
     for seed in 1..=5 {
         let mut plan = Plan::typical(seed);
         plan.faults_us = 20_000_000;
-        plan.faults = FaultPlan {
+        plan.cluster.faults = FaultPlan {
             process_crash_us: Some(4_000_000),
             mean_down_us: 8_000_000,
             ..FaultPlan::default()
         };
-        plan.network.min_delay_us = 5_000;
-        plan.network.in_order = true;
+        plan.cluster.network.min_delay_us = 5_000;
+        plan.cluster.network.in_order = true;
         plan.clients.value_bytes = 700;
         plan.clients.weights.compact = 0;
-        plan.replica.raft.snapshot_chunk_bytes = 1_000;
-        (plan.replica.checkpoint_entries, plan.replica.catch_up_entries) = (10, 0);
-        plan.replica.max_checkpoint_delay = 1;
-        plan.other_catch_up_entries = 0;
+        plan.cluster.replica.raft.snapshot_chunk_bytes = 1_000;
+        (plan.cluster.replica.checkpoint_entries, plan.cluster.replica.catch_up_entries) = (10, 0);
+        plan.cluster.replica.max_checkpoint_delay = 1;
+        plan.cluster.other_catch_up_entries = 0;
         let faults_us = plan.faults_us;
         let report = run(plan).unwrap_or_else(|failure| panic!("{failure}"));
         let took_us = report.simulated_us - faults_us;

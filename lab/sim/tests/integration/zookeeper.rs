@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use tenure_kv::zookeeper::Output;
-use tenure_sim::{Intervention, Observation, Plan, Run, Traffic, ZooKeeperAction};
+use tenure_sim::{Activity, Intervention, Observation, Plan, Run, Traffic, ZooKeeperAction};
 
 const START_US: u64 = 5_000_000;
 const LASTS_US: u64 = 20_000_000;
@@ -15,7 +15,7 @@ const TIMEOUT_MS: u32 = 4_000;
 /// of its session timeout.
 fn disconnected(seed: u64, faults: &[Intervention]) -> [bool; 3] {
     let mut plan = Plan::calm(seed);
-    (plan.members, plan.faults_us, plan.clients.count, plan.zookeeper_clients) =
+    (plan.cluster.members, plan.faults_us, plan.clients.count, plan.zookeeper_clients) =
         (3, 2 * LASTS_US, 0, 0);
     plan.rules_off.push("calm");
     let mut run = Run::new(plan);
@@ -31,11 +31,11 @@ fn disconnected(seed: u64, faults: &[Intervention]) -> [bool; 3] {
     let heard_us = Rc::new(RefCell::new([(); 3].map(|()| vec![end_us])));
     let listener = Rc::clone(&heard_us);
     run.listen(Box::new(move |at_us, observation| {
-        if let Observation::ZooKeeper {
+        if let Observation::Workload(Activity::ZooKeeper {
             client,
             traffic: Traffic::Received(Output::Response { .. }),
             ..
-        } = observation
+        }) = observation
         {
             listener.borrow_mut()[*client].push(at_us);
         }

@@ -14,10 +14,10 @@ use self::jobs::Work;
 use self::requests::SessionCommand;
 use crate::checker::Checker;
 use crate::member::{Either, Host, Process, either};
-use crate::queue::Queue;
-use crate::random::Random;
 use crate::reference::{Subject, Testable, View};
 use crate::report::{Report, Violation};
+use tenure_sim_cluster::Queue;
+use tenure_sim_cluster::Random;
 
 const TICK_US: u64 = 5_000;
 const ELECTION_TIMEOUT_US: u64 = 100_000;

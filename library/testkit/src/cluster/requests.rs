@@ -6,9 +6,9 @@ use tenure_replica::{Codec, Conditions, Failure, Reply, SessionId, opaque_paths}
 
 use super::{Cluster, Event, FAULTS_US, REQUEST_US, stopped};
 use crate::member::{Either, Pending, Process, either};
-use crate::random::CERTAIN_PPM;
 use crate::reference::Testable;
 use crate::report::Violation;
+use tenure_sim_cluster::CERTAIN_PPM;
 
 /// A session id, and the one encoded command that is proposed in that session.
 pub(super) type SessionCommand = (SessionId, Bytes);

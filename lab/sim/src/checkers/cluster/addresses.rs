@@ -6,7 +6,7 @@ use tenure_raft::{Configuration, Index, NodeId};
 use tenure_replica::MemberInfo;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::observation::Observation;
+use crate::observation::{Activity, Observation};
 use crate::workload::Content;
 
 const UNIQUE: &str = "addresses-unique";
@@ -21,9 +21,10 @@ impl Checker for AddressesUnique {
     #[inline]
     fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         match observation {
-            Observation::Committed { content: Content::Configuration(members), .. } => {
-                check_unique(members)
-            }
+            Observation::Workload(Activity::Committed {
+                content: Content::Configuration(members),
+                ..
+            }) => check_unique(members),
             _ => Ok(()),
         }
     }

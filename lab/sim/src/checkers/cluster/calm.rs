@@ -9,7 +9,7 @@ use tenure_raft::{Envelope, Event, Message, Node, NodeId, RoleKind, Term};
 use tenure_replica::PeerMessage;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::observation::{MemberView, Observation};
+use crate::observation::{Activity, MemberView, Observation};
 use crate::plan::Plan;
 use crate::workload::{ClientResponse, Response};
 
@@ -75,13 +75,18 @@ impl Checker for Calm {
                 self.has_snapshot = true;
             }
             Observation::Raft { event: Event::TransferStarted { .. }, .. } => self.transfers += 1,
-            Observation::Answered { response: Response::Read { .. }, action, .. }
-                if action.is_linearizable() =>
-            {
+            Observation::Workload(Activity::Answered {
+                response: Response::Read { .. },
+                action,
+                ..
+            }) if action.is_linearizable() => {
                 self.reads += 1;
             }
-            Observation::Completed { response: ClientResponse::Unknown, .. } => self.unknown += 1,
-            Observation::FaultsEnded { members } if moment.plan.is_calm() => {
+            Observation::Workload(Activity::Completed {
+                response: ClientResponse::Unknown,
+                ..
+            }) => self.unknown += 1,
+            Observation::Workload(Activity::FaultsEnded { members }) if moment.plan.is_calm() => {
                 return self.check(moment.at_us, moment.plan, members);
             }
             _ => {}
@@ -136,8 +141,8 @@ impl Calm {
         })?;
         let longest_log = members.iter().map(|member| member.node().log().last_index().0).max();
         let work = WorkCounts {
-            members: plan.members as u64,
-            heartbeats: now_us / plan.replica.raft.heartbeat_interval_us,
+            members: plan.cluster.members as u64,
+            heartbeats: now_us / plan.cluster.replica.raft.heartbeat_interval_us,
             entries: longest_log.unwrap_or(0),
             reads: self.reads,
             elections,

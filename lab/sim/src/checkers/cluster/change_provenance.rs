@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 
 use tenure_raft::{Configuration, Event, Index, Learner, NodeId, RoleKind, Term, Voters};
 use tenure_replica::{MemberChange, MemberInfo, PeerMessage, RequestId};
+use tenure_sim_cluster::quorum::can_decide;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
 use crate::observation::{MemberView, Observation};
-use crate::quorum::can_decide;
 
 const CHECKER: &str = "change-was-requested";
 const REACHABLE: &str = "quorum-stays-reachable";
@@ -154,15 +154,15 @@ impl ChangeProvenance {
         }
         // The window is longer than an election timeout because a clock may be 5% slow. With
         // batching it is unbounded: a message may have arrived before a pause of any length.
-        let timeout_us = moment.plan.replica.raft.election_timeout_us;
-        let is_prompt = moment.plan.max_batching_us == 0;
+        let timeout_us = moment.plan.cluster.replica.raft.election_timeout_us;
+        let is_prompt = moment.plan.cluster.max_batching_us == 0;
         let recent_us = if is_prompt { timeout_us + timeout_us / 10 } else { moment.at_us };
         let responds = |id: NodeId| {
             let heard_us = self.heard_us.get(&(node.id(), id));
             heard_us.is_some_and(|heard_us| heard_us + recent_us >= moment.at_us)
         };
         let begun = Begun { leader: node.id(), term: node.current_term(), before, next };
-        self.check_begun(moment.plan.replica.max_learners, &begun, responds)?;
+        self.check_begun(moment.plan.cluster.replica.max_learners, &begun, responds)?;
         // The last round of catching up took at most one election timeout, and no more time has
         // passed since.
         self.check_caught_up(&begun, moment.at_us, 2 * recent_us, |id, index| {

@@ -11,11 +11,11 @@ use tenure_replica::{
     ChangeApplied, ChangeFailure, ChangeMembers, ChangeRefusal, MemberChange, MemberInfo,
     PeerMessage, RequestId,
 };
+use tenure_sim_cluster::history::History;
 
 use super::addresses::were_taken;
 use super::change_provenance::waiting;
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::history::History;
 use crate::observation::{MemberView, Observation};
 
 const PASSED_ON: &str = "change-forwarded-verbatim";
@@ -193,9 +193,14 @@ fn check_true(
         Err(ChangeFailure::Refused(ChangeRefusal::PeerUrlExists)) if is_taken(past, change) => {
             Ok(())
         }
-        Err(ChangeFailure::Refused(why)) => {
-            check_refusal(past, *committed, moment.plan.replica.max_learners, change, *force, why)
-        }
+        Err(ChangeFailure::Refused(why)) => check_refusal(
+            past,
+            *committed,
+            moment.plan.cluster.replica.max_learners,
+            change,
+            *force,
+            why,
+        ),
         Err(ChangeFailure::Failed(_)) => Ok(()),
     }
 }

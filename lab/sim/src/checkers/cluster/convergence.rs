@@ -4,7 +4,7 @@
 use tenure_kv::KvReplica;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::observation::{Goal, MemberView, Observation};
+use crate::observation::{Activity, Goal, MemberView, Observation};
 
 const PROGRESS: &str = "progress";
 const CONVERGENCE: &str = "convergence";
@@ -21,7 +21,7 @@ impl Checker for Convergence {
     #[inline]
     fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         match observation {
-            Observation::Stuck { goal, .. } => {
+            Observation::Workload(Activity::Stuck { goal, .. }) => {
                 let rule = match goal {
                     Goal::Progress => PROGRESS,
                     Goal::Convergence => CONVERGENCE,
@@ -30,7 +30,7 @@ impl Checker for Convergence {
                 };
                 require(rule, false, || observation.to_string())
             }
-            Observation::AtRest { members } => check_equal(members),
+            Observation::Workload(Activity::AtRest { members }) => check_equal(members),
             _ => Ok(()),
         }
     }

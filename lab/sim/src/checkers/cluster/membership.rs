@@ -11,11 +11,12 @@ use tenure_raft::{
     Configuration, Entry, EntryId, Envelope, Event, Index, Message, Node, NodeId, Payload,
     RoleKind, Snapshot, Voters,
 };
-use tenure_replica::{CheckpointJob, PeerMessage};
+use tenure_replica::PeerMessage;
+use tenure_sim_cluster::CheckpointTask;
+use tenure_sim_cluster::history::History;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::history::History;
-use crate::observation::{MemberView, Observation};
+use crate::observation::{Activity, MemberView, Observation};
 use crate::workload::Content;
 
 const CHECKER: &str = "one-change-at-a-time";
@@ -45,13 +46,17 @@ impl Checker for Membership {
                 history.leaders.first_of(envelope.term),
                 history.committed.last_index(),
             ),
-            Observation::Committed { entry, content: Content::Configuration(next), .. } => {
+            Observation::Workload(Activity::Committed {
+                entry,
+                content: Content::Configuration(next),
+                ..
+            }) => {
                 // Through the service, a removed member never comes back under its id.
                 check_committed(
                     &history.configurations,
                     *entry,
                     next,
-                    moment.plan.faults.asks_any_member,
+                    moment.plan.cluster.faults.asks_any_member,
                 )
             }
             Observation::Started { member, .. } => {
@@ -62,12 +67,10 @@ impl Checker for Membership {
                 check_snapshot(history, member.id(), member.node().log().snapshot())
             }
             Observation::CheckpointJobBegun {
-                member,
-                job: CheckpointJob::Take { snapshot, .. },
-                ..
+                member, job: CheckpointTask::Take(snapshot), ..
             } => check_snapshot(history, member.id(), snapshot),
             Observation::Settled { member, .. } => self.on_settled(history, member),
-            Observation::AtRest { members } => check_leader(history, members),
+            Observation::Workload(Activity::AtRest { members }) => check_leader(history, members),
             _ => Ok(()),
         }
     }

@@ -33,7 +33,7 @@ impl Checker for Recovery {
                 })?;
                 // An injected disk error may be ENOSPC even for a write into allocated space. That
                 // counts as a failed disk, not as a full one.
-                let may_be_a_fault = moment.plan.faults.disk_error_us.is_some();
+                let may_be_a_fault = moment.plan.cluster.faults.disk_error_us.is_some();
                 require(FULL, may_be_a_fault || is_for_a_segment(error) || !has_reserve, || {
                     format!("{member} stops because its disk is full: {error}")
                 })

@@ -10,7 +10,7 @@ use tenure_raft::{Node, invariants};
 use tenure_replica::{CheckpointJob, LogJob, Options};
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::observation::Observation;
+use crate::observation::{Activity, Observation};
 
 const CHECKER: &str = "bounded-queues";
 const KEPT: &str = "acknowledged-is-kept";
@@ -28,16 +28,16 @@ impl Checker for Resources {
 
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
-        let options = &moment.plan.replica;
+        let options = &moment.plan.cluster.replica;
         match observation {
-            Observation::Settled { member, log_jobs, checkpoint_jobs, is_busy } => {
-                let queued = Queued::new(log_jobs, checkpoint_jobs);
-                check(member.replica, queued, options, moment.plan.machines())?;
+            Observation::Settled { member, log_jobs, is_busy } => {
+                let queued = Queued::new(log_jobs, member.replica.checkpoint_jobs());
+                check(member.replica, queued, options, moment.plan.cluster.machines())?;
                 let halt = member.replica.halt();
                 require(KEPT, halt.is_none(), || format!("{}: {halt:?}", member.id()))?;
                 if *is_busy { Ok(()) } else { check_idle(member.node()) }
             }
-            Observation::AtRest { members } => {
+            Observation::Workload(Activity::AtRest { members }) => {
                 members.iter().try_for_each(|member| check_log(member.node(), options))
             }
             _ => Ok(()),

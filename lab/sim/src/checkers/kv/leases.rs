@@ -12,7 +12,7 @@ use tenure_replica::RequestId;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
 use crate::observation::Reply;
-use crate::observation::{Fault, Observation};
+use crate::observation::{Activity, Fault, Observation};
 use crate::workload::{LeaseAction, LockStep, place_of};
 
 const EARLY: &str = "lease-not-early";
@@ -68,12 +68,12 @@ impl Checker for Leases {
             Observation::Started { member, .. } => {
                 self.asked.retain(|(id, _), _| *id != member.id());
             }
-            &Observation::LeaseAsked { member, request, action } => {
+            &Observation::Workload(Activity::LeaseAsked { member, request, action }) => {
                 self.on_asked((member, request), action, moment.at_us);
             }
-            Observation::LeaseCompleted { member, request, reply } => {
+            Observation::Workload(Activity::LeaseCompleted { member, request, reply }) => {
                 let Some(asked) = self.asked.remove(&(*member, *request)) else { return Ok(()) };
-                let drift_ppm = moment.plan.max_clock_drift_ppm;
+                let drift_ppm = moment.plan.cluster.max_clock_drift_ppm;
                 match reply {
                     Reply::Write(Ok(written))
                         if written.result.is_ok() && asked.action.is_grant() =>

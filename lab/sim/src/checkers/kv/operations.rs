@@ -22,7 +22,7 @@ use tenure_store::{
 use super::lease_model::Misplaced;
 use super::model::Model;
 use crate::checkers::checker::{Checker, Moment, Verdict, Violation, require};
-use crate::observation::Observation;
+use crate::observation::{Activity, Observation};
 use crate::workload::{
     Action, Change, ClientResponse, Content, OperationId, Outcome, Response, change_of, is_of_lock,
     outcome_of, view_of,
@@ -85,43 +85,53 @@ impl Checker for Operations {
     #[inline]
     fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         match observation {
-            Observation::Invoked { operation, action, is_repeatable, .. } => {
+            Observation::Workload(Activity::Invoked {
+                operation, action, is_repeatable, ..
+            }) => {
                 self.on_invoked(*operation, *action, *is_repeatable);
                 Ok(())
             }
-            Observation::Rejected { operation } => {
+            Observation::Workload(Activity::Rejected { operation }) => {
                 self.at(*operation).refuse();
                 Ok(())
             }
-            Observation::Committed { caller, content, .. }
+            Observation::Workload(Activity::Committed { caller, content, .. })
                 if !self.model.allows(*caller, content) =>
             {
                 self.model.skip();
                 Ok(())
             }
-            Observation::Committed { entry, time, caller, content, .. } => {
+            Observation::Workload(Activity::Committed { entry, time, caller, content, .. }) => {
                 self.on_committed(entry.index.0, time.0, *caller, content)
             }
-            Observation::Answered { operation, response, .. } => match *response {
-                Response::Written { result: Err(Rejection::User(_)), .. } => {
-                    self.on_not_done(*operation, &"a lack of permissions")
+            Observation::Workload(Activity::Answered { operation, response, .. }) => {
+                match *response {
+                    Response::Written { result: Err(Rejection::User(_)), .. } => {
+                        self.on_not_done(*operation, &"a lack of permissions")
+                    }
+                    Response::Written { result: Err(Rejection::NoSpace), .. } => {
+                        self.on_not_done(*operation, &"a lack of space")
+                    }
+                    Response::Written { result, revision } => {
+                        self.on_written(*operation, result, revision)
+                    }
+                    Response::Read { state, result } => self.on_read(*operation, state, result),
+                    Response::Failed(failure) => self.on_failed(*operation, failure),
                 }
-                Response::Written { result: Err(Rejection::NoSpace), .. } => {
-                    self.on_not_done(*operation, &"a lack of space")
-                }
-                Response::Written { result, revision } => {
-                    self.on_written(*operation, result, revision)
-                }
-                Response::Read { state, result } => self.on_read(*operation, state, result),
-                Response::Failed(failure) => self.on_failed(*operation, failure),
-            },
-            Observation::Completed { operation, response: ClientResponse::Done { .. }, .. } => {
+            }
+            Observation::Workload(Activity::Completed {
+                operation,
+                response: ClientResponse::Done { .. },
+                ..
+            }) => {
                 self.on_completed(*operation);
                 Ok(())
             }
-            Observation::AtRest { members } => members.iter().try_for_each(|member| {
-                self.check_state(member.id(), &member.replica.store().snapshot())
-            }),
+            Observation::Workload(Activity::AtRest { members }) => {
+                members.iter().try_for_each(|member| {
+                    self.check_state(member.id(), &member.replica.store().snapshot())
+                })
+            }
             _ => Ok(()),
         }
     }

@@ -11,7 +11,7 @@ use tenure_store::{Caller, Command, Rejection, Response as StoreResponse};
 
 use super::user_model::UserModel;
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::observation::Observation;
+use crate::observation::{Activity, Observation};
 use crate::workload::{Action, Content, OperationId, Response};
 
 const CHECKER: &str = "permissions";
@@ -39,10 +39,16 @@ impl Checker for Permissions {
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         match observation {
             _ if moment.plan.users == 0 => {}
-            Observation::Committed { entry, caller, content, .. } => {
+            Observation::Workload(Activity::Committed { entry, caller, content, .. }) => {
                 self.on_committed(entry.index.0, *caller, content);
             }
-            Observation::Answered { operation, action, caller, response, .. } => match response {
+            Observation::Workload(Activity::Answered {
+                operation,
+                action,
+                caller,
+                response,
+                ..
+            }) => match response {
                 Response::Written { result, .. } if action.is_unique() => {
                     return self.on_written(*operation, *action, result);
                 }

@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use tenure_kv::KvReplica;
 use tenure_raft::{NodeId, Quorum};
 use tenure_replica::{PeerMessage, ReplicaStatus};
+use tenure_sim_cluster::quorum::is_quorum;
 use tenure_store::{ClusterCommand, Command};
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::observation::{Fault, MemberView, Observation};
-use crate::quorum::is_quorum;
+use crate::observation::{Activity, Fault, MemberView, Observation};
 use crate::workload::{Action, Content, OperationId};
 
 const ALIKE: &str = "quota-is-alike";
@@ -52,14 +52,14 @@ impl Checker for Quota {
     const RULES: &'static [&'static str] = &[ALIKE, REFUSED, BOUNDED];
 
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
-        let Some(quota_bytes) = moment.plan.replica.quota_bytes else { return Ok(()) };
+        let Some(quota_bytes) = moment.plan.cluster.replica.quota_bytes else { return Ok(()) };
         match observation {
             Observation::Settled { member, .. } => {
                 let status = member.replica.status();
                 self.check_size(member, &status, quota_bytes)?;
                 return self.on_settled(member, &status);
             }
-            Observation::Committed { entry, content, .. } => match content {
+            Observation::Workload(Activity::Committed { entry, content, .. }) => match content {
                 Content::Command(command) => {
                     self.is_set |=
                         matches!(**command, Command::Cluster(ClusterCommand::SetQuota(_)));
@@ -71,13 +71,15 @@ impl Checker for Quota {
                 }
                 _ => {}
             },
-            Observation::Accepted { member, operation, action } if may_put(*action) => {
+            Observation::Workload(Activity::Accepted { member, operation, action })
+                if may_put(*action) =>
+            {
                 let known = self.members.entry(*member).or_default();
                 if known.is_full {
                     known.taken.insert(*operation);
                 }
             }
-            Observation::Answered { member, operation, .. } => {
+            Observation::Workload(Activity::Answered { member, operation, .. }) => {
                 if let Some(known) = self.members.get_mut(member) {
                     known.taken.remove(operation);
                 }

@@ -10,7 +10,7 @@ use tenure_replica::CheckpointDone;
 use tenure_store::{Store, ValueError};
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::observation::Observation;
+use crate::observation::{Activity, Observation};
 use crate::plan::Plan;
 
 const KEPT: &str = "every-record-has-its-value";
@@ -37,10 +37,13 @@ impl Checker for Values {
                 done:
                     CheckpointDone::Installed { .. }
                     | CheckpointDone::Taken { holds_obsolete_files: true, .. },
-                installed,
+                replica,
                 ..
-            } => installed.map(Kv::store).map_or(Ok(()), |store| check_kept(plan, *member, store)),
-            Observation::AtRest { members } => members
+            } => replica
+                .checkpointed_machine()
+                .map(Kv::store)
+                .map_or(Ok(()), |store| check_kept(plan, *member, store)),
+            Observation::Workload(Activity::AtRest { members }) => members
                 .iter()
                 .try_for_each(|member| check_kept(plan, member.id(), member.replica.store())),
             Observation::Settled { member, .. } => {
@@ -52,7 +55,7 @@ impl Checker for Values {
 }
 
 fn is_damaged(plan: &Plan, member: NodeId) -> bool {
-    plan.faults.bad_sectors_ppm > 0 && member.as_u64() == 1
+    plan.cluster.faults.bad_sectors_ppm > 0 && member.as_u64() == 1
 }
 
 fn check_kept(plan: &Plan, member: NodeId, store: &Store) -> Verdict {
@@ -69,13 +72,13 @@ fn check_kept(plan: &Plan, member: NodeId, store: &Store) -> Verdict {
 }
 
 fn check_bounded(plan: &Plan, member: NodeId, store: &Store) -> Verdict {
-    let can_save = plan.faults.full_disk_us.is_none()
-        && plan.faults.disk_error_us.is_none()
+    let can_save = plan.cluster.faults.full_disk_us.is_none()
+        && plan.cluster.faults.disk_error_us.is_none()
         && !is_damaged(plan, member);
     // The last entry may cross the bound. It has up to two values, and may copy a third.
     let entry_bytes = 3 * plan.clients.value_bytes;
     let bytes = store.values().unsaved_bytes();
-    let bound = 3 * plan.replica.max_unsaved_bytes + entry_bytes as u64;
+    let bound = 3 * plan.cluster.replica.max_unsaved_bytes + entry_bytes as u64;
     require(BOUNDED, !can_save || bytes <= bound, || {
         format!("{member} has {bytes} bytes of unsaved values, of {bound} that it may")
     })

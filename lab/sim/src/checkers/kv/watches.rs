@@ -19,7 +19,7 @@ use tenure_store::watch::{WatchBody, WatchResponse};
 
 use super::model::Model;
 use crate::checkers::checker::{Checker, Moment, Verdict, Violation, require};
-use crate::observation::Observation;
+use crate::observation::{Activity, Observation};
 use crate::workload::{Change, change_of, next_after};
 
 const ORDERED: &str = "watch-ordered";
@@ -58,10 +58,18 @@ impl Checker for Watches {
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         match observation {
-            Observation::Committed { time, caller, content, .. } if moment.plan.watchers > 0 => {
+            Observation::Workload(Activity::Committed { time, caller, content, .. })
+                if moment.plan.watchers > 0 =>
+            {
                 self.model.take(*caller, content, time.0);
             }
-            &Observation::WatchBegun { watcher, member, keys, must_last, .. } => {
+            &Observation::Workload(Activity::WatchBegun {
+                watcher,
+                member,
+                keys,
+                must_last,
+                ..
+            }) => {
                 let next = self.watchers.get(&watcher).map_or(1, |known| known.next);
                 let begun = Watcher { keys, next, is_created: false, member, must_last };
                 self.watchers.insert(watcher, begun);
@@ -73,7 +81,7 @@ impl Checker for Watches {
                     self.watchers.values_mut().filter(|watcher| watcher.member == member.id());
                 there.for_each(|watcher| watcher.must_last = false);
             }
-            Observation::WatchTold { watcher, response } => {
+            Observation::Workload(Activity::WatchTold { watcher, response }) => {
                 if let Some(known) = self.watchers.get_mut(watcher) {
                     known.check(&format!("watcher {watcher}"), response, &self.model)?;
                     known.next = next_after(known.next, response);

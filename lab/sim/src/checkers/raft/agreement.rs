@@ -21,9 +21,9 @@ use tenure_raft::{
     AppendReply, EntryId, Envelope, HardState, Index, Message, Node, NodeId, RoleKind, Term,
 };
 use tenure_replica::PeerMessage;
+use tenure_sim_cluster::history::Disks;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::history::Disks;
 use crate::observation::Observation;
 
 const KNOWN: &str = "match-index-is-durable";

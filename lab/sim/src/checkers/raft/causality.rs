@@ -16,12 +16,12 @@ use std::sync::Arc;
 
 use tenure_raft::{Configuration, Envelope, Event, Message, NodeId, Quorum, Term};
 use tenure_replica::{ForwardMissing, PeerMessage};
+use tenure_sim_cluster::TraceHash;
+use tenure_sim_cluster::quorum::is_quorum;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
 use crate::machine_of;
-use crate::observation::{MemberView, Observation, ShownMessage, hash_message};
-use crate::quorum::is_quorum;
-use crate::trace::TraceHash;
+use crate::observation::{Activity, MemberView, Observation, ShownMessage, hash_message};
 use crate::workload::{OperationId, Response};
 
 const READ: &str = "read-follows-quorum";
@@ -82,7 +82,7 @@ impl Checker for Causality {
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         self.step += 1;
         if self.clocks.is_empty() {
-            let size = moment.plan.machines();
+            let size = moment.plan.cluster.machines();
             self.clocks = vec![Matrix { size, steps: vec![0; size * size].into() }; size];
         }
         match observation {
@@ -97,10 +97,12 @@ impl Checker for Causality {
             Observation::Raft { event: Event::ConfigurationChanged { configuration }, .. } => {
                 self.note(configuration);
             }
-            Observation::Accepted { operation, action, .. } if !action.is_write() => {
+            Observation::Workload(Activity::Accepted { operation, action, .. })
+                if !action.is_write() =>
+            {
                 self.reads.insert(*operation, self.step);
             }
-            Observation::Answered { member, operation, response, .. } => {
+            Observation::Workload(Activity::Answered { member, operation, response, .. }) => {
                 if let (Some(began), Response::Read { .. }) =
                     (self.reads.remove(operation), response)
                 {

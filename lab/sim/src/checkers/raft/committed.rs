@@ -3,9 +3,9 @@
 //! across restarts.
 
 use tenure_raft::{EntryId, Event, Index, NodeId};
+use tenure_sim_cluster::history::Committed;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::history::Committed;
 use crate::observation::{MemberView, Observation};
 
 const CHECKER: &str = "committed-entries-stay";

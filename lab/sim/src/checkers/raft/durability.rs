@@ -6,9 +6,9 @@
 //! the next power loss could destroy.
 
 use tenure_raft::{EntryId, NodeId};
+use tenure_sim_cluster::history::Disks;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::history::Disks;
 use crate::observation::{Observation, Recovered};
 
 const CHECKER: &str = "durability";

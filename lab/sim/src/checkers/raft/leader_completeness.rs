@@ -9,9 +9,9 @@
 //! terms.)
 
 use tenure_raft::{EntryId, Event, Node, Term};
+use tenure_sim_cluster::history::{Committed, Entries, Leaders, inherited_by};
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::history::{Committed, Entries, Leaders, inherited_by};
 use crate::observation::Observation;
 
 const CHECKER: &str = "leader-completeness";

@@ -7,9 +7,9 @@
 
 use tenure_raft::{Entry, EntryId, Event, Index, Message, Payload};
 use tenure_replica::{LogJob, PeerMessage};
+use tenure_sim_cluster::history::{Entries, History};
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::history::{Entries, History};
 use crate::observation::{MemberView, Observation};
 
 const CHECKER: &str = "log-matching";

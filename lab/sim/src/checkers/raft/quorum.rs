@@ -3,11 +3,11 @@
 //! based on the disks, not on what the leader believes.
 
 use tenure_raft::{Configuration, EntryId, Event, NodeId, Quorum, RoleKind, Term};
+use tenure_sim_cluster::history::Disks;
+use tenure_sim_cluster::quorum::is_quorum;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::history::Disks;
 use crate::observation::Observation;
-use crate::quorum::is_quorum;
 
 const CHECKER: &str = "committed-on-quorum";
 

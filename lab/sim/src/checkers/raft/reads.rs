@@ -13,7 +13,7 @@ use tenure_raft::{Envelope, Index, Message, NodeId, ReadId};
 use tenure_replica::PeerMessage;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::observation::Observation;
+use crate::observation::{Activity, Observation};
 use crate::workload::{OperationId, Response};
 
 const CHECKER: &str = "read-sees-committed";
@@ -41,10 +41,12 @@ impl Checker for Reads {
             Observation::Sent { message: PeerMessage::Raft(envelope), .. } => {
                 return self.on_send(envelope, committed);
             }
-            Observation::Accepted { operation, action, .. } if !action.is_write() => {
+            Observation::Workload(Activity::Accepted { operation, action, .. })
+                if !action.is_write() =>
+            {
                 self.accepted.insert(*operation, committed);
             }
-            Observation::Answered { member, operation, response, .. } => {
+            Observation::Workload(Activity::Answered { member, operation, response, .. }) => {
                 if let (Some(asked), Response::Read { state, .. }) =
                     (self.accepted.remove(operation), response)
                 {

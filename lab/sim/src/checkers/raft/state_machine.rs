@@ -72,20 +72,22 @@ impl Checker for StateMachines {
                 self.on_started(id, checkpoint.index.0);
                 self.on_state(id, checkpoint.index.0, store.state_hash())
             }
-            Observation::CheckpointJobBegun {
-                member,
-                job: CheckpointJob::Take { state, .. },
-                ..
-            } => {
+            Observation::CheckpointJobBegun { member, .. } => {
+                let CheckpointJob::Take { state, .. } = &member.replica.checkpoint_jobs()[0] else {
+                    return Ok(());
+                };
                 let store = state.machine().store();
                 self.on_state(member.id(), store.applied_index(), store.state_hash())
             }
             Observation::CheckpointJobDone {
                 member,
                 done: CheckpointDone::Installed { last_included },
-                installed: Some(kv),
+                replica,
                 ..
-            } => self.on_state(*member, last_included.index.0, kv.store().state_hash()),
+            } => {
+                let Some(kv) = replica.checkpointed_machine() else { return Ok(()) };
+                self.on_state(*member, last_included.index.0, kv.store().state_hash())
+            }
             _ => Ok(()),
         }
     }

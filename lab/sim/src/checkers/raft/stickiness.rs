@@ -31,7 +31,7 @@ impl Checker for Stickiness {
                 message: PeerMessage::Raft(envelope),
                 is_heard: true,
             } => {
-                let timeout_us = moment.plan.replica.raft.election_timeout_us;
+                let timeout_us = moment.plan.cluster.replica.raft.election_timeout_us;
                 let is_disturbed = is_disturbed_by(member, envelope, timeout_us);
                 self.disturbance = is_disturbed.then(|| (*from, member.node().status().hard_state));
                 Ok(())

@@ -3,9 +3,9 @@
 
 use tenure_raft::{Envelope, Message, Node, NodeId, RoleKind};
 use tenure_replica::PeerMessage;
+use tenure_sim_cluster::history::Disks;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::history::Disks;
 use crate::observation::Observation;
 
 const CHECKER: &str = "transfer-target-up-to-date";
@@ -28,7 +28,7 @@ impl Checker for Transfers {
         // A leader that steps down (it was removed, or its disk stalls) does not wait for its
         // successor to catch up. And if events are handled in batches, an entry may have been
         // appended since.
-        if member.node().role() != RoleKind::Leader || moment.plan.max_batching_us > 0 {
+        if member.node().role() != RoleKind::Leader || moment.plan.cluster.max_batching_us > 0 {
             return Ok(());
         }
         check(&moment.history.disks, member.node(), *to)

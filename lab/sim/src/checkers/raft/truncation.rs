@@ -9,10 +9,10 @@
 //! truncates for one leader may still be committed by the next one, with other followers.)
 
 use tenure_raft::{EntryId, Index, Node, NodeId, Term};
-use tenure_replica::CheckpointJob;
+use tenure_sim_cluster::CheckpointTask;
+use tenure_sim_cluster::history::{Change, DurableLog};
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::history::{Change, DurableLog};
 use crate::observation::Observation;
 
 const CHECKER: &str = "truncate-only-on-conflict";
@@ -52,7 +52,7 @@ impl Checker for Truncation {
             }
             Observation::CheckpointJobBegun {
                 member,
-                job: CheckpointJob::Install { snapshot, .. },
+                job: CheckpointTask::Install(snapshot),
                 ..
             } => check_needed(member.node(), snapshot.last_included),
             _ => Ok(()),
@@ -122,7 +122,7 @@ mod tests {
     use tenure_replica::LogJob;
 
     use super::*;
-    use crate::history::Disks;
+    use tenure_sim_cluster::history::Disks;
 
     fn id(index: u64, term: u64) -> EntryId {
         EntryId::new(Index(index), Term(term))

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use tenure_raft::{Configuration, Envelope, Event, Message, NodeId, Quorum, Term};
 use tenure_replica::PeerMessage;
+use tenure_sim_cluster::quorum::is_quorum;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
 use crate::observation::Observation;
-use crate::quorum::is_quorum;
 
 const CHECKER: &str = "one-vote-per-term";
 const WON: &str = "elected-by-quorum";

@@ -9,9 +9,9 @@
 
 use tenure_raft::{AppendReply, Envelope, Index, Message, SnapshotReply, Term};
 use tenure_replica::PeerMessage;
+use tenure_sim_cluster::history::DurableLog;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::history::DurableLog;
 use crate::observation::Observation;
 
 const CHECKER: &str = "write-before-send";
@@ -97,7 +97,7 @@ mod tests {
     use tenure_replica::LogJob;
 
     use super::*;
-    use crate::history::Disks;
+    use tenure_sim_cluster::history::Disks;
 
     fn id(number: u64) -> NodeId {
         NodeId::new(number).unwrap()

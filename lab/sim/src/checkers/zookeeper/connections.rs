@@ -13,7 +13,7 @@ use tenure_store::znodes::{Batch, Code, EventType, Op, Refusal, Session, TreeCom
 use super::model::{Model, Results, Znodes, grace_us, parent_of, text};
 use super::watches::Watches;
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::observation::{Fault, Observation, Traffic};
+use crate::observation::{Activity, Fault, Observation, Traffic};
 use crate::workload::{Content, Frame};
 
 const ORDER: &str = "session-order";
@@ -80,20 +80,22 @@ impl Checker for Connections {
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         match observation {
-            &Observation::ZooKeeper { client, connection, traffic, .. } => {
+            &Observation::Workload(Activity::ZooKeeper { client, connection, traffic, .. }) => {
                 return self.on_traffic(moment, client, connection, traffic);
             }
-            Observation::Committed { entry, time, content, .. } => match content {
-                Content::Nothing | Content::Configuration(_) => {
-                    self.model.on_no_op(entry.term.0, time.0);
+            Observation::Workload(Activity::Committed { entry, time, content, .. }) => {
+                match content {
+                    Content::Nothing | Content::Configuration(_) => {
+                        self.model.on_no_op(entry.term.0, time.0);
+                    }
+                    Content::Command(command) => {
+                        let Command::Znodes(command) = &**command else { return Ok(()) };
+                        self.on_committed(moment, command, time.0)?;
+                        self.zxids.insert(entry.index.0, self.model.zxid());
+                    }
+                    Content::Operation(..) | Content::Unreadable(_) => {}
                 }
-                Content::Command(command) => {
-                    let Command::Znodes(command) = &**command else { return Ok(()) };
-                    self.on_committed(moment, command, time.0)?;
-                    self.zxids.insert(entry.index.0, self.model.zxid());
-                }
-                Content::Operation(..) | Content::Unreadable(_) => {}
-            },
+            }
             Observation::Settled { member, .. } if !self.zxids.is_empty() => {
                 let index = member.replica.store().applied_index();
                 let zxid = member.replica.store().tree().zxid();
@@ -214,7 +216,7 @@ impl Connections {
                 // The worst case: the member's clock is slow during the grace period, and the
                 // cluster's clock is fast.
                 let grace_us = grace_us(timeout_ms);
-                let drift_ppm = moment.plan.max_clock_drift_ppm;
+                let drift_ppm = moment.plan.cluster.max_clock_drift_ppm;
                 let lasts_us = (u64::from(timeout_ms) * 1000 + grace_us) * PPM / (PPM + drift_ppm)
                     - grace_us * PPM / (PPM - drift_ppm);
                 let sure_us = self.sure_until_us.entry(id).or_default();

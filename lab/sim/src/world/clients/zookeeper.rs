@@ -8,15 +8,15 @@ use tenure_kv::zookeeper::{Output, Processor, Request};
 use tenure_kv::{KvReplica, Proposal};
 use tenure_raft::NodeId;
 use tenure_replica::{Notice, RequestId};
+use tenure_sim_cluster::Random;
 use tenure_store::Command;
-use tenure_testkit::Random;
 
-use crate::observation::{Observation, Traffic};
+use crate::observation::{Activity, Traffic};
 use crate::plan::Plan;
 use crate::workload::{Behavior, Frame, ZooKeeperAction, ZooKeeperClient};
-use crate::world::World;
 use crate::world::event::{Event, Packet};
-use crate::world::process::{Process, ZooKeeperPort};
+use crate::world::front_end::{Process, ZooKeeperPort};
+use crate::world::{World, report};
 
 /// All ZooKeeper clients of a run, and their connections.
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ struct Wire {
 
 impl ZooKeeper {
     pub(crate) fn new(plan: &Plan) -> ZooKeeper {
-        let mut random = Random::new(plan.seed ^ 0x200c);
+        let mut random = Random::new(plan.cluster.seed ^ 0x200c);
         let client = |number| {
             let behavior = if number % 2 == 1 { Behavior::Idle } else { Behavior::Busy };
             (
@@ -61,222 +61,217 @@ impl ZooKeeper {
     }
 }
 
-impl World {
-    // ---- Clients --------------------------------------------------------------------------------
+// ---- Clients --------------------------------------------------------------------------------
 
-    pub(crate) fn begin_zookeeper(&mut self) {
-        for client in 0..self.plan.zookeeper_clients {
-            self.add_in(0, Event::ZooKeeperClient { client });
-        }
+pub(crate) fn begin_zookeeper(world: &mut World) {
+    for client in 0..world.workload.plan.zookeeper_clients {
+        world.schedule(0, Event::ZooKeeperClient { client });
     }
+}
 
-    /// Runs a ZooKeeper client's periodic action, such as connecting or sending requests, and
-    /// schedules the next one.
-    pub(crate) fn on_zookeeper_client(&mut self, client: usize) {
-        if self.zookeeper.is_over {
-            return;
-        }
-        let Some(it) = self.zookeeper.clients.get_mut(&client) else { return };
-        let in_us = it.next_in_us();
-        match it.link.as_ref().map(|link| link.id) {
-            _ if self.now_us < it.silent_until_us => {}
-            Some(connection) => {
-                let (frames, gives_up) = it.act(self.now_us);
-                if gives_up {
-                    it.link = None;
-                }
-                for frame in frames {
-                    self.send_frame(connection, frame);
-                }
+/// Runs a ZooKeeper client's periodic action, such as connecting or sending requests, and
+/// schedules the next one.
+pub(crate) fn on_zookeeper_client(world: &mut World, client: usize) {
+    if world.workload.zookeeper.is_over {
+        return;
+    }
+    let Some(it) = world.workload.zookeeper.clients.get_mut(&client) else { return };
+    let in_us = it.next_in_us();
+    match it.link.as_ref().map(|link| link.id) {
+        _ if world.now_us < it.silent_until_us => {}
+        Some(connection) => {
+            let (frames, gives_up) = it.act(world.now_us);
+            if gives_up {
+                it.link = None;
             }
-            None if it.behavior == Behavior::Scripted => {}
-            None => {
-                let machine = it.choose(&self.clients.reachable);
-                self.open_connection(client, machine);
+            for frame in frames {
+                send_frame(world, connection, frame);
             }
         }
-        self.add_in(in_us, Event::ZooKeeperClient { client });
-    }
-
-    /// Makes a ZooKeeper client perform a scripted action. The first `Connect` action creates the
-    /// client.
-    pub(crate) fn direct_zookeeper_client(
-        &mut self,
-        machine: usize,
-        client: usize,
-        action: ZooKeeperAction,
-    ) {
-        if let ZooKeeperAction::Connect(timeout_ms) = action {
-            if !self.zookeeper.clients.contains_key(&client) {
-                self.zookeeper.clients.insert(
-                    client,
-                    ZooKeeperClient::new(
-                        timeout_ms,
-                        Behavior::Scripted,
-                        self.zookeeper.random.split(),
-                    ),
-                );
-                self.add_in(0, Event::ZooKeeperClient { client });
-            }
-            self.open_connection(client, machine);
-        }
-        let Some(it) = self.zookeeper.clients.get_mut(&client) else { return };
-        it.silent_until_us = if action == ZooKeeperAction::Freeze { u64::MAX } else { 0 };
-        if let Some((connection, request)) =
-            it.link.as_ref().map(|link| link.id).zip(action.request())
-        {
-            self.send_frame(connection, Frame::Request(request));
+        None if it.behavior == Behavior::Scripted => {}
+        None => {
+            let machine = it.choose(&world.workload.clients.reachable);
+            open_connection(world, client, machine);
         }
     }
+    world.schedule(in_us, Event::ZooKeeperClient { client });
+}
 
-    fn open_connection(&mut self, client: usize, machine: usize) {
-        let ZooKeeper { clients, wires, .. } = &mut self.zookeeper;
-        let connection = wires.len() as u64;
-        wires.push(Wire { client, machine, member: self.members[machine].id, arrivals_us: [0; 2] });
-        let handshake =
-            clients.get_mut(&client).expect("it exists").connect(connection, self.now_us);
-        self.send_frame(connection, handshake);
-    }
-
-    fn show_traffic(&mut self, connection: u64, traffic: Traffic<'_>) {
-        let Wire { client, member, .. } = self.zookeeper.wires[connection as usize];
-        self.observers
-            .observe(self.now_us, &Observation::ZooKeeper { client, connection, member, traffic });
-    }
-
-    fn send_frame(&mut self, connection: u64, frame: Frame) {
-        self.show_traffic(connection, Traffic::Sent(&frame));
-        let member = self.zookeeper.wires[connection as usize].machine;
-        self.transmit(connection, Packet::ToMember { member, frame });
-    }
-
-    fn transmit(&mut self, connection: u64, packet: Packet) {
-        let way = usize::from(!matches!(packet, Packet::ToMember { .. }));
-        let arrives_us = &mut self.zookeeper.wires[connection as usize].arrivals_us[way];
-        *arrives_us = (self.now_us + self.network.delay_us()).max(*arrives_us);
-        self.queue.add(*arrives_us, Event::Packet { connection, packet: Box::new(packet) });
-    }
-
-    /// Delivers a packet to the member or the client at one end of a connection.
-    pub(crate) fn on_packet(&mut self, connection: u64, packet: Packet) {
-        if let Packet::ToMember { member, frame } = packet {
-            return self.on_frame(member, connection, frame);
-        }
-        let client =
-            self.zookeeper.clients.get_mut(&self.zookeeper.wires[connection as usize].client);
-        let Some(client) =
-            client.filter(|it| it.link.as_ref().is_some_and(|link| link.id == connection))
-        else {
-            return;
-        };
-        let Packet::ToClient(output) = packet else { return client.link = None };
-        let frame = client.receive(self.now_us, &output);
-        self.show_traffic(connection, Traffic::Received(&output));
-        if let Some(frame) = frame {
-            self.send_frame(connection, frame);
-        }
-    }
-
-    // ---- Members --------------------------------------------------------------------------------
-
-    fn on_frame(&mut self, member: usize, connection: u64, frame: Frame) {
-        let it = &mut self.members[member];
-        let now = it.clock.time_at(self.now_us);
-        let Some(Process { replica, zookeeper, .. }) = it.process.as_deref_mut() else {
-            return self.transmit(connection, Packet::Reset);
-        };
-        let port = zookeeper.get_or_insert_with(|| {
-            let processor = Processor::new(
-                replica.store().tree().clone(),
-                self.plan.has_linearizable_znode_reads(),
+/// Makes a ZooKeeper client perform a scripted action. The first `Connect` action creates the
+/// client.
+pub(crate) fn direct_zookeeper_client(
+    world: &mut World,
+    machine: usize,
+    client: usize,
+    action: ZooKeeperAction,
+) {
+    if let ZooKeeperAction::Connect(timeout_ms) = action {
+        if !world.workload.zookeeper.clients.contains_key(&client) {
+            world.workload.zookeeper.clients.insert(
+                client,
+                ZooKeeperClient::new(
+                    timeout_ms,
+                    Behavior::Scripted,
+                    world.workload.zookeeper.random.split(),
+                ),
             );
-            let (notices, proposals, renewal, ready) = Default::default();
-            ZooKeeperPort { processor, notices, proposals, renewal, ready }
-        });
-        match frame {
-            Frame::Connect(connect) => {
-                let command =
-                    Proposal(Command::Znodes(port.processor.connect(now, connect, Arc::new([]))));
-                port.proposals.insert(replica.propose(now, &command), connection);
-            }
-            Frame::Request(request) => port.processor.push(connection, request.clone(), request, 0),
-            Frame::Close => port.processor.close(connection),
+            world.schedule(0, Event::ZooKeeperClient { client });
         }
-        port.ready.push(connection);
-        self.wake(member);
+        open_connection(world, client, machine);
     }
-
-    /// Handles the completion of `request` at the member's replica, if the request was made on
-    /// behalf of ZooKeeper clients. Returns whether it was.
-    pub(crate) fn on_zookeeper_reply(
-        &mut self,
-        member: usize,
-        request: RequestId,
-        has_failed: bool,
-    ) -> bool {
-        let now = self.members[member].clock.time_at(self.now_us);
-        let Some(port) = &mut self.process(member).zookeeper else { return false };
-        if let Some((_, renewal)) = port.renewal.take_if(|(id, _)| *id == request) {
-            if !has_failed {
-                port.processor.on_renewed(now, renewal);
-            }
-            return true;
-        }
-        let connection = port.proposals.remove(&request);
-        if has_failed && let Some(connection) = connection {
-            port.processor.on_failure(connection);
-        }
-        connection.is_some()
+    let Some(it) = world.workload.zookeeper.clients.get_mut(&client) else { return };
+    it.silent_until_us = if action == ZooKeeperAction::Freeze { u64::MAX } else { 0 };
+    if let Some((connection, request)) = it.link.as_ref().map(|link| link.id).zip(action.request())
+    {
+        send_frame(world, connection, Frame::Request(request));
     }
+}
 
-    /// Serves the member's ZooKeeper connections: proposes their pending commands, and sends their
-    /// responses and watch events, as the server's tasks do after each batch of the event loop.
-    /// Returns whether anything was proposed.
-    pub(crate) fn serve_zookeeper(&mut self, member: usize) -> bool {
-        let it = &mut self.members[member];
-        let now = it.clock.time_at(self.now_us);
-        let Some(Process { replica, zookeeper: Some(port), .. }) = it.process.as_deref_mut() else {
-            return false;
-        };
-        let ZooKeeperPort { processor, notices, proposals, renewal, ready } = port;
-        processor.advance(
-            std::mem::take(notices).iter().filter_map(Notice::get),
+fn open_connection(world: &mut World, client: usize, machine: usize) {
+    let ZooKeeper { clients, wires, .. } = &mut world.workload.zookeeper;
+    let connection = wires.len() as u64;
+    wires.push(Wire { client, machine, member: world.members[machine].id, arrivals_us: [0; 2] });
+    let handshake = clients.get_mut(&client).expect("it exists").connect(connection, world.now_us);
+    send_frame(world, connection, handshake);
+}
+
+fn show_traffic(world: &mut World, connection: u64, traffic: Traffic<'_>) {
+    let Wire { client, member, .. } = world.workload.zookeeper.wires[connection as usize];
+    report(world, Activity::ZooKeeper { client, connection, member, traffic });
+}
+
+fn send_frame(world: &mut World, connection: u64, frame: Frame) {
+    show_traffic(world, connection, Traffic::Sent(&frame));
+    let member = world.workload.zookeeper.wires[connection as usize].machine;
+    transmit(world, connection, Packet::ToMember { member, frame });
+}
+
+fn transmit(world: &mut World, connection: u64, packet: Packet) {
+    let way = usize::from(!matches!(packet, Packet::ToMember { .. }));
+    let arrives_us = &mut world.workload.zookeeper.wires[connection as usize].arrivals_us[way];
+    *arrives_us = (world.now_us + world.network.delay_us()).max(*arrives_us);
+    let in_us = *arrives_us - world.now_us;
+    world.schedule(in_us, Event::Packet { connection, packet: Box::new(packet) });
+}
+
+/// Delivers a packet to the member or the client at one end of a connection.
+pub(crate) fn on_packet(world: &mut World, connection: u64, packet: Packet) {
+    if let Packet::ToMember { member, frame } = packet {
+        return on_frame(world, member, connection, frame);
+    }
+    let client = world
+        .workload
+        .zookeeper
+        .clients
+        .get_mut(&world.workload.zookeeper.wires[connection as usize].client);
+    let Some(client) =
+        client.filter(|it| it.link.as_ref().is_some_and(|link| link.id == connection))
+    else {
+        return;
+    };
+    let Packet::ToClient(output) = packet else { return client.link = None };
+    let frame = client.receive(world.now_us, &output);
+    show_traffic(world, connection, Traffic::Received(&output));
+    if let Some(frame) = frame {
+        send_frame(world, connection, frame);
+    }
+}
+
+// ---- Members --------------------------------------------------------------------------------
+
+fn on_frame(world: &mut World, member: usize, connection: u64, frame: Frame) {
+    let it = &mut world.members[member];
+    let now = it.clock.time_at(world.now_us);
+    let Some(Process { replica, front_end, .. }) = it.process.as_deref_mut() else {
+        return transmit(world, connection, Packet::Reset);
+    };
+    let port = front_end.zookeeper.get_or_insert_with(|| {
+        let processor = Processor::new(
             replica.store().tree().clone(),
+            world.workload.plan.has_linearizable_znode_reads(),
         );
-        let mut connections = processor.take_ready();
-        connections.extend(ready.drain(..));
-        let mut has_proposed = false;
-        let mut packets = Vec::<(u64, Option<Output<Request>>)>::new();
-        for connection in connections {
-            if let Some((command, _)) = processor.poll(connection, now, self.now_us as i64 / 1000) {
-                proposals
-                    .insert(replica.propose(now, &Proposal(Command::Znodes(command))), connection);
-                has_proposed = true;
-            }
-            packets.extend(
-                processor
-                    .take_output(connection)
-                    .into_iter()
-                    .map(|output| (connection, Some(output))),
-            );
-            if processor.usage(connection).is_closed {
-                processor.remove(connection);
-                packets.push((connection, None));
-            }
+        let (notices, proposals, renewal, ready) = Default::default();
+        ZooKeeperPort { processor, notices, proposals, renewal, ready }
+    });
+    match frame {
+        Frame::Connect(connect) => {
+            let command =
+                Proposal(Command::Znodes(port.processor.connect(now, connect, Arc::new([]))));
+            port.proposals.insert(replica.propose(now, &command), connection);
         }
-        if renewal.is_none()
-            && let Some((overdue, command)) = processor.overdue_renewal(now)
-        {
-            *renewal =
-                Some((replica.extend_timers(now, &Proposal(Command::Znodes(command))), overdue));
+        Frame::Request(request) => port.processor.push(connection, request.clone(), request, 0),
+        Frame::Close => port.processor.close(connection),
+    }
+    port.ready.push(connection);
+    world.wake(member);
+}
+
+/// Handles the completion of `request` at the member's replica, if the request was made on
+/// behalf of ZooKeeper clients. Returns whether it was.
+pub(crate) fn on_zookeeper_reply(
+    world: &mut World,
+    member: usize,
+    request: RequestId,
+    has_failed: bool,
+) -> bool {
+    let now = world.members[member].clock.time_at(world.now_us);
+    let Some(port) = &mut world.process(member).front_end.zookeeper else { return false };
+    if let Some((_, renewal)) = port.renewal.take_if(|(id, _)| *id == request) {
+        if !has_failed {
+            port.processor.on_renewed(now, renewal);
+        }
+        return true;
+    }
+    let connection = port.proposals.remove(&request);
+    if has_failed && let Some(connection) = connection {
+        port.processor.on_failure(connection);
+    }
+    connection.is_some()
+}
+
+/// Serves the member's ZooKeeper connections: proposes their pending commands, and sends their
+/// responses and watch events, as the server's tasks do after each batch of the event loop.
+/// Returns whether anything was proposed.
+pub(crate) fn serve_zookeeper(world: &mut World, member: usize) -> bool {
+    let it = &mut world.members[member];
+    let now = it.clock.time_at(world.now_us);
+    let Some(Process { replica, front_end, .. }) = it.process.as_deref_mut() else {
+        return false;
+    };
+    let Some(port) = &mut front_end.zookeeper else { return false };
+    let ZooKeeperPort { processor, notices, proposals, renewal, ready } = port;
+    processor.advance(
+        std::mem::take(notices).iter().filter_map(Notice::get),
+        replica.store().tree().clone(),
+    );
+    let mut connections = processor.take_ready();
+    connections.extend(ready.drain(..));
+    let mut has_proposed = false;
+    let mut packets = Vec::<(u64, Option<Output<Request>>)>::new();
+    for connection in connections {
+        if let Some((command, _)) = processor.poll(connection, now, world.now_us as i64 / 1000) {
+            proposals.insert(replica.propose(now, &Proposal(Command::Znodes(command))), connection);
             has_proposed = true;
         }
-        for (connection, output) in packets {
-            if let Some(output) = &output {
-                self.show_traffic(connection, Traffic::Output(output));
-            }
-            self.transmit(connection, output.map_or(Packet::Reset, Packet::ToClient));
+        packets.extend(
+            processor.take_output(connection).into_iter().map(|output| (connection, Some(output))),
+        );
+        if processor.usage(connection).is_closed {
+            processor.remove(connection);
+            packets.push((connection, None));
         }
-        has_proposed
     }
+    if renewal.is_none()
+        && let Some((overdue, command)) = processor.overdue_renewal(now)
+    {
+        *renewal = Some((replica.extend_timers(now, &Proposal(Command::Znodes(command))), overdue));
+        has_proposed = true;
+    }
+    for (connection, output) in packets {
+        if let Some(output) = &output {
+            show_traffic(world, connection, Traffic::Output(output));
+        }
+        transmit(world, connection, output.map_or(Packet::Reset, Packet::ToClient));
+    }
+    has_proposed
 }

@@ -1,0 +1,6 @@
+//! The injection of faults.
+
+pub(crate) mod injection;
+pub(crate) mod replays;
+mod scripted;
+pub(crate) mod unknown_peers;

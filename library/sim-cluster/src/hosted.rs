@@ -1,0 +1,378 @@
+//! The part of a simulated process that depends on the type of its state machine.
+//!
+//! The cluster uses it only through [`AnyReplica`], so that the members of one cluster can run
+//! different releases of a state machine.
+
+use std::any::Any;
+use std::collections::VecDeque;
+use std::ops::{Deref, DerefMut};
+
+use bytes::Bytes;
+use tenure_disk::MemoryDisk;
+use tenure_raft::{
+    ChangeError, Configuration, EntryId, Event, Index, Node, NodeId, Snapshot, Time, TransferError,
+};
+use tenure_replica::identity::{Hello, Verdict};
+use tenure_replica::{
+    ApplyDone, CheckpointDone, CheckpointFault, CheckpointJob, CheckpointOutcome, CheckpointWorker,
+    Halt, Identity, Job, LogDone, LogJob, MemberChange, MemberInfo, MemberRecord, Notice,
+    PeerMessage, Replica, Reply, RequestId, State, StateMachine,
+};
+
+/// A replica, with its jobs that hold a state machine. Dereferences to the replica.
+pub struct Hosted<M: StateMachine> {
+    replica: Replica<M>,
+    checkpoint_jobs: VecDeque<CheckpointJob<M>>,
+    /// The result of the running checkpoint job, which is delivered after the job's duration.
+    checkpoint_outcome: Option<CheckpointOutcome<M>>,
+    /// The result of the running apply job, which is delivered after the job's duration.
+    applied: Option<ApplyDone<M>>,
+}
+
+/// A response whose output has the type of any state machine. See [`Hosted::downcast_reply`].
+pub type AnyReply = Reply<Box<dyn Any>>;
+
+/// A replica's [`Job`], without the type of its state machine.
+pub enum Task {
+    /// A message to send to a peer.
+    Send(NodeId, PeerMessage),
+    /// A job for the log worker.
+    Log(LogJob),
+    /// An apply job has begun. [`AnyReplica::finish_apply_job`] ends it.
+    Apply,
+    /// The member's record, which has to be saved.
+    SaveRecord(Box<MemberRecord>),
+    /// The response to a request, and the log index at which the request took effect.
+    Reply(RequestId, AnyReply, Index),
+    /// An event of the Raft core.
+    Event(Event),
+    /// A notification from the state machine.
+    Notice(Notice),
+}
+
+/// The kind of a [`CheckpointJob`], without the type of its state machine.
+#[derive(Clone, Copy, Debug)]
+pub enum CheckpointTask<'a> {
+    /// Writes a checkpoint of the member's own state.
+    Take(&'a Snapshot),
+    /// Stores a chunk of the leader's snapshot.
+    Store,
+    /// Installs the leader's snapshot.
+    Install(&'a Snapshot),
+    /// Any other job. None of these waits for an fsync.
+    Other,
+}
+
+/// A [`Hosted`] replica of any state machine.
+pub trait AnyReplica: Any {
+    /// Returns the replica's next job. Checkpoint jobs are queued instead of returned.
+    fn poll_task(&mut self) -> Option<Task>;
+    /// Passes the result of the running apply job to the replica.
+    fn finish_apply_job(&mut self, now: Time);
+    /// The checkpoint job to begin next; `None` if none is queued, or one is running.
+    fn next_checkpoint_task(&self) -> Option<CheckpointTask<'_>>;
+    /// Executes the next checkpoint job, and returns its result, which the caller may corrupt.
+    fn begin_checkpoint_job(
+        &mut self,
+        worker: &mut CheckpointWorker<MemoryDisk>,
+    ) -> Result<&mut CheckpointDone, CheckpointFault>;
+    /// The result of the running checkpoint job, if there is one.
+    fn checkpoint_done(&self) -> Option<&CheckpointDone>;
+    /// Passes the result of the running checkpoint job to the replica.
+    fn finish_checkpoint_job(&mut self, now: Time);
+    /// Whether a checkpoint job or an apply job is queued or running.
+    fn has_jobs(&self) -> bool;
+
+    /// Calls [`Replica::node`].
+    fn node(&self) -> &Node;
+    /// Calls [`Replica::identity`].
+    fn identity(&self) -> &Identity;
+    /// Calls [`Replica::halt`].
+    fn halt(&self) -> Option<Halt>;
+    /// Calls [`Replica::suspicions`].
+    fn suspicions(&self) -> u64;
+    /// Calls [`Replica::next_deadline`].
+    fn next_deadline(&self) -> Time;
+    /// Calls [`Replica::listens_to`].
+    fn listens_to(&self, now: Time, from: NodeId, message: &PeerMessage) -> bool;
+    /// Calls [`Replica::hello`].
+    fn hello(&self, to: NodeId) -> Hello;
+    /// Calls [`Replica::on_hello`].
+    fn on_hello(&mut self, peer: &Hello) -> Verdict;
+    /// Calls [`Replica::on_connected`].
+    fn on_connected(&mut self, peer: &Hello);
+    /// Calls [`Replica::on_time`].
+    fn on_time(&mut self, now: Time);
+    /// Calls [`Replica::on_peer`].
+    fn on_peer(&mut self, now: Time, from: NodeId, message: PeerMessage);
+    /// Calls [`Replica::on_unreachable`].
+    fn on_unreachable(&mut self, now: Time, peer: NodeId);
+    /// Calls [`Replica::on_not_sent`].
+    fn on_not_sent(&mut self, now: Time, message: PeerMessage);
+    /// Calls [`Replica::on_log_done`].
+    fn on_log_done(&mut self, now: Time, done: LogDone);
+    /// Calls [`Replica::on_record_saved`].
+    fn on_record_saved(&mut self);
+    /// Calls [`Replica::read`].
+    fn read(&mut self, now: Time) -> RequestId;
+    /// Calls [`Replica::publish`].
+    fn publish(&mut self, info: MemberInfo);
+    /// Calls [`Replica::request_checkpoint`].
+    fn request_checkpoint(&mut self);
+    /// Calls [`Replica::reseed`].
+    fn reseed(&mut self, seed: u64);
+    /// Calls [`Replica::change_members`].
+    fn change_members(
+        &mut self,
+        now: Time,
+        change: MemberChange,
+        force: bool,
+        caller: Option<Bytes>,
+    ) -> RequestId;
+    /// Calls [`Replica::change_membership`].
+    fn change_membership(
+        &mut self,
+        now: Time,
+        target: &Configuration,
+        force: bool,
+    ) -> Result<EntryId, ChangeError>;
+    /// Calls [`Replica::transfer_leadership`].
+    fn transfer_leadership(
+        &mut self,
+        now: Time,
+        target: Option<NodeId>,
+    ) -> Result<(), TransferError>;
+}
+
+impl<M: StateMachine> Hosted<M> {
+    pub(crate) fn new(replica: Replica<M>) -> Self {
+        Hosted {
+            replica,
+            checkpoint_jobs: VecDeque::new(),
+            checkpoint_outcome: None,
+            applied: None,
+        }
+    }
+
+    /// The queued checkpoint jobs, oldest first.
+    pub fn checkpoint_jobs(&self) -> &VecDeque<CheckpointJob<M>> {
+        &self.checkpoint_jobs
+    }
+
+    /// The state machine that the running checkpoint job will hand to the replica, if any.
+    pub fn checkpointed_machine(&self) -> Option<&M> {
+        self.checkpoint_outcome.as_ref()?.state.as_deref().map(State::machine)
+    }
+
+    /// Restores the type of a response. Panics unless it comes from a replica of `M`.
+    pub fn downcast_reply(reply: AnyReply) -> Reply<M::Output> {
+        map_output(reply, |output| *output.downcast().expect("the response is from this replica"))
+    }
+}
+
+fn map_output<A, B>(reply: Reply<A>, map: impl FnOnce(A) -> B) -> Reply<B> {
+    match reply {
+        Reply::Write(result) => Reply::Write(result.map(map)),
+        Reply::Read(result) => Reply::Read(result),
+        Reply::Change(result) => Reply::Change(result),
+    }
+}
+
+impl<M: StateMachine + Clone> Clone for Hosted<M>
+where
+    Replica<M>: Clone,
+    ApplyDone<M>: Clone,
+{
+    fn clone(&self) -> Self {
+        Hosted {
+            replica: self.replica.clone(),
+            checkpoint_jobs: self.checkpoint_jobs.clone(),
+            checkpoint_outcome: self.checkpoint_outcome.clone(),
+            applied: self.applied.clone(),
+        }
+    }
+}
+
+impl<M: StateMachine> Deref for Hosted<M> {
+    type Target = Replica<M>;
+
+    fn deref(&self) -> &Replica<M> {
+        &self.replica
+    }
+}
+
+impl<M: StateMachine> DerefMut for Hosted<M> {
+    fn deref_mut(&mut self) -> &mut Replica<M> {
+        &mut self.replica
+    }
+}
+
+impl<M: StateMachine> AnyReplica for Hosted<M> {
+    fn poll_task(&mut self) -> Option<Task> {
+        loop {
+            match self.replica.poll_job()? {
+                Job::Send { to, message } => return Some(Task::Send(to, message)),
+                Job::Log(job) => return Some(Task::Log(job)),
+                Job::Checkpoint(job) => self.checkpoint_jobs.push_back(job),
+                Job::Apply(job) => {
+                    assert!(self.applied.is_none(), "one batch at a time is executed");
+                    self.applied = Some(job.run());
+                    return Some(Task::Apply);
+                }
+                Job::SaveRecord(record) => return Some(Task::SaveRecord(record)),
+                Job::Discard(_) => {}
+                Job::Reply { request, reply, index } => {
+                    let reply = map_output(reply, |output| Box::new(output) as Box<dyn Any>);
+                    return Some(Task::Reply(request, reply, index));
+                }
+                Job::Event(event) => return Some(Task::Event(event)),
+                Job::Notice(notice) => return Some(Task::Notice(notice)),
+            }
+        }
+    }
+
+    fn finish_apply_job(&mut self, now: Time) {
+        self.replica.on_apply_done(now, self.applied.take().expect("a job was running"));
+    }
+
+    fn next_checkpoint_task(&self) -> Option<CheckpointTask<'_>> {
+        if self.checkpoint_outcome.is_some() {
+            return None;
+        }
+        Some(match self.checkpoint_jobs.front()? {
+            CheckpointJob::Take { snapshot, .. } => CheckpointTask::Take(snapshot),
+            CheckpointJob::Store { .. } => CheckpointTask::Store,
+            CheckpointJob::Install { snapshot, .. } => CheckpointTask::Install(snapshot),
+            CheckpointJob::Load { .. }
+            | CheckpointJob::Reserve { .. }
+            | CheckpointJob::Scrub
+            | CheckpointJob::ServeRepair { .. } => CheckpointTask::Other,
+        })
+    }
+
+    fn begin_checkpoint_job(
+        &mut self,
+        worker: &mut CheckpointWorker<MemoryDisk>,
+    ) -> Result<&mut CheckpointDone, CheckpointFault> {
+        let job = self.checkpoint_jobs.pop_front().expect("a job is queued");
+        Ok(&mut self.checkpoint_outcome.insert(worker.run(job)?).done)
+    }
+
+    fn checkpoint_done(&self) -> Option<&CheckpointDone> {
+        self.checkpoint_outcome.as_ref().map(|outcome| &outcome.done)
+    }
+
+    fn finish_checkpoint_job(&mut self, now: Time) {
+        let outcome = self.checkpoint_outcome.take().expect("a job was running");
+        self.replica.on_checkpoint_done(now, outcome);
+    }
+
+    fn has_jobs(&self) -> bool {
+        self.checkpoint_outcome.is_some()
+            || self.applied.is_some()
+            || !self.checkpoint_jobs.is_empty()
+    }
+
+    fn node(&self) -> &Node {
+        self.replica.node()
+    }
+
+    fn identity(&self) -> &Identity {
+        self.replica.identity()
+    }
+
+    fn halt(&self) -> Option<Halt> {
+        self.replica.halt()
+    }
+
+    fn suspicions(&self) -> u64 {
+        self.replica.suspicions()
+    }
+
+    fn next_deadline(&self) -> Time {
+        self.replica.next_deadline()
+    }
+
+    fn listens_to(&self, now: Time, from: NodeId, message: &PeerMessage) -> bool {
+        self.replica.listens_to(now, from, message)
+    }
+
+    fn hello(&self, to: NodeId) -> Hello {
+        self.replica.hello(to)
+    }
+
+    fn on_hello(&mut self, peer: &Hello) -> Verdict {
+        self.replica.on_hello(peer)
+    }
+
+    fn on_connected(&mut self, peer: &Hello) {
+        self.replica.on_connected(peer);
+    }
+
+    fn on_time(&mut self, now: Time) {
+        self.replica.on_time(now);
+    }
+
+    fn on_peer(&mut self, now: Time, from: NodeId, message: PeerMessage) {
+        self.replica.on_peer(now, from, message);
+    }
+
+    fn on_unreachable(&mut self, now: Time, peer: NodeId) {
+        self.replica.on_unreachable(now, peer);
+    }
+
+    fn on_not_sent(&mut self, now: Time, message: PeerMessage) {
+        self.replica.on_not_sent(now, message);
+    }
+
+    fn on_log_done(&mut self, now: Time, done: LogDone) {
+        self.replica.on_log_done(now, done);
+    }
+
+    fn on_record_saved(&mut self) {
+        self.replica.on_record_saved();
+    }
+
+    fn read(&mut self, now: Time) -> RequestId {
+        self.replica.read(now)
+    }
+
+    fn publish(&mut self, info: MemberInfo) {
+        self.replica.publish(info);
+    }
+
+    fn request_checkpoint(&mut self) {
+        self.replica.request_checkpoint();
+    }
+
+    fn reseed(&mut self, seed: u64) {
+        self.replica.reseed(seed);
+    }
+
+    fn change_members(
+        &mut self,
+        now: Time,
+        change: MemberChange,
+        force: bool,
+        caller: Option<Bytes>,
+    ) -> RequestId {
+        self.replica.change_members(now, change, force, caller)
+    }
+
+    fn change_membership(
+        &mut self,
+        now: Time,
+        target: &Configuration,
+        force: bool,
+    ) -> Result<EntryId, ChangeError> {
+        self.replica.change_membership(now, target, force)
+    }
+
+    fn transfer_leadership(
+        &mut self,
+        now: Time,
+        target: Option<NodeId>,
+    ) -> Result<(), TransferError> {
+        self.replica.transfer_leadership(now, target)
+    }
+}
