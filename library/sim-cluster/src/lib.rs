@@ -33,6 +33,5 @@ pub use disks::Disks;
 pub use hosted::{AnyReplica, AnyReply, CheckpointTask, Hosted, Task};
 pub use network::Network;
 pub use plan::{ClusterPlan, DiskPlan, Disturbance, FaultPlan, NetworkPlan};
-pub use queue::Queue;
 pub use random::{CERTAIN_PPM, Random};
 pub use trace::TraceHash;

@@ -6,7 +6,7 @@ use std::collections::BinaryHeap;
 /// A queue of future events, ordered by time. Events with the same time keep the order in which
 /// they were added.
 #[derive(Clone, Debug)]
-pub struct Queue<E> {
+pub(crate) struct Queue<E> {
     /// The time, sequence number and slot of each event. The events themselves are in `slots`,
     /// because a heap moves its elements often.
     heap: BinaryHeap<Reverse<(u64, u64, u32)>>,
@@ -23,7 +23,7 @@ impl<E> Default for Queue<E> {
 
 impl<E> Queue<E> {
     /// Schedules `event` for the simulated time `at_us`, in microseconds.
-    pub fn add(&mut self, at_us: u64, event: E) {
+    pub(crate) fn add(&mut self, at_us: u64, event: E) {
         let slot = if let Some(slot) = self.free.pop() {
             self.slots[slot as usize] = Some(event);
             slot
@@ -36,12 +36,12 @@ impl<E> Queue<E> {
     }
 
     /// The time of the next event.
-    pub fn next_at_us(&self) -> Option<u64> {
+    pub(crate) fn next_at_us(&self) -> Option<u64> {
         self.heap.peek().map(|Reverse((at_us, _, _))| *at_us)
     }
 
     /// Removes the earliest event, and returns it with its time.
-    pub fn pop(&mut self) -> Option<(u64, E)> {
+    pub(crate) fn pop(&mut self) -> Option<(u64, E)> {
         let Reverse((at_us, _, slot)) = self.heap.pop()?;
         self.free.push(slot);
         let event = self.slots[slot as usize].take().expect("a slot in the heap is taken");

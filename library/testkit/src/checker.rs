@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use tenure_raft::{Configuration, Entry, EntryId, Index, Payload, RaftLog};
 use tenure_replica::{Codec, ProposalId, command_bytes};
+use tenure_sim_cluster::history::History;
 
 use crate::reference::{Reference, Subject, Testable, View};
 use crate::report::Violation;
@@ -20,10 +21,8 @@ pub(crate) struct Checker<'a, Old: Testable, New: Testable> {
     /// applies the committed log until the cluster's feature level rises.
     pub(crate) old: Option<Reference<'a, Old>>,
     pub(crate) new: Reference<'a, New>,
-    /// The membership as of the last committed entry.
-    pub(crate) configuration: Configuration,
-    /// Every entry that any member has written to its log.
-    entries: BTreeMap<EntryId, Entry>,
+    /// The last committed configuration; `None` while the initial one is in force.
+    configuration: Option<Configuration>,
     /// Each committed client command, by log index, in the release-independent form that
     /// [`key`](Self::key) returns.
     commands: BTreeMap<Index, Bytes>,
@@ -38,23 +37,17 @@ pub(crate) struct Checker<'a, Old: Testable, New: Testable> {
 }
 
 impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
-    pub(crate) fn new(
-        old: Option<&'a Subject<Old>>,
-        new: &'a Subject<New>,
-        configuration: Configuration,
-    ) -> Self {
-        let (entries, commands, returned, credit) = Default::default();
+    pub(crate) fn new(old: Option<&'a Subject<Old>>, new: &'a Subject<New>) -> Self {
         let old = old.map(Reference::new);
         let new = Reference::new(new);
         Checker {
             old,
             new,
-            configuration,
-            entries,
-            commands,
+            configuration: None,
+            commands: BTreeMap::new(),
             acknowledged: Index(0),
-            returned,
-            credit,
+            returned: BTreeSet::new(),
+            credit: BTreeMap::new(),
         }
     }
 
@@ -81,20 +74,18 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
         bytes.into()
     }
 
-    pub(crate) fn on_written(&mut self, entries: &[Entry]) {
-        self.entries.extend(entries.iter().map(|entry| (entry.id, entry.clone())));
-    }
-
     /// Applies the newly committed entries of a member's `log` to the fault-free instances of the
     /// state machine, with which the members are compared.
-    pub(crate) fn follow(&mut self, log: &RaftLog) -> Result<(), Violation> {
+    pub(crate) fn follow(&mut self, log: &RaftLog, history: &History) -> Result<(), Violation> {
         while self.commit_index() < log.commit_index() {
             let index = self.commit_index().next();
             let term = log.term_at(index).expect("the first member that commits an entry has it");
-            let entry = self.entries[&EntryId::new(index, term)].clone();
-            self.new.apply(entry.clone(), &self.configuration)?;
+            let entry = history.entry(EntryId::new(index, term)).expect("the entry was written");
+            let before =
+                self.configuration.as_ref().unwrap_or(&history.configurations[0].1).clone();
+            self.new.apply(entry.clone(), &before)?;
             if self.current_old().is_some() {
-                self.follow_with_old(entry.clone())?;
+                self.follow_with_old(entry.clone(), &before)?;
             }
             match entry.payload {
                 // Only clients' commands are recorded. A timer's command, which the leader proposes
@@ -105,7 +96,7 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
                     let key = command_bytes(&bytes).map(|command| self.key(&command));
                     self.commands.extend(key.map(|key| (index, key)));
                 }
-                Payload::Configuration(configuration) => self.configuration = *configuration,
+                Payload::Configuration(configuration) => self.configuration = Some(*configuration),
                 Payload::Empty | Payload::Command(_) => {}
             }
         }
@@ -115,14 +106,14 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
     /// Applies an entry to the fault-free instance of the old release, and checks that the old and
     /// new releases are compatible. Until the feature level rises, a member of either release may
     /// get its state from a snapshot of the other.
-    fn follow_with_old(&mut self, entry: Entry) -> Result<(), Violation> {
+    fn follow_with_old(&mut self, entry: Entry, before: &Configuration) -> Result<(), Violation> {
         let old = self.old.as_mut().expect("it is current");
         let new = &self.new;
         let index = entry.id.index;
         let broken = |rule: &str, detail: String| {
             Violation::Upgrade(format!("after {}, {rule}\n{detail}", new.describe(index)))
         };
-        old.apply(entry, &self.configuration).map_err(|violation| match violation {
+        old.apply(entry, before).map_err(|violation| match violation {
             Violation::Stopped(why) => broken(
                 "the old release stops: the command needs a higher `StateMachine::command_level`",
                 why,

@@ -5,8 +5,9 @@
 #![warn(missing_docs)]
 
 mod checker;
-mod cluster;
-mod member;
+mod clients;
+mod driver;
+mod plan;
 mod reference;
 mod report;
 mod simulation;

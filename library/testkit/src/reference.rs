@@ -8,9 +8,9 @@ use std::io;
 use bytes::Bytes;
 use tenure_raft::{ClusterTime, Configuration, Entry, Index, NodeId, Payload};
 use tenure_replica::{Codec, SnapshotReader, State, StateMachine, command_bytes};
+use tenure_sim_cluster::Random;
 
 use crate::report::{Violation, diff};
-use tenure_sim_cluster::Random;
 
 /// The number of entries between two checks that the state machine's state survives `save` and
 /// `load`.
@@ -188,10 +188,10 @@ impl<'a, M: Testable> Reference<'a, M> {
         &self,
         member: NodeId,
         index: Index,
-        output: M::Output,
+        output: Box<dyn Any>,
     ) -> Result<(), Violation> {
         let expected = &self.steps[index.0 as usize].output;
-        let found = Some(output);
+        let found = Some(*output.downcast::<M::Output>().expect("the member runs this release"));
         if *expected == found {
             Ok(())
         } else {

@@ -1,6 +1,8 @@
 //! The results of a run: statistics if it passes, and otherwise the violated rule.
 
-use std::fmt::Debug;
+use std::fmt::{Debug, Display};
+
+use tenure_raft::NodeId;
 
 /// Statistics of one or more runs.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -16,7 +18,19 @@ pub struct Report {
     pub power_losses: u64,
     /// The number of network partitions.
     pub partitions: u64,
-    /// The number of members that were added or removed.
+    /// The number of times that a process was paused.
+    pub pauses: u64,
+    /// The number of times that a clock changed its rate or jumped.
+    pub clock_changes: u64,
+    /// The number of times that a disk stalled.
+    pub disk_stalls: u64,
+    /// The number of injected I/O errors.
+    pub disk_errors: u64,
+    /// The number of times that a member's disks were filled.
+    pub full_disks: u64,
+    /// The number of disks that were corrupted or lost.
+    pub damaged_disks: u64,
+    /// The number of membership changes that a leader accepted.
     pub membership_changes: u64,
     /// The number of snapshots that followers received and installed.
     pub snapshots_installed: u64,
@@ -35,6 +49,12 @@ impl Report {
         self.crashes += other.crashes;
         self.power_losses += other.power_losses;
         self.partitions += other.partitions;
+        self.pauses += other.pauses;
+        self.clock_changes += other.clock_changes;
+        self.disk_stalls += other.disk_stalls;
+        self.disk_errors += other.disk_errors;
+        self.full_disks += other.full_disks;
+        self.damaged_disks += other.damaged_disks;
         self.membership_changes += other.membership_changes;
         self.snapshots_installed += other.snapshots_installed;
         self.retries += other.retries;
@@ -106,6 +126,11 @@ pub enum Violation {
     /// The cluster did not recover after the faults.
     #[error("the cluster makes no progress without faults")]
     Stuck,
+}
+
+/// Returns a function that reports an error as the failure of the member `id`.
+pub(crate) fn stopped<E: Display>(id: NodeId) -> impl Fn(E) -> Violation {
+    move |error| Violation::Stopped(format!("member {} fails: {error}", id.as_u64()))
 }
 
 /// Returns a unified diff of the `Debug` output of two named values.

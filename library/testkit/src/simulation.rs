@@ -7,11 +7,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use tenure_replica::StateMachine;
+use tenure_sim_cluster::Random;
 
-use crate::cluster::Cluster;
+use crate::clients::Clients;
+use crate::driver;
 use crate::reference::{Subject, Testable, View};
 use crate::report::{Report, Violation, diff};
-use tenure_sim_cluster::Random;
 
 /// A simulation test of the state machine `M`. After [`upgrade_to`](Self::upgrade_to), the test
 /// covers a rolling upgrade from the release `Old` to `M`.
@@ -116,7 +117,9 @@ impl<M: Testable, Old: Testable> Simulation<M, Old> {
 
     fn run_seed(&self, seed: u64) -> Result<(Report, Box<dyn View>), (u64, Violation)> {
         let result = catch_unwind(AssertUnwindSafe(|| {
-            Cluster::new(self.old.as_ref(), &self.subject, seed).run()
+            let mut clients = Clients::new(self.old.as_ref(), &self.subject);
+            driver::run(&mut clients, seed, self.old.is_some())?;
+            clients.finish()
         }))
         .unwrap_or_else(|panic| {
             let text = panic

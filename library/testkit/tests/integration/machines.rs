@@ -12,7 +12,7 @@ use tenure_replica::{
     Capabilities, Context, SharedFile, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
     capabilities, load_with_serde, save_with_serde, serde_snapshots,
 };
-use tenure_testkit::{Random, Report, Simulation, Violation};
+use tenure_testkit::{Random, Simulation, Violation};
 
 /// Defines a state machine whose commands are numbers, given its fields and the body of `apply`.
 macro_rules! machine {
@@ -58,26 +58,24 @@ machine!(
 
 #[test]
 fn a_correct_machine_passes_all_kinds_of_faults() {
-    let Report {
-        outputs,
-        reads,
-        crashes,
-        power_losses,
-        partitions,
-        membership_changes,
-        snapshots_installed,
-        ..
-    } = Simulation::new(Counter::default, number).check(0..30).expect("it is correct");
+    let report = Simulation::new(Counter::default, number).check(0..30).expect("it is correct");
     let counts = [
-        outputs,
-        reads,
-        crashes,
-        power_losses,
-        partitions,
-        membership_changes,
-        snapshots_installed,
+        report.outputs,
+        report.reads,
+        report.crashes,
+        report.power_losses,
+        report.partitions,
+        report.membership_changes,
+        report.snapshots_installed,
+        report.pauses,
+        report.clock_changes,
+        report.disk_stalls,
+        report.disk_errors,
+        report.full_disks,
     ];
-    assert!(counts.iter().all(|&count| count >= 10), "{counts:?}");
+    assert!(counts.iter().all(|&count| count >= 10), "{report:?}");
+    // A disk is damaged only while the cluster can afford to lose its member.
+    assert!(report.damaged_disks > 0, "{report:?}");
 }
 
 #[test]

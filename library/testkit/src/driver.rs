@@ -1,0 +1,245 @@
+//! One simulated run: a calm start, a phase of faults, and the recovery.
+//!
+//! This module is not generic, so the simulated cluster is compiled once for all state machines.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+
+use tenure_disk::Crash;
+use tenure_raft::{Event as RaftEvent, Index, NodeId};
+use tenure_replica::{RecoveryError, RequestId};
+use tenure_sim_cluster::history::History;
+use tenure_sim_cluster::observation::{Fault, Observation};
+use tenure_sim_cluster::{AnyReplica, AnyReply, Cluster, Launch, Process, Random, Workload};
+
+use crate::clients::{Application, FrontEnd};
+use crate::plan::{self, ELECTION_TIMEOUT_US, REQUEST_TIMEOUT_US};
+use crate::report::{Violation, stopped};
+
+/// The time at which the faults begin. By then the cluster has applied some commands.
+const FAULTS_BEGIN_US: u64 = 500_000;
+/// The end of the phase in which members are upgraded and rolled back at random. Afterwards, all
+/// members are upgraded.
+const ROLLBACKS_END_US: u64 = 2_500_000;
+const FAULTS_END_US: u64 = 5_000_000;
+/// The time by which the cluster must have recovered from the faults.
+const DEADLINE_US: u64 = FAULTS_END_US + 30_000_000;
+/// The mean time between two client requests.
+const REQUEST_INTERVAL_US: u64 = 10_000;
+
+enum Event {
+    Request,
+    /// Restarts this machine on the new release, and schedules the same for the next machine.
+    Upgrade(usize),
+}
+
+/// The workload that connects an application to the simulated cluster.
+struct Driver<'a> {
+    application: &'a mut dyn Application,
+    random: Random,
+    violation: Option<Violation>,
+    /// Whether a member that restarts may run the old release.
+    may_roll_back: bool,
+    /// For each member, the number of injected disk errors that have not stopped it yet.
+    disk_errors: BTreeMap<NodeId, u64>,
+    /// The members whose disks are full.
+    full_disks: BTreeSet<NodeId>,
+}
+
+/// Runs one seed until the cluster has recovered from the faults, or a rule is violated.
+pub(crate) fn run(
+    application: &mut dyn Application,
+    seed: u64,
+    is_upgrade: bool,
+) -> Result<(), Violation> {
+    let mut cluster = Cluster::new(plan::draw(seed, is_upgrade), |random| Driver {
+        application,
+        random,
+        violation: None,
+        may_roll_back: is_upgrade,
+        disk_errors: BTreeMap::new(),
+        full_disks: BTreeSet::new(),
+    });
+    cluster.start_founders();
+    cluster.schedule(0, Event::Request);
+    if is_upgrade {
+        cluster.schedule(ROLLBACKS_END_US, Event::Upgrade(0));
+    }
+    play_until(&mut cluster, FAULTS_BEGIN_US)?;
+    cluster.begin_faults();
+    play_until(&mut cluster, FAULTS_END_US)?;
+    cluster.heal_all();
+    cluster.workload.full_disks.clear();
+    cluster.workload.disk_errors.clear();
+
+    // Requests from the time of faults end first, so that only a new read counts as a recovery.
+    play_until(&mut cluster, FAULTS_END_US + REQUEST_TIMEOUT_US)?;
+    let reads = cluster.workload.application.report().reads;
+    while cluster.workload.application.report().reads == reads || !has_converged(&cluster) {
+        if !cluster.step(DEADLINE_US) {
+            cluster.workload.application.check_at_rest()?;
+            return Err(Violation::Stuck);
+        }
+        cluster.workload.violation.take().map_or(Ok(()), Err)?;
+    }
+    Ok(())
+}
+
+fn play_until(cluster: &mut Cluster<Driver<'_>>, until_us: u64) -> Result<(), Violation> {
+    while !cluster.workload.has_failed() && cluster.step(until_us) {}
+    cluster.workload.violation.take().map_or(Ok(()), Err)
+}
+
+/// Whether the application has no more work, and every member's state was checked at the last
+/// committed entry.
+fn has_converged(cluster: &Cluster<Driver<'_>>) -> bool {
+    let last = cluster.history.committed.last_index();
+    let is_current = |member: usize| {
+        let process = cluster.members[member].process.as_ref();
+        process.is_some_and(|process| process.front_end.compared == Some(last))
+    };
+    cluster.committed_members().into_iter().all(is_current)
+        && cluster.workload.application.check_at_rest().is_ok()
+}
+
+/// Sends a request to a random member, and schedules the next request.
+fn send_request(cluster: &mut Cluster<Driver<'_>>) {
+    let in_us = cluster.workload.random.exponential(REQUEST_INTERVAL_US);
+    cluster.schedule(in_us, Event::Request);
+    let members = cluster.committed_members();
+    let driver = &mut cluster.workload;
+    let member = driver.random.pick(&members);
+    let machine = &mut cluster.members[member];
+    if machine.is_paused() {
+        return;
+    }
+    let Some(process) = &mut machine.process else { return };
+    let now = machine.clock.time_at(cluster.now_us);
+    if cluster.now_us >= FAULTS_END_US || driver.random.below(4) == 0 {
+        driver.application.read(process, now);
+    } else {
+        let result = driver.application.propose(process, now, &mut driver.random);
+        driver.record(result);
+    }
+    cluster.wake(member);
+}
+
+impl Driver<'_> {
+    /// Keeps the first violation.
+    fn record(&mut self, result: Result<(), Violation>) {
+        self.violation = self.violation.take().or(result.err());
+    }
+
+    fn on_fault(&mut self, member: NodeId, fault: Fault<'_>) {
+        let report = self.application.report();
+        match fault {
+            Fault::Paused { .. } => report.pauses += 1,
+            Fault::ClockChanged { .. } => report.clock_changes += 1,
+            Fault::DiskStalled { .. } => report.disk_stalls += 1,
+            Fault::DiskRotted { .. } | Fault::Gone => report.damaged_disks += 1,
+            Fault::DiskFails { .. } => {
+                report.disk_errors += 1;
+                *self.disk_errors.entry(member).or_default() += 1;
+            }
+            Fault::DiskFilled { .. } => {
+                report.full_disks += 1;
+                self.full_disks.insert(member);
+            }
+            Fault::DiskHasSpace => drop(self.full_disks.remove(&member)),
+            Fault::Resumed | Fault::Link { .. } => {}
+        }
+    }
+
+    /// Whether an injected disk fault explains that `member` has stopped. The error itself cannot
+    /// show that, since `save` and `load` may wrap it. Each injected error explains one stop.
+    fn explain_stop(&mut self, member: NodeId) -> bool {
+        if self.full_disks.contains(&member) {
+            return true;
+        }
+        let errors = self.disk_errors.entry(member).or_default();
+        std::mem::replace(errors, errors.saturating_sub(1)) > 0
+    }
+}
+
+impl Workload for Driver<'_> {
+    type Replica = dyn AnyReplica;
+    type FrontEnd = FrontEnd;
+    type Event = Event;
+    type Activity<'a> = Infallible;
+
+    fn start(
+        &mut self,
+        launch: Launch,
+        random: &mut Random,
+    ) -> Result<Process<dyn AnyReplica, FrontEnd>, RecoveryError> {
+        self.application.start(launch, self.may_roll_back, random)
+    }
+
+    fn on_event(cluster: &mut Cluster<Self>, event: Event) {
+        match event {
+            Event::Request => send_request(cluster),
+            Event::Upgrade(machine) if machine < cluster.members.len() => {
+                cluster.workload.may_roll_back = false;
+                cluster.crash(machine, Crash::Process);
+                let in_us = cluster.workload.random.below(3 * ELECTION_TIMEOUT_US);
+                cluster.schedule(in_us, Event::Upgrade(machine + 1));
+            }
+            Event::Upgrade(_) => {}
+        }
+    }
+
+    fn on_reply(
+        cluster: &mut Cluster<Self>,
+        member: usize,
+        request: RequestId,
+        reply: AnyReply,
+        index: Index,
+    ) {
+        // The response is checked against the reference, which must have applied its entry first.
+        Self::after_jobs(cluster, member);
+        if let Some(process) = &mut cluster.members[member].process
+            && !cluster.workload.has_failed()
+        {
+            let result = cluster.workload.application.on_reply(process, request, reply, index);
+            cluster.workload.record(result);
+        }
+    }
+
+    fn after_jobs(cluster: &mut Cluster<Self>, member: usize) {
+        if let Some(process) = &mut cluster.members[member].process
+            && !cluster.workload.has_failed()
+        {
+            let result = cluster.workload.application.check_member(process, &cluster.history);
+            cluster.workload.record(result);
+        }
+    }
+
+    fn observe(
+        &mut self,
+        _: u64,
+        _: &History,
+        observation: &Observation<'_, dyn AnyReplica, Infallible>,
+    ) {
+        let report = self.application.report();
+        match *observation {
+            Observation::Crashed { crash: Crash::Process, .. } => report.crashes += 1,
+            Observation::Crashed { crash: Crash::Power, .. } => report.power_losses += 1,
+            Observation::Cut { repeats: 0, .. } => report.partitions += 1,
+            Observation::ChangeCompleted { outcome: Ok(_), .. }
+            | Observation::MembersProposed { result: Ok(_), .. } => report.membership_changes += 1,
+            Observation::Raft { event: RaftEvent::SnapshotInstalled { .. }, .. } => {
+                report.snapshots_installed += 1;
+            }
+            Observation::Fault { member, fault } => self.on_fault(member, fault),
+            Observation::Stopped { member, error, .. } => {
+                let is_explained = self.explain_stop(member);
+                self.record(if is_explained { Ok(()) } else { Err(stopped(member)(error)) });
+            }
+            _ => {}
+        }
+    }
+
+    fn has_failed(&self) -> bool {
+        self.violation.is_some()
+    }
+}

@@ -1,0 +1,68 @@
+//! Draws the cluster and the faults of a run from its seed.
+
+use tenure_replica::Options;
+use tenure_sim_cluster::{ClusterPlan, DiskPlan, FaultPlan, NetworkPlan, Random};
+
+pub(crate) const ELECTION_TIMEOUT_US: u64 = 100_000;
+pub(crate) const REQUEST_TIMEOUT_US: u64 = 7 * ELECTION_TIMEOUT_US;
+const HEARTBEAT_INTERVAL_US: u64 = ELECTION_TIMEOUT_US / 5;
+
+/// Draws the plan of a seed. `is_upgrade` says whether the run tests a rolling upgrade.
+pub(crate) fn draw(seed: u64, is_upgrade: bool) -> ClusterPlan {
+    let random = &mut Random::new(seed).split();
+    let calm = ClusterPlan::without_faults(seed, random.pick(&[3, 3, 5]), options(random));
+    // The sizes of commands and snapshots are unknown, so a slow link might never carry them.
+    let NetworkPlan { bandwidth_bytes_per_s, lane_bytes, .. } = calm.network;
+    let network = NetworkPlan::draw(random, HEARTBEAT_INTERVAL_US);
+    let faults = faults(random, is_upgrade);
+    ClusterPlan {
+        spares: if faults.member_change_us.is_some() { 2 } else { 0 },
+        network: NetworkPlan { bandwidth_bytes_per_s, lane_bytes, ..network },
+        disks: DiskPlan::draw(random, ELECTION_TIMEOUT_US),
+        faults,
+        mean_apply_us: random.pick(&[1_000, ELECTION_TIMEOUT_US / 4]),
+        max_batching_us: random.pick(&[0, 500]),
+        max_clock_drift_ppm: random.pick(&[0, 200, 50_000]),
+        ..calm
+    }
+}
+
+fn faults(random: &mut Random, is_upgrade: bool) -> FaultPlan {
+    let mut faults = FaultPlan::draw(random, ELECTION_TIMEOUT_US);
+    faults.draw_full_disks(random, ELECTION_TIMEOUT_US);
+    faults.draw_unknown_peers(random, ELECTION_TIMEOUT_US);
+    faults.draw_replays(random, ELECTION_TIMEOUT_US);
+    // A cluster that is down for most of the run would test little of its state machine.
+    faults.mean_down_us = faults.mean_down_us.min(2 * ELECTION_TIMEOUT_US);
+    if is_upgrade {
+        // Members change their release when they restart.
+        faults.process_crash_us = Some(4 * ELECTION_TIMEOUT_US);
+        // The feature level rises only after every member has announced its release. A lost member
+        // never does, nor does one that was added again by bypassing the replica's checks.
+        faults.disk_loss_us = None;
+        faults.rot_us = None;
+        faults.asks_any_member = true;
+    }
+    faults
+}
+
+fn options(random: &mut Random) -> Options {
+    Options {
+        raft: tenure_raft::Options {
+            election_timeout_us: ELECTION_TIMEOUT_US,
+            election_spread_us: ELECTION_TIMEOUT_US,
+            heartbeat_interval_us: HEARTBEAT_INTERVAL_US,
+            snapshot_chunk_bytes: random.pick(&[4 << 10, 1 << 20]),
+            ..Options::default().raft
+        },
+        request_timeout_us: REQUEST_TIMEOUT_US,
+        read_retry_us: ELECTION_TIMEOUT_US / 2,
+        forward_repeat_us: ELECTION_TIMEOUT_US / 2,
+        checkpoint_entries: random.pick(&[5, 20, 100]),
+        catch_up_entries: random.pick(&[0, 10]),
+        compare_entries: 32,
+        reserve_bytes: 4_000,
+        space_retry_us: ELECTION_TIMEOUT_US,
+        ..Options::default()
+    }
+}
