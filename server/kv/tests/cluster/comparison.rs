@@ -26,7 +26,7 @@ fn members_with_the_same_state_continue() {
     let mut cluster = Cluster::new(options());
     let told = Rc::new(RefCell::new(0));
     let count = told.clone();
-    cluster.network = Box::new(move |_, _, message| {
+    cluster.set_network(move |_, _, message| {
         if matches!(message, PeerMessage::StateHash { .. }) {
             *count.borrow_mut() += 1;
         }
@@ -35,8 +35,8 @@ fn members_with_the_same_state_continue() {
     let leader = cluster.await_leader();
     put_some(&mut cluster, leader);
     assert!(*told.borrow() >= 4, "two followers tell their states after every eight entries");
-    for member in cluster.members.values() {
-        assert_eq!((member.replica.halt(), member.replica.store().alarms().len()), (None, 0));
+    for replica in cluster.replicas() {
+        assert_eq!((replica.halt(), replica.store().alarms().len()), (None, 0));
     }
 }
 
@@ -48,7 +48,7 @@ fn a_diverged_member_is_reported_in_an_alarm_and_stops() {
     // Simulate a diverged follower by intercepting its hash and inverting it.
     let captured = Rc::new(RefCell::new(Vec::new()));
     let kept = captured.clone();
-    cluster.network = Box::new(move |from, _, message| match message {
+    cluster.set_network(move |from, _, message| match message {
         PeerMessage::StateHash { index, hash } if from == other => {
             kept.borrow_mut().push((*index, !hash));
             0
@@ -58,20 +58,19 @@ fn a_diverged_member_is_reported_in_an_alarm_and_stops() {
     put_some(&mut cluster, leader);
     let (index, hash) = captured.take().pop().expect("it tells its state");
     cluster.deliver(other, leader, PeerMessage::StateHash { index, hash });
-    cluster.run_until("it stops", |cluster| {
-        cluster.members[&other].replica.halt() == Some(Halt::Diverged)
-    });
+    cluster.run_until("it stops", |cluster| cluster.replica(other).halt() == Some(Halt::Diverged));
     // The other members continue, and have an alarm that names the diverged member.
     put_some(&mut cluster, leader);
-    for (number, member) in cluster.members.iter().filter(|(number, _)| **number != other) {
-        let alarms: Vec<Alarm> = member.replica.store().alarms().collect();
+    for number in cluster.running().into_iter().filter(|&number| number != other) {
+        let replica = cluster.replica(number);
+        let alarms: Vec<Alarm> = replica.store().alarms().collect();
         assert_eq!(alarms, [Alarm { kind: AlarmKind::Diverged, member: other }], "at {number}");
-        assert_eq!(member.replica.halt(), None, "{number}");
+        assert_eq!(replica.halt(), None, "{number}");
     }
     // The diverged member stops again after a restart.
     cluster.restart(other);
     cluster.run_until("it stops again", |cluster| {
-        cluster.members[&other].replica.halt() == Some(Halt::Diverged)
+        cluster.replica(other).halt() == Some(Halt::Diverged)
     });
 }
 
@@ -80,7 +79,7 @@ fn states_are_compared_from_the_first_entry_on_and_after_entries_of_the_worker()
     let mut cluster = Cluster::new(options());
     let told = Rc::new(RefCell::new(std::collections::BTreeSet::new()));
     let indexes = told.clone();
-    cluster.network = Box::new(move |_, _, message| {
+    cluster.set_network(move |_, _, message| {
         if let PeerMessage::StateHash { index, .. } = message {
             indexes.borrow_mut().insert(*index);
         }

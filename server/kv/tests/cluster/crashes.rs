@@ -4,7 +4,6 @@
 
 use tenure_disk::{Crash, MemoryDisk};
 use tenure_kv::{KvReplica, Written};
-use tenure_raft::Time;
 use tenure_replica::{Options, Reply, RequestId};
 
 use crate::harness::{Cluster, Disks};
@@ -51,25 +50,23 @@ fn requests(number: u64) -> Vec<Request> {
 fn write_alone(cluster: &mut Cluster, writes: u64) -> u64 {
     for number in 0..writes {
         for _ in 0..3_000 {
-            if cluster.members.is_empty() || cluster.leader().is_some() {
+            if cluster.running().is_empty() || cluster.leader().is_some() {
                 break;
             }
             cluster.tick();
         }
-        if cluster.members.is_empty() {
+        if cluster.running().is_empty() {
             return number;
         }
         for request in requests(number) {
             let request = request(cluster);
-            while cluster
-                .members
-                .get(&1)
-                .is_some_and(|member| !member.replies.contains_key(&request))
-            {
+            while cluster.is_running(1) && !cluster.replies(1).contains_key(&request) {
                 cluster.tick();
             }
-            let Some(member) = cluster.members.get_mut(&1) else { return number };
-            let reply = member.replies.remove(&request);
+            if !cluster.is_running(1) {
+                return number;
+            }
+            let reply = cluster.replies(1).get(&request);
             assert!(
                 matches!(reply, Some(Reply::Write(Ok(Written { result: Ok(_), .. })))),
                 "{reply:?}"
@@ -82,8 +79,7 @@ fn write_alone(cluster: &mut Cluster, writes: u64) -> u64 {
 /// Restarts the member from `disks`, checks that the acknowledged writes have survived, and writes
 /// one more key.
 fn come_back(disks: &Disks, acknowledged: u64) -> Cluster {
-    let mut cluster = Cluster::with_size(0, options());
-    cluster.resize(1);
+    let mut cluster = Cluster::stopped(1, options());
     cluster
         .boot(1, disks.clone())
         .unwrap_or_else(|error| panic!("it starts after a crash: {error}"));
@@ -99,7 +95,7 @@ fn come_back(disks: &Disks, acknowledged: u64) -> Cluster {
             assert_eq!(cluster.get(1, &format!("gone {}", number / 4)), None, "it was deleted");
         }
     }
-    cluster.members[&1].replica.store().check_invariants();
+    cluster.replica(1).store().check_invariants();
     let request = cluster.put(1, "afterwards", "value");
     assert!(matches!(cluster.await_reply(1, request), Reply::Write(Ok(_))));
     cluster
@@ -112,8 +108,7 @@ fn cut_everywhere(which: fn(&Disks) -> &MemoryDisk, writes: u64, at_least: u64) 
     for changes in 0.. {
         let disks = Disks::default();
         which(&disks).fail_power_after(changes);
-        let mut cluster = Cluster::with_size(0, options());
-        cluster.resize(1);
+        let mut cluster = Cluster::stopped(1, options());
         let acknowledged = match cluster.boot(1, disks.clone()) {
             Ok(()) => write_alone(&mut cluster, writes),
             Err(_) => 0,
@@ -143,7 +138,7 @@ fn cut_everywhere(which: fn(&Disks) -> &MemoryDisk, writes: u64, at_least: u64) 
 
 #[test]
 fn survives_power_loss_at_every_change_of_the_member_record() {
-    cut_everywhere(|disks| &disks.member, 2, 3);
+    cut_everywhere(|disks| &disks.identity, 2, 3);
 }
 
 #[test]
@@ -153,7 +148,7 @@ fn survives_power_loss_at_every_change_of_the_log() {
 
 #[test]
 fn survives_power_loss_at_every_change_of_the_checkpoints() {
-    let segments = cut_everywhere(|disks| &disks.snap, 40, 30);
+    let segments = cut_everywhere(|disks| &disks.checkpoints, 40, 30);
     assert!(segments >= 3, "checkpoints have several files, not only {segments}");
 }
 
@@ -163,7 +158,7 @@ fn behind() -> (Cluster, u64, u64) {
     let mut cluster = Cluster::new(options());
     let leader = cluster.await_leader();
     let behind = leader % 3 + 1;
-    cluster.cut_off = Some(behind);
+    cluster.cut_off(behind);
     for number in 0..40 {
         let request = cluster.put(leader, &format!("key {number}"), "value");
         cluster.await_reply(leader, request);
@@ -177,16 +172,16 @@ fn cut_install_everywhere(which: fn(&Disks) -> &MemoryDisk, at_least: u64) {
     for changes in 0.. {
         for how in crashes(2) {
             let (mut cluster, leader, behind) = behind();
-            let disks = cluster.members[&behind].disks.clone();
+            let disks = cluster.disks(behind).clone();
             which(&disks).fail_power_after(changes);
-            cluster.cut_off = None;
-            let target = cluster.members[&leader].replica.node().log().last().index;
+            cluster.heal();
+            let target = cluster.replica(leader).node().log().last().index;
             cluster.run_until("the checkpoint is installed, or the disk fails", |cluster| {
-                let member = cluster.members.get(&behind);
-                member.is_none_or(|member| member.replica.node().log().last_applied() >= target)
+                !cluster.is_running(behind)
+                    || cluster.replica(behind).node().log().last_applied() >= target
             });
-            let through = cluster.members.contains_key(&behind);
-            cluster.members.remove(&behind);
+            let through = cluster.is_running(behind);
+            cluster.stop(behind);
             crash(&disks, how);
             cluster
                 .boot(behind, disks)
@@ -210,7 +205,7 @@ fn cut_install_everywhere(which: fn(&Disks) -> &MemoryDisk, at_least: u64) {
 
 #[test]
 fn survives_power_loss_while_a_checkpoint_is_received_and_installed() {
-    cut_install_everywhere(|disks| &disks.snap, 10);
+    cut_install_everywhere(|disks| &disks.checkpoints, 10);
 }
 
 #[test]
@@ -221,8 +216,7 @@ fn survives_power_loss_while_the_log_is_reset_to_a_checkpoint() {
 /// Returns the disks of a single member that has run two steps of the workload.
 fn used_disks() -> Disks {
     let disks = Disks::default();
-    let mut cluster = Cluster::with_size(0, options());
-    cluster.resize(1);
+    let mut cluster = Cluster::stopped(1, options());
     cluster.boot(1, disks.clone()).unwrap();
     assert_eq!(write_alone(&mut cluster, 2), 2);
     disks
@@ -230,15 +224,14 @@ fn used_disks() -> Disks {
 
 /// Returns the message of the error with which a member refuses to start from `disks`.
 fn refusal(disks: Disks) -> String {
-    let mut cluster = Cluster::with_size(0, options());
-    cluster.resize(1);
+    let mut cluster = Cluster::stopped(1, options());
     cluster.boot(1, disks).unwrap_err().to_string()
 }
 
 #[test]
 fn a_log_that_was_in_use_is_not_taken_over_under_a_new_identity() {
     let disks = used_disks();
-    let error = refusal(Disks { member: MemoryDisk::new(), ..disks.fork() });
+    let error = refusal(Disks { identity: MemoryDisk::new(), ..disks.fork() });
     assert!(error.contains("identity is missing"), "{error}");
     come_back(&disks, 2);
 }
@@ -258,9 +251,8 @@ fn a_member_whose_log_has_no_segment_left_does_not_start() {
 #[test]
 fn restart_tolerates_a_reset_monotonic_clock() {
     let disks = Disks::default();
-    let mut cluster = Cluster::with_size(0, options());
-    cluster.resize(1);
-    cluster.now = Time(1 << 40);
+    let mut cluster = Cluster::stopped(1, options());
+    cluster.run_for(1 << 40);
     cluster.boot(1, disks.clone()).unwrap();
     assert_eq!(write_alone(&mut cluster, 5), 5);
     drop(cluster);

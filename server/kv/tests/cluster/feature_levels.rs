@@ -6,7 +6,7 @@ use tenure_replica::{FeatureLevel, Halt, Incompatible, Options, Reply, StateMach
 use tenure_store::Command;
 use tenure_store::znodes::TreeCommand;
 
-use crate::harness::{Cluster, Disks, Member, machine};
+use crate::harness::{Cluster, Disks};
 
 /// Options that make a member behave like the previous version, one feature level lower.
 fn older() -> Options {
@@ -24,9 +24,10 @@ fn a_member_that_does_not_understand_its_own_log_does_not_start() {
     let leader = cluster.await_leader();
     let request = cluster.write(leader, &newest());
     cluster.await_reply(leader, request);
-    let disks = cluster.members[&leader].disks.fork();
-    let refused = Member::open(leader, 3, &older(), machine(), disks, cluster.now);
-    let refused = refused.err().expect("its log is of a newer version").to_string();
+    let disks = cluster.disks(leader).fork();
+    cluster.set_options(older());
+    let refused =
+        cluster.boot(leader, disks).expect_err("its log is of a newer version").to_string();
     let needed = FeatureLevel(Kv::FEATURE_LEVEL);
     let has = older().feature_level;
     let why = format!(
@@ -40,14 +41,13 @@ fn a_member_that_does_not_understand_its_own_log_does_not_start() {
 fn a_member_that_is_older_than_the_cluster_stops() {
     let mut cluster = Cluster::new(Options::default());
     let follower = 3;
-    let is_older = Member::open(follower, 3, &older(), machine(), Disks::default(), cluster.now);
-    cluster.members.insert(follower, is_older.expect("its log is empty"));
+    cluster.set_options(older());
+    cluster.boot(follower, Disks::default()).expect("its log is empty");
+    cluster.cut_off(follower);
     let leader = cluster.await_leader();
-    assert_ne!(leader, follower);
-    cluster.run_until("it is told the level", |cluster| {
-        cluster.members[&follower].replica.halt().is_some()
-    });
-    let halt = cluster.members[&follower].replica.halt();
+    cluster.heal();
+    cluster.run_until("it is told the level", |cluster| cluster.replica(follower).halt().is_some());
+    let halt = cluster.replica(follower).halt();
     assert_eq!(
         halt,
         Some(Halt::Incompatible(Incompatible::TooOld {
@@ -56,13 +56,9 @@ fn a_member_that_is_older_than_the_cluster_stops() {
         })),
         "it understands everything else"
     );
-    let applied = cluster.members[&follower].replica.store().applied_index();
+    let applied = cluster.replica(follower).store().applied_index();
     let request = cluster.write(leader, &newest());
     let reply = cluster.await_reply(leader, request);
     assert!(matches!(reply, Reply::Write(Ok(_))), "{reply:?}");
-    assert_eq!(
-        cluster.members[&follower].replica.store().applied_index(),
-        applied,
-        "it goes no further"
-    );
+    assert_eq!(cluster.replica(follower).store().applied_index(), applied, "it goes no further");
 }

@@ -18,7 +18,7 @@ type Captured = Rc<RefCell<Vec<(u64, u64, PeerMessage)>>>;
 fn capture(cluster: &mut Cluster, copies: usize) -> Captured {
     let captured = Captured::default();
     let kept = captured.clone();
-    cluster.network = Box::new(move |from, to, message| match message {
+    cluster.set_network(move |from, to, message| match message {
         PeerMessage::Forward(_) => {
             kept.borrow_mut().push((from, to, message.clone()));
             copies
@@ -42,7 +42,7 @@ fn capture(cluster: &mut Cluster, copies: usize) -> Captured {
 }
 
 fn pass_all(cluster: &mut Cluster) {
-    cluster.network = Box::new(|_, _, _| 1);
+    cluster.set_network(|_, _, _| 1);
 }
 
 fn is_done(reply: &Reply) -> bool {
@@ -77,7 +77,7 @@ fn a_duplicate_forward_is_not_rejected_if_the_original_is_in_a_log() {
     // Only the forward reaches the leader, and the leader's messages are lost.
     let captured = capture(&mut cluster, 1);
     let forwards = captured.clone();
-    cluster.network = Box::new(move |from, to, message| match message {
+    cluster.set_network(move |from, to, message| match message {
         PeerMessage::Forward(_) => {
             forwards.borrow_mut().push((from, to, message.clone()));
             1
@@ -99,17 +99,17 @@ fn a_duplicate_forward_is_not_rejected_if_the_original_is_in_a_log() {
     });
     let request = cluster.put(origin, "key", "value");
     cluster.tick();
-    let last = |cluster: &Cluster| cluster.members[&old].replica.node().log().last();
+    let last = |cluster: &Cluster| cluster.replica(old).node().log().last();
     let with_the_write = last(&cluster);
     let (_, _, second_copy) = captured.borrow()[0].clone();
     cluster.run_until("the old leader steps down", |cluster| {
-        cluster.members[&old].replica.node().role() != RoleKind::Leader
+        cluster.replica(old).node().role() != RoleKind::Leader
     });
     assert_eq!(last(&cluster), with_the_write, "the write is still in its log");
 
     let refused = Rc::new(RefCell::new(0));
     let count = refused.clone();
-    cluster.network = Box::new(move |_, _, message| {
+    cluster.set_network(move |_, _, message| {
         *count.borrow_mut() += usize::from(matches!(message, PeerMessage::ForwardRefused(_)));
         1
     });
@@ -130,14 +130,8 @@ fn a_first_copy_that_comes_too_late_is_refused_or_dropped_but_never_executed() {
     let captured = capture(&mut cluster, 0);
     let request = cluster.put(origin, "key", "late");
     cluster.tick();
-    let now = cluster.now;
-    cluster
-        .members
-        .get_mut(&old)
-        .unwrap()
-        .replica
-        .transfer_leadership(now, Some(id(third)))
-        .unwrap();
+    let now = cluster.now();
+    cluster.replica_mut(old).transfer_leadership(now, Some(id(third))).unwrap();
     cluster.run_until("the transfer", |cluster| cluster.leader() == Some(third));
     pass_all(&mut cluster);
     assert!(is_done(&cluster.await_reply(origin, request)), "offered to the new leader");
@@ -160,13 +154,13 @@ fn a_lost_forward_costs_a_retry_and_not_the_whole_timeout() {
     let leader = cluster.await_leader();
     let follower = leader % 3 + 1;
     let captured = capture(&mut cluster, 0);
-    let started = cluster.now;
+    let started = cluster.now();
     let request = cluster.put(follower, "key", "value");
     cluster.tick();
     assert_eq!(captured.borrow().len(), 1);
     pass_all(&mut cluster);
     assert!(is_done(&cluster.await_reply(follower, request)));
-    let took_us = cluster.now.since_us(started);
+    let took_us = cluster.now().since_us(started);
     assert!(took_us <= options.forward_repeat_us + 10_000, "{took_us} µs");
     assert_eq!(cluster.get_versioned(follower, "key"), Some(("value".to_owned(), 1)));
 }
@@ -181,7 +175,7 @@ fn a_slow_request_is_not_sent_twice() {
     let passed = Rc::new(RefCell::new((0, 0)));
     let count = passed.clone();
     // The leader's entries are lost, so nothing is committed; heartbeats continue.
-    cluster.network = Box::new(move |_, _, message| {
+    cluster.set_network(move |_, _, message| {
         let (forwards, questions) = &mut *count.borrow_mut();
         *forwards += usize::from(matches!(message, PeerMessage::Forward(_)));
         *questions += usize::from(matches!(message, PeerMessage::ForwardProbe(_)));
@@ -193,8 +187,8 @@ fn a_slow_request_is_not_sent_twice() {
     });
     let requests: Vec<_> =
         (0..8).map(|n| cluster.put(follower, &format!("key{n}"), "value")).collect();
-    let started = cluster.now;
-    cluster.run_until("three seconds", |cluster| cluster.now.since_us(started) >= 3_000_000);
+    let started = cluster.now();
+    cluster.run_until("three seconds", |cluster| cluster.now().since_us(started) >= 3_000_000);
     let (forwards, questions) = *passed.borrow();
     assert!(forwards <= 8, "each was sent once, not {forwards} times");
     assert!((2..=5).contains(&questions), "after 0.2, 0.6, 1.4 and 3 s, not {questions} times");
@@ -212,7 +206,7 @@ fn only_what_was_lost_is_sent_again() {
     let follower = leader % 3 + 1;
     let sent = Rc::new(RefCell::new(0));
     let count = sent.clone();
-    cluster.network = Box::new(move |_, _, message| {
+    cluster.set_network(move |_, _, message| {
         let PeerMessage::Forward(_) = message else { return 1 };
         let mut count = count.borrow_mut();
         *count += 1;
@@ -266,15 +260,15 @@ fn an_unsent_forward_is_retried_promptly() {
     let leader = cluster.await_leader();
     let follower = leader % 3 + 1;
     let captured = capture(&mut cluster, 0);
-    let started = cluster.now;
+    let started = cluster.now();
     let request = cluster.put(follower, "key", "value");
     cluster.tick();
-    let now = cluster.now;
+    let now = cluster.now();
     let (_, _, message) = captured.borrow()[0].clone();
-    cluster.members.get_mut(&follower).unwrap().replica.on_not_sent(now, message);
+    cluster.replica_mut(follower).on_not_sent(now, message);
     pass_all(&mut cluster);
     assert!(is_done(&cluster.await_reply(follower, request)));
-    assert!(cluster.now.since_us(started) < 50_000);
+    assert!(cluster.now().since_us(started) < 50_000);
 }
 
 #[test]
@@ -293,15 +287,15 @@ fn an_unanswered_write_is_unknown_but_a_rejected_one_is_not() {
     let captured = capture(&mut cluster, 0);
     let request = cluster.put(follower, "key", "given back");
     cluster.run_until("a reply", |cluster| {
-        cluster.members[&follower].replies.contains_key(&request) || {
+        cluster.replies(follower).contains_key(&request) || {
             // Stop at the first captured forward. The loop below reports each one as not sent.
             !captured.borrow().is_empty()
         }
     });
-    while !cluster.members[&follower].replies.contains_key(&request) {
+    while !cluster.replies(follower).contains_key(&request) {
         for (_, _, message) in captured.take() {
-            let now = cluster.now;
-            cluster.members.get_mut(&follower).unwrap().replica.on_not_sent(now, message);
+            let now = cluster.now();
+            cluster.replica_mut(follower).on_not_sent(now, message);
         }
         cluster.tick();
     }

@@ -23,13 +23,13 @@ fn options() -> Options {
 
 /// Limits a member's disks to five log segments and about three small checkpoints.
 fn limit(cluster: &Cluster, number: u64) {
-    let disks = &cluster.members[&number].disks;
+    let disks = cluster.disks(number);
     disks.log.set_capacity_bytes(Some(5 * (16 << 10)));
-    disks.snap.set_capacity_bytes(Some(200 << 10));
+    disks.checkpoints.set_capacity_bytes(Some(200 << 10));
 }
 
 fn free(cluster: &Cluster, number: u64) {
-    for disk in cluster.members[&number].disks.all() {
+    for disk in cluster.disks(number).all() {
         disk.set_capacity_bytes(None);
     }
 }
@@ -77,7 +77,7 @@ fn members_on_full_disks_read_delete_compact_restart_and_continue() {
         let puts = fill(&mut cluster, 1);
         assert!(puts > 20, "{puts} puts on disks of 200 KiB");
         let leader = cluster.leader().expect("somebody leads");
-        let status = cluster.members[&leader].replica.status();
+        let status = cluster.replica(leader).status();
         assert!(status.refuses_puts);
         assert_eq!(cluster.get(1, "key 0"), Some("x".repeat(VALUE_BYTES)), "what is there is read");
         // Restart each member on its full disk, one at a time.
@@ -97,10 +97,10 @@ fn members_on_full_disks_read_delete_compact_restart_and_continue() {
         let request = cluster.compact(1);
         assert_eq!(outcome(&mut cluster, 1, request), Ok(()));
         cluster.run_until("there is space again", |cluster| {
-            cluster.members.values().all(|member| member.replica.status().short.is_empty())
+            cluster.replicas().all(|replica| replica.status().short.is_empty())
         });
         assert_eq!(put(&mut cluster, 1, 0), Ok(()));
-        assert_eq!(cluster.members.len() as u64, size, "nobody has stopped");
+        assert_eq!(cluster.running().len() as u64, size, "nobody has stopped");
         cluster.assert_equal_states();
     }
 }
@@ -110,7 +110,7 @@ fn log_that_is_held_for_a_dead_bucket_is_released_without_refusing_a_put() {
     let options =
         Options { max_unarchived_bytes: 1 << 30, catch_up_bytes: RESERVE_BYTES, ..options() };
     let mut cluster = Cluster::with_size(1, options);
-    cluster.members[&1].disks.log.set_capacity_bytes(Some(10 * (16 << 10)));
+    cluster.disks(1).log.set_capacity_bytes(Some(10 * (16 << 10)));
     cluster.await_leader();
     for key in 0..400 {
         assert_eq!(put(&mut cluster, 1, key), Ok(()), "put {key}");
@@ -123,13 +123,13 @@ fn a_checkpoint_that_runs_out_of_space_is_removed_and_retried() {
     cluster.await_leader();
     (0..15).for_each(|key| assert_eq!(put(&mut cluster, 1, key), Ok(())));
     // Other files take all the space, including the reserve.
-    let disk = cluster.members[&1].disks.snap.clone();
+    let disk = cluster.disks(1).checkpoints.clone();
     disk.remove("reserve").expect("space is kept");
     disk.set_capacity_bytes(Some(512));
     (0..15).for_each(|key| assert_eq!(delete(&mut cluster, 1, key), Ok(())));
     wait(&mut cluster, 2_000);
     assert_eq!(disk.names(), Vec::<String>::new(), "nothing half written is left");
-    assert!(cluster.members.contains_key(&1), "it goes on");
+    assert!(cluster.is_running(1), "it goes on");
     disk.set_capacity_bytes(None);
     cluster.run_until("there is a checkpoint", |cluster| cluster.segment_count(1) > 0);
 }
@@ -143,14 +143,14 @@ fn one_full_disk_does_not_block_writes_and_its_member_catches_up() {
     (0..300).for_each(|key| {
         assert_eq!(put(&mut cluster, leader, key), Ok(()), "two of three have space");
     });
-    assert!(cluster.members.contains_key(&full), "it does not stop");
-    for member in cluster.members.values() {
-        let status = member.replica.status();
+    assert!(cluster.is_running(full), "it does not stop");
+    for replica in cluster.replicas() {
+        let status = replica.status();
         assert_eq!((status.short, status.refuses_puts), (vec![id(full)], false));
     }
     free(&cluster, full);
     cluster.run_until("all know that there is space", |cluster| {
-        cluster.members.values().all(|member| member.replica.status().short.is_empty())
+        cluster.replicas().all(|replica| replica.status().short.is_empty())
     });
     cluster.assert_equal_states();
 }
@@ -165,12 +165,12 @@ fn low_disk_space_reports_expire_unless_repeated() {
     }
     fill(&mut cluster, leader);
     // Drop all further disk space reports, as if the full members had been replaced.
-    cluster.network = Box::new(|_, _, message| match message {
+    cluster.set_network(|_, _, message| match message {
         tenure_replica::PeerMessage::DiskSpace { .. } => 0,
         _ => 1,
     });
     wait(&mut cluster, 1_000);
-    assert!(!cluster.members[&leader].replica.status().refuses_puts);
+    assert!(!cluster.replica(leader).status().refuses_puts);
 }
 
 /// Asserts that a lagging follower catches up although `spoil` has corrupted the leader's
@@ -181,16 +181,16 @@ fn assert_a_follower_gets_over(spoil: impl Fn(&MemoryDisk)) {
     let behind = leader % 3 + 1;
     cluster.cut_off_for_long(behind);
     (0..100).for_each(|key| assert_eq!(put(&mut cluster, leader, key), Ok(())));
-    spoil(&cluster.members[&leader].disks.snap);
-    cluster.cut_off = None;
+    spoil(&cluster.disks(leader).checkpoints);
+    cluster.heal();
     let mut key = 0;
-    while cluster.members[&behind].replica.store().applied_index() < 100 {
+    while cluster.replica(behind).store().applied_index() < 100 {
         key += 1;
         assert!(key < 500, "it never catches up");
         assert_eq!(put(&mut cluster, leader, key), Ok(()));
         wait(&mut cluster, 20);
     }
-    assert_eq!(cluster.members.len(), 3, "nobody has stopped");
+    assert_eq!(cluster.running().len(), 3, "nobody has stopped");
     assert_eq!(cluster.leader(), Some(leader));
     cluster.assert_equal_states();
     // The leader must be able to restart from what is on its disk now.
@@ -235,7 +235,7 @@ fn too_many_open_files_while_a_checkpoint_is_taken_stop_nobody() {
             let mut cluster = Cluster::with_size(1, options());
             cluster.await_leader();
             wait(&mut cluster, 10);
-            let disk = cluster.members[&1].disks.snap.clone();
+            let disk = cluster.disks(1).checkpoints.clone();
             disk.inject(Fault { operation, after, kind: FaultKind::TooManyFiles });
             for key in 0..60 {
                 if put(&mut cluster, 1, key).is_err() {
@@ -256,7 +256,7 @@ fn other_files_cannot_use_the_reserved_space() {
     let mut cluster = Cluster::with_size(1, options());
     cluster.await_leader();
     wait(&mut cluster, 10);
-    let disk = cluster.members[&1].disks.snap.clone();
+    let disk = cluster.disks(1).checkpoints.clone();
     disk.set_capacity_bytes(Some(2 * RESERVE_BYTES + 2 * 1024));
     let mut file = disk.create("of somebody else").expect("a name takes no space");
     let mut taken = 0;

@@ -1,52 +1,34 @@
-//! A test cluster: members in one process, on simulated disks, with a network that immediately
-//! delivers every message that the test does not drop.
+//! A simulated cluster that a test controls step by step. It has no random faults, and its network
+//! immediately delivers every message that the test does not drop. Members are numbered from 1.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::error::Error;
 
-use tenure_disk::{Disk, MemoryDisk, keep_space, lacks_space};
+use tenure_disk::Disk;
 use tenure_kv::{Kv, KvReplica, Proposal, Replica, Written};
-use tenure_raft::{Configuration, Index, NodeId, RoleKind, Time};
+use tenure_raft::{Index, NodeId, RoleKind, Time};
 use tenure_replica::{
-    CheckpointWorker, IdentityError, Job, LogDone, LogJob, LogWorker, MemberChange, MemberInfo,
-    MemberRecord, Options, PeerMessage, RequestId, Start, State, prepare_log, recover, start,
+    MemberChange, MemberInfo, MemberRecord, Options, PeerMessage, RecoveryError, RequestId, Start,
+    State, recover,
+};
+pub(crate) use tenure_sim_cluster::Disks;
+use tenure_sim_cluster::history::History;
+use tenure_sim_cluster::observation::{MemberError, Observation};
+use tenure_sim_cluster::{
+    AnyReply, ClusterPlan, Hosted, Launch, Process, Random, Workload, peer_urls,
 };
 use tenure_store::{Command, DeleteRangeRequest, PutRequest, RangeRequest};
-use tenure_wal::WalError;
+
+const MACHINES: usize = 7;
 
 pub(crate) type Reply = tenure_replica::Reply<Written>;
+type Replies = BTreeMap<RequestId, Reply>;
+type Simulation = tenure_sim_cluster::Cluster<Script>;
 
-/// The three directories of a member, each on its own simulated disk.
-#[derive(Clone, Default)]
-pub(crate) struct Disks {
-    pub(crate) member: MemoryDisk,
-    pub(crate) log: MemoryDisk,
-    pub(crate) snap: MemoryDisk,
-}
-
-impl Disks {
-    pub(crate) fn all(&self) -> [&MemoryDisk; 3] {
-        [&self.member, &self.log, &self.snap]
-    }
-
-    pub(crate) fn fork(&self) -> Disks {
-        Disks { member: self.member.fork(), log: self.log.fork(), snap: self.snap.fork() }
-    }
-}
-
-/// A running member: its replica, its log and checkpoint workers, and its disks.
-pub(crate) struct Member {
-    pub(crate) replica: Replica,
-    log: LogWorker<MemoryDisk>,
-    log_jobs: VecDeque<LogJob>,
-    /// Whether the log was out of disk space at the last report to the replica.
-    lacks_space: bool,
-    checkpoints: CheckpointWorker<MemoryDisk>,
-    pub(crate) disks: Disks,
-    pub(crate) replies: BTreeMap<RequestId, Reply>,
-    /// The error that stopped the member, if any.
-    failed: Option<String>,
-}
+/// The network's behaviour: given a sender, a receiver and a message, returns how many copies of
+/// the message to deliver.
+type Network = Box<dyn FnMut(u64, u64, &PeerMessage) -> usize>;
 
 pub(crate) fn id(number: u64) -> NodeId {
     NodeId::new(number).unwrap()
@@ -54,136 +36,73 @@ pub(crate) fn id(number: u64) -> NodeId {
 
 /// The initial peer URLs of member `number`.
 pub(crate) fn url(number: u64) -> Vec<String> {
-    vec![format!("http://{number}")]
+    peer_urls(id(number), 0)
 }
 
-/// The initial configuration of a cluster with members 1 to `size`.
-fn first_configuration(size: u64) -> Configuration {
-    let info = |number| MemberInfo { peer_urls: url(number), ..MemberInfo::default() };
-    let context = (1..=size).map(|number| (id(number), info(number).encode())).collect();
-    Configuration { context, ..Configuration::from_voters((1..=size).map(id)) }
-}
-
-fn log_options() -> tenure_wal::Options {
-    tenure_wal::Options { segment_bytes: 16 << 10, ..tenure_wal::Options::default() }
-}
-
-fn how(record: MemberRecord, options: &Options) -> Start {
-    let seed = record.identity.member_id.as_u64() * 1000 + record.identity.boot;
-    Start { record, options: options.clone(), log_options: log_options(), seed }
-}
-
-impl Member {
-    /// Starts member `number` from its disks, as a server does. Members 1 to `size` form the
-    /// initial configuration; a member with a higher number joins the existing cluster.
-    pub(crate) fn open(
-        number: u64,
-        size: u64,
-        options: &Options,
-        machine: Kv,
-        disks: Disks,
-        now: Time,
-    ) -> Result<Member, Box<dyn Error>> {
-        let found = MemberRecord::load(&disks.member)?;
-        prepare_log(found.is_some(), disks.log.clone(), log_options())?;
-        // A joining member learns from the log which members exist.
-        let founders =
-            if number <= size { first_configuration(size) } else { Configuration::default() };
-        let mut record =
-            found.unwrap_or_else(|| MemberRecord::new(1, id(number), number, founders));
-        record.count_start(number << 32 | record.identity.boot);
-        record.save(&disks.member)?;
-        keep_space(&disks.member)?;
-        let started =
-            start(how(record, options), machine, disks.log.clone(), disks.snap.clone(), now)?;
-        let replica = started.replica;
-        let log = started.log;
-        let checkpoints = started.checkpoints;
-        let log_jobs = VecDeque::new();
-        let replies = BTreeMap::new();
-        Ok(Member {
-            replica,
-            log,
-            log_jobs,
-            lacks_space: false,
-            checkpoints,
-            disks,
-            replies,
-            failed: None,
-        })
-    }
-
-    /// Executes one of the replica's jobs, and returns the message to send, if any. A disk failure
-    /// stops the member, as it stops a server.
-    fn work(&mut self, now: Time, job: Job<Kv>) -> Option<(NodeId, PeerMessage)> {
-        match job {
-            Job::Send { to, message } => return Some((to, message)),
-            Job::Log(job) => self.log_jobs.push_back(job),
-            Job::Checkpoint(job) => match self.checkpoints.run(job) {
-                Ok(done) => self.replica.on_checkpoint_done(now, done),
-                Err(error) => self.failed = Some(error.to_string()),
-            },
-            Job::Reply { request, reply, .. } => {
-                assert!(self.replies.insert(request, reply).is_none(), "one reply a request");
-            }
-            Job::Apply(job) => self.replica.on_apply_done(now, job.run()),
-            Job::SaveRecord(record) => match record.update(&self.disks.member) {
-                Err(IdentityError::Io { source, .. }) if !lacks_space(&source) => {
-                    self.failed = Some(source.to_string());
-                }
-                _ => self.replica.on_record_saved(),
-            },
-            Job::Event(_) | Job::Discard(_) | Job::Notice(_) => {}
-        }
-        None
-    }
-
-    /// Executes the pending log jobs, as the server's WAL thread does. Returns whether there was
-    /// any work.
-    fn work_at_log(&mut self, now: Time) -> bool {
-        let mut worked = false;
-        loop {
-            match self.next_log_done() {
-                Ok(Some(done)) => self.replica.on_log_done(now, done),
-                Ok(None) => return worked,
-                Err(error) => self.failed = Some(error.to_string()),
-            }
-            worked = true;
-            if self.failed.is_some() {
-                return worked;
-            }
-        }
-    }
-
-    fn next_log_done(&mut self) -> Result<Option<LogDone>, WalError> {
-        let begun = match self.log.pick(&mut self.log_jobs) {
-            Some(job) => self.log.begin(job)?,
-            None => self.log.retry()?,
-        };
-        if let Some(begun) = begun {
-            return self.log.finish(begun).map(Some);
-        }
-        let is_lacking = self.log.lacks_space();
-        let is_news = std::mem::replace(&mut self.lacks_space, is_lacking) != is_lacking;
-        Ok(is_news.then_some(LogDone::Space { is_lacking }))
-    }
-}
-
-/// The network's behaviour: given a sender, a receiver and a message, returns how many copies of
-/// the message to deliver.
-type Network = Box<dyn FnMut(u64, u64, &PeerMessage) -> usize>;
-
-pub(crate) struct Cluster {
-    /// The running members.
-    pub(crate) members: BTreeMap<u64, Member>,
-    pub(crate) network: Network,
-    pub(crate) cut_off: Option<u64>,
-    pub(crate) now: Time,
-    size: u64,
-    options: Options,
+/// The workload that applies a test's settings, and collects the responses.
+struct Script {
     /// The initial state machine, of which each member gets a clone when it starts.
     machine: Kv,
-    messages: VecDeque<(u64, u64, PeerMessage)>,
+    options: Options,
+    network: Network,
+    cut_off: Option<u64>,
+}
+
+impl Workload for Script {
+    type Replica = Hosted<Kv>;
+    type FrontEnd = Replies;
+    type Event = Infallible;
+    type Activity<'a> = Infallible;
+
+    const IS_SCRIPTED: bool = true;
+
+    fn start(
+        &mut self,
+        mut launch: Launch,
+        _: &mut Random,
+    ) -> Result<Process<Hosted<Kv>, Replies>, RecoveryError> {
+        launch.start.options = self.options.clone();
+        let (replica, workers) = launch.recover(self.machine.clone())?;
+        Ok(Process::new(replica, workers, Replies::new()))
+    }
+
+    fn on_event(_: &mut Simulation, _: Infallible) {}
+
+    fn on_reply(
+        simulation: &mut Simulation,
+        member: usize,
+        request: RequestId,
+        reply: AnyReply,
+        _: Index,
+    ) {
+        let replies = &mut simulation.process(member).front_end;
+        let earlier = replies.insert(request, Hosted::<Kv>::downcast_reply(reply));
+        assert!(earlier.is_none(), "a request has one response");
+    }
+
+    fn observe(&mut self, _: u64, _: &History, seen: &Observation<'_, Hosted<Kv>, Infallible>) {
+        match seen {
+            Observation::Settled { member, .. } => tenure_raft::invariants::check(member.node()),
+            // The test runner shows this output only if the test fails.
+            Observation::Stopped { .. } => eprintln!("{seen}"),
+            _ => {}
+        }
+    }
+
+    fn route(simulation: &mut Simulation, member: usize, to: NodeId, message: PeerMessage) {
+        let Script { network, cut_off, .. } = &mut simulation.workload;
+        let from = member as u64 + 1;
+        if *cut_off != Some(from) && *cut_off != Some(to.as_u64()) {
+            for _ in 0..network(from, to.as_u64(), &message) {
+                simulation.send(member, to, message.clone());
+            }
+        }
+    }
+}
+
+pub(crate) struct Cluster {
+    simulation: Simulation,
+    log_options: tenure_wal::Options,
 }
 
 impl Cluster {
@@ -196,108 +115,150 @@ impl Cluster {
     }
 
     pub(crate) fn with_machine(size: u64, options: Options, machine: Kv) -> Cluster {
-        let mut cluster = Cluster {
-            machine,
-            members: BTreeMap::new(),
-            network: Box::new(|_, _, _| 1),
-            cut_off: None,
-            now: Time(0),
-            size,
-            options,
-            messages: VecDeque::new(),
-        };
+        let mut cluster = Cluster::stopped(size, options);
+        cluster.simulation.workload.machine = machine;
         for number in 1..=size {
             cluster.boot(number, Disks::default()).unwrap();
         }
         cluster
     }
 
-    /// Sets the number of members in the initial configuration, for a test that starts the members
-    /// itself with `boot`.
-    pub(crate) fn resize(&mut self, size: u64) {
-        self.size = size;
+    /// Creates a cluster in which no member runs. Members 1 to `size` form the initial
+    /// configuration; a member with a higher number joins the existing cluster.
+    pub(crate) fn stopped(size: u64, options: Options) -> Cluster {
+        let mut plan = ClusterPlan::without_faults(1, size as usize, options.clone());
+        plan.spares = MACHINES - plan.members;
+        plan.publishes_names = false;
+        plan.network.min_delay_us = 0;
+        plan.network.mean_extra_delay_us = 0;
+        plan.network.bandwidth_bytes_per_s = u64::MAX;
+        plan.network.notice_ppm = 0;
+        plan.disks.mean_sync_us = 0;
+        plan.disks.checkpoint_bytes_per_s = u64::MAX;
+        let script =
+            Script { machine: machine(), options, network: Box::new(|_, _, _| 1), cut_off: None };
+        Cluster { log_options: plan.log, simulation: Simulation::new(plan, |_| script) }
     }
 
-    pub(crate) fn boot(&mut self, number: u64, disks: Disks) -> Result<(), Box<dyn Error>> {
-        let member =
-            Member::open(number, self.size, &self.options, self.machine.clone(), disks, self.now)?;
-        self.members.insert(number, member);
-        Ok(())
+    // ---- Members --------------------------------------------------------------------------------
+
+    /// Sets the options of the members that start from now on.
+    pub(crate) fn set_options(&mut self, options: Options) {
+        self.simulation.workload.options = options;
+    }
+
+    /// Starts member `number` from `disks`, in place of any process that it has.
+    pub(crate) fn boot(&mut self, number: u64, disks: Disks) -> Result<(), MemberError> {
+        self.simulation.members[number as usize - 1].disks = disks;
+        self.simulation.try_start(number as usize - 1)
+    }
+
+    pub(crate) fn restart(&mut self, number: u64) {
+        self.simulation.try_start(number as usize - 1).unwrap();
+    }
+
+    pub(crate) fn stop(&mut self, number: u64) {
+        self.simulation.stop(number as usize - 1);
+    }
+
+    pub(crate) fn stop_all(&mut self) {
+        (0..MACHINES).for_each(|member| self.simulation.stop(member));
     }
 
     /// Makes the stopped member that owns `disks` the only member of its cluster, as
     /// `--force-new-cluster` does.
     pub(crate) fn force_new_cluster(&self, disks: &Disks) -> Result<(), Box<dyn Error>> {
-        let how = how(MemberRecord::load(&disks.member)?.ok_or("it has never run")?, &self.options);
+        let record = MemberRecord::load(&disks.identity)?.ok_or("it has never run")?;
+        let options = self.simulation.workload.options.clone();
+        let start = Start { record, options, log_options: self.log_options, seed: 1 };
         let mut state = State::new(machine(), Index(0));
-        recover(&how, &mut state, disks.log.clone(), disks.snap.clone())?
-            .force_new_cluster(&how, state)?;
+        recover(&start, &mut state, disks.log.clone(), disks.checkpoints.clone())?
+            .force_new_cluster(&start, state)?;
         Ok(())
     }
 
-    pub(crate) fn restart(&mut self, number: u64) {
-        let disks = self.members.remove(&number).unwrap().disks;
-        self.boot(number, disks).unwrap();
+    pub(crate) fn is_running(&self, number: u64) -> bool {
+        self.simulation.members[number as usize - 1].process.is_some()
     }
 
-    /// Advances time by one millisecond, and then executes jobs and delivers messages until none
-    /// are left.
+    /// The numbers of the running members.
+    pub(crate) fn running(&self) -> Vec<u64> {
+        (1..=MACHINES as u64).filter(|&number| self.is_running(number)).collect()
+    }
+
+    /// The replicas of the running members.
+    pub(crate) fn replicas(&self) -> impl Iterator<Item = &Replica> {
+        self.running().into_iter().map(|number| self.replica(number))
+    }
+
+    fn process(&self, number: u64) -> &Process<Hosted<Kv>, Replies> {
+        self.simulation.members[number as usize - 1].process.as_ref().expect("the member runs")
+    }
+
+    pub(crate) fn replica(&self, number: u64) -> &Replica {
+        &self.process(number).replica
+    }
+
+    /// Returns a replica for giving it input. Its jobs are executed at the next tick.
+    pub(crate) fn replica_mut(&mut self, number: u64) -> &mut Replica {
+        self.simulation.wake_later(number as usize - 1);
+        &mut self.simulation.process(number as usize - 1).replica
+    }
+
+    pub(crate) fn disks(&self, number: u64) -> &Disks {
+        &self.simulation.members[number as usize - 1].disks
+    }
+
+    /// The responses of member `number` that no test has awaited yet.
+    pub(crate) fn replies(&self, number: u64) -> &Replies {
+        &self.process(number).front_end
+    }
+
+    // ---- Time and the network -------------------------------------------------------------------
+
+    pub(crate) fn now(&self) -> Time {
+        Time(self.simulation.now_us)
+    }
+
+    /// Plays the events of the next `duration_us` microseconds.
+    pub(crate) fn run_for(&mut self, duration_us: u64) {
+        let until_us = self.simulation.now_us + duration_us;
+        while self.simulation.step(until_us) {}
+    }
+
+    /// Plays the events of the next millisecond.
     pub(crate) fn tick(&mut self) {
-        self.now = self.now.after(1_000);
-        let now = self.now;
-        for member in self.members.values_mut() {
-            member.replica.on_time(now);
-            member.log.try_again();
-            if let Err(error) = member.log.prepare(1 << 10) {
-                member.failed = Some(error.to_string());
-            }
-        }
-        while self.work() {}
+        self.run_for(1_000);
     }
 
-    fn work(&mut self) -> bool {
-        let now = self.now;
-        let mut worked = false;
-        for (&number, member) in &mut self.members {
-            while member.failed.is_none()
-                && let Some(job) = member.replica.poll_job()
-            {
-                worked = true;
-                let message = member.work(now, job);
-                self.messages.extend(message.map(|(to, message)| (number, to.as_u64(), message)));
-            }
-            worked |= member.work_at_log(now);
-            tenure_raft::invariants::check(member.replica.node());
-        }
-        self.members.retain(|number, member| {
-            // The test runner shows this output only if the test fails.
-            member.failed.iter().for_each(|why| eprintln!("member {number} stops: {why}"));
-            member.failed.is_none()
-        });
-        for (from, to, message) in std::mem::take(&mut self.messages) {
-            worked = true;
-            let is_cut = [from, to].iter().any(|&end| Some(end) == self.cut_off);
-            let copies = if is_cut { 0 } else { (self.network)(from, to, &message) };
-            for _ in 0..copies {
-                self.deliver(from, to, message.clone());
-            }
-        }
-        worked
+    /// Sets the function that decides how many copies of each message are delivered.
+    pub(crate) fn set_network(
+        &mut self,
+        network: impl FnMut(u64, u64, &PeerMessage) -> usize + 'static,
+    ) {
+        self.simulation.workload.network = Box::new(network);
+    }
+
+    /// Partitions one member from all others, in place of any earlier partition.
+    pub(crate) fn cut_off(&mut self, number: u64) {
+        self.simulation.workload.cut_off = Some(number);
+    }
+
+    /// Ends the partition.
+    pub(crate) fn heal(&mut self) {
+        self.simulation.workload.cut_off = None;
     }
 
     /// Partitions a follower, and runs for an election timeout so that the leader considers the
     /// follower unreachable.
     pub(crate) fn cut_off_for_long(&mut self, number: u64) {
-        self.cut_off = Some(number);
-        for _ in 0..=self.options.raft.election_timeout_us / 1_000 {
-            self.tick();
-        }
+        self.cut_off(number);
+        self.run_for(self.simulation.workload.options.raft.election_timeout_us + 1_000);
     }
 
     pub(crate) fn deliver(&mut self, from: u64, to: u64, message: PeerMessage) {
-        if let Some(member) = self.members.get_mut(&to) {
-            member.replica.on_peer(self.now, id(from), message);
-        }
+        let now = self.now();
+        self.replica_mut(to).on_peer(now, id(from), message);
     }
 
     pub(crate) fn run_until(&mut self, what: &str, condition: impl Fn(&Cluster) -> bool) {
@@ -310,27 +271,28 @@ impl Cluster {
         panic!("not within 20 seconds: {what}");
     }
 
+    /// The running members that are not partitioned.
+    fn connected(&self) -> impl Iterator<Item = u64> {
+        self.running()
+            .into_iter()
+            .filter(|&number| Some(number) != self.simulation.workload.cut_off)
+    }
+
     pub(crate) fn leader(&self) -> Option<u64> {
-        let leads = |member: &Member| member.replica.node().role() == RoleKind::Leader;
-        let leaders = self
-            .members
-            .iter()
-            .filter(|(number, member)| leads(member) && Some(**number) != self.cut_off);
-        leaders.map(|(&number, _)| number).next()
+        self.connected().find(|&number| self.replica(number).node().role() == RoleKind::Leader)
     }
 
     /// Runs until all reachable members know the leader, and returns the leader's number.
     pub(crate) fn await_leader(&mut self) -> u64 {
         self.run_until("a leader", |cluster| {
-            let connected =
-                cluster.members.iter().filter(|(number, _)| Some(**number) != cluster.cut_off);
-            let known = connected.map(|(_, member)| member.replica.node().leader_id());
-            cluster
-                .leader()
-                .is_some_and(|leader| known.into_iter().all(|known| known == Some(id(leader))))
+            let leader = cluster.leader().map(id);
+            let follows = |number| cluster.replica(number).node().leader_id() == leader;
+            leader.is_some() && cluster.connected().all(follows)
         });
         self.leader().unwrap()
     }
+
+    // ---- Requests -------------------------------------------------------------------------------
 
     pub(crate) fn put(&mut self, at: u64, key: &str, value: &str) -> RequestId {
         let request = PutRequest {
@@ -349,13 +311,13 @@ impl Cluster {
 
     /// Proposes, at member `at`, a compaction of the whole history.
     pub(crate) fn compact(&mut self, at: u64) -> RequestId {
-        let revision = self.members[&at].replica.store().revision();
+        let revision = self.replica(at).store().revision();
         self.write(at, &Command::compact(revision))
     }
 
     pub(crate) fn write(&mut self, at: u64, command: &Command) -> RequestId {
-        let now = self.now;
-        self.members.get_mut(&at).unwrap().replica.propose(now, &Proposal(command.clone()))
+        let now = self.now();
+        self.replica_mut(at).propose(now, &Proposal(command.clone()))
     }
 
     pub(crate) fn change_members(
@@ -364,26 +326,26 @@ impl Cluster {
         change: MemberChange,
         force: bool,
     ) -> RequestId {
-        let now = self.now;
-        self.members.get_mut(&at).unwrap().replica.change_members(now, change, force, None)
+        let now = self.now();
+        self.replica_mut(at).change_members(now, change, force, None)
     }
 
     /// Returns the information about member `of` in the applied configuration of member `at`.
     pub(crate) fn info(&self, at: u64, of: u64) -> MemberInfo {
-        MemberInfo::from_configuration(self.members[&at].replica.applied_configuration(), id(of))
+        MemberInfo::from_configuration(self.replica(at).applied_configuration(), id(of))
     }
 
     pub(crate) fn await_reply(&mut self, at: u64, request: RequestId) -> Reply {
-        self.run_until("a reply", |cluster| cluster.members[&at].replies.contains_key(&request));
-        self.members.get_mut(&at).unwrap().replies.remove(&request).unwrap()
+        self.run_until("a reply", |cluster| cluster.replies(at).contains_key(&request));
+        self.simulation.process(at as usize - 1).front_end.remove(&request).unwrap()
     }
 
     /// Reads `key` linearizably at member `at`, and returns its value and version.
     pub(crate) fn get_versioned(&mut self, at: u64, key: &str) -> Option<(String, i64)> {
-        let now = self.now;
-        let request = self.members.get_mut(&at).unwrap().replica.read(now);
+        let now = self.now();
+        let request = self.replica_mut(at).read(now);
         assert!(matches!(self.await_reply(at, request), Reply::Read(Ok(()))));
-        let state = self.members[&at].replica.store().snapshot();
+        let state = self.replica(at).store().snapshot();
         let range = RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() };
         let response = state.range(&range).unwrap();
         response.kvs.first().map(|pair| {
@@ -397,21 +359,17 @@ impl Cluster {
 
     /// The number of checkpoint segments on the disk of member `number`.
     pub(crate) fn segment_count(&self, number: u64) -> usize {
-        let names = self.members[&number].disks.snap.list().unwrap();
+        let names = self.disks(number).checkpoints.list().unwrap();
         names.iter().filter(|name| name.ends_with(".segment")).count()
     }
 
     pub(crate) fn assert_equal_states(&mut self) {
         self.run_until("all have applied the same", |cluster| {
-            let applied: Vec<u64> = cluster
-                .members
-                .values()
-                .map(|member| member.replica.store().applied_index())
-                .collect();
+            let applied: Vec<u64> =
+                cluster.replicas().map(|replica| replica.store().applied_index()).collect();
             applied.iter().all(|&index| index == applied[0])
         });
-        let hashes: Vec<_> =
-            self.members.values().map(|member| member.replica.store().state_hash()).collect();
+        let hashes: Vec<_> = self.replicas().map(|replica| replica.store().state_hash()).collect();
         assert!(
             hashes.iter().all(|&hash| hash == hashes[0]),
             "equal states at an equal index: {hashes:?}"

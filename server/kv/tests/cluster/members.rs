@@ -40,12 +40,12 @@ fn change(
 }
 
 fn shows(cluster: &Cluster, at: u64) -> String {
-    cluster.members[&at].replica.applied_configuration().to_string()
+    cluster.replica(at).applied_configuration().to_string()
 }
 
 fn await_configuration(cluster: &mut Cluster, wanted: &str) {
     cluster.run_until(wanted, |cluster| {
-        cluster.members.keys().all(|&at| shows(cluster, at) == wanted)
+        cluster.running().iter().all(|&at| shows(cluster, at) == wanted)
     });
 }
 
@@ -76,8 +76,8 @@ fn cluster() -> (Cluster, u64) {
 /// Makes each member publish its name, peer URLs and directory id, as a server does with the values
 /// of its flags.
 fn publish(cluster: &mut Cluster) {
-    for (&number, member) in &mut cluster.members {
-        member.replica.publish(MemberInfo {
+    for number in cluster.running() {
+        cluster.replica_mut(number).publish(MemberInfo {
             name: format!("m{number}"),
             peer_urls: url(number),
             directory_id: Some(number),
@@ -166,7 +166,7 @@ fn a_learner_waits_to_be_promoted_and_is_refused_before_it_has_caught_up() {
     );
     cluster.boot(4, Disks::default()).unwrap();
     cluster.run_until("the learner has caught up", |cluster| {
-        cluster.members[&leader].replica.node().is_caught_up(id(4))
+        cluster.replica(leader).node().is_caught_up(id(4))
     });
     assert_eq!(shows(&cluster, leader), "{n1 n2 n3 + n4}", "it stays a learner");
     assert_eq!(change(&mut cluster, at, promote(4, None), false), Ok(()));
@@ -179,14 +179,14 @@ fn a_removed_member_is_forgotten_and_its_id_is_never_reused() {
     let at = leader;
     let gone = follower_of(leader);
     assert_eq!(change(&mut cluster, at, remove(gone), false), Ok(()));
-    assert_eq!(cluster.members[&at].replica.removed_members(), [id(gone)]);
+    assert_eq!(cluster.replica(at).removed_members(), [id(gone)]);
     assert_eq!(cluster.info(at, gone), MemberInfo::default());
     assert_eq!(change(&mut cluster, at, remove(gone), false), Err(ChangeRefusal::MemberNotFound));
     assert_eq!(
         change(&mut cluster, at, add(gone, JOINS), false),
         Err(ChangeRefusal::MemberNotFound)
     );
-    cluster.members.remove(&gone);
+    cluster.stop(gone);
     put(&mut cluster, at, "after");
     cluster.assert_equal_states();
 }
@@ -199,15 +199,15 @@ fn a_member_that_was_removed_and_added_again_is_a_member() {
     let again = follower_of(leader);
     let change_to = |cluster: &mut Cluster, members: &[u64]| {
         let target = Configuration::from_voters(members.iter().copied().map(id));
-        let now = cluster.now;
-        let replica = &mut cluster.members.get_mut(&leader).expect("it runs").replica;
+        let now = cluster.now();
+        let replica = cluster.replica_mut(leader);
         replica.change_membership(now, &target, true).expect("nothing else changes");
         cluster.run_until("it is done", |cluster| shows(cluster, leader) == target.to_string());
     };
     change_to(&mut cluster, &[leader, follower_of(again)]);
     change_to(&mut cluster, &[1, 2, 3]);
     await_configuration(&mut cluster, "{n1 n2 n3}");
-    let replica = &cluster.members[&again].replica;
+    let replica = cluster.replica(again);
     assert!(replica.removed_members().contains(&id(again)) && !replica.is_removed());
 }
 
@@ -217,22 +217,20 @@ fn c4_a_leader_that_is_asked_to_remove_itself_answers_and_another_one_leads() {
         let (mut cluster, leader) = cluster();
         let at = if ask_the_leader { leader } else { follower_of(leader) };
         assert_eq!(change(&mut cluster, at, remove(leader), false), Ok(()));
-        cluster.run_until("the removed one knows", |cluster| {
-            cluster.members[&leader].replica.is_removed()
-        });
+        cluster.run_until("the removed one knows", |cluster| cluster.replica(leader).is_removed());
         let peer = follower_of(leader);
         cluster.run_until("a peer knows", |cluster| {
-            cluster.members[&peer].replica.hello(id(leader)).is_removed
+            cluster.replica(peer).hello(id(leader)).is_removed
         });
-        let hello = cluster.members[&peer].replica.hello(id(leader));
-        let removed = &mut cluster.members.get_mut(&leader).expect("it runs").replica;
+        let hello = cluster.replica(peer).hello(id(leader));
+        let removed = cluster.replica_mut(leader);
         removed.on_hello(&hello);
         assert_eq!(
             removed.halt(),
             None,
             "a handshake does not cut short the time for its last responses"
         );
-        cluster.members.remove(&leader);
+        cluster.stop(leader);
         let next = cluster.await_leader();
         assert_ne!(next, leader);
         put(&mut cluster, next, "after");
@@ -248,10 +246,10 @@ fn one_member_takes_the_place_of_another_in_one_step() {
     assert_eq!(change(&mut cluster, at, add(4, Learner::Waits), false), Ok(()));
     cluster.boot(4, Disks::default()).unwrap();
     cluster.run_until("the learner has caught up", |cluster| {
-        cluster.members[&leader].replica.node().is_caught_up(id(4))
+        cluster.replica(leader).node().is_caught_up(id(4))
     });
     assert_eq!(change(&mut cluster, at, promote(4, Some(old)), false), Ok(()));
-    cluster.members.remove(&old);
+    cluster.stop(old);
     let others = [at, leader, 4];
     await_configuration(&mut cluster, &Configuration::from_voters(others.map(id)).to_string());
     put(&mut cluster, 4, "after");
@@ -270,12 +268,12 @@ fn a_membership_change_survives_a_leader_change() {
         for _ in 0..ticks_before {
             cluster.tick();
         }
-        cluster.cut_off = Some(leader);
+        cluster.cut_off(leader);
         assert!(
             matches!(cluster.await_reply(at, request), Reply::Change(Ok(_))),
             "after {ticks_before}"
         );
-        cluster.cut_off = None;
+        cluster.heal();
         cluster.boot(4, Disks::default()).unwrap();
         await_configuration(&mut cluster, "{n1 n2 n3 n4}");
         cluster.assert_equal_states();
@@ -285,10 +283,10 @@ fn a_membership_change_survives_a_leader_change() {
 #[test]
 fn a_leader_that_is_cut_off_does_not_extend_timers() {
     let (mut cluster, leader) = cluster();
-    cluster.cut_off = Some(leader);
-    let now = cluster.now;
+    cluster.cut_off(leader);
+    let now = cluster.now();
     let command = Proposal(Command::compact(1));
-    let request = cluster.members.get_mut(&leader).unwrap().replica.extend_timers(now, &command);
+    let request = cluster.replica_mut(leader).extend_timers(now, &command);
     assert!(matches!(cluster.await_reply(leader, request), Reply::Read(Err(_))));
 }
 
@@ -297,25 +295,25 @@ fn a_quorum_of_an_outdated_configuration_does_not_extend_timers() {
     let (mut cluster, leader) = cluster();
     let stale = follower_of(leader);
     let extend = |cluster: &mut Cluster| {
-        let now = cluster.now;
+        let now = cluster.now();
         let command = Proposal(Command::compact(1));
-        let request = cluster.members.get_mut(&stale).unwrap().replica.extend_timers(now, &command);
+        let request = cluster.replica_mut(stale).extend_timers(now, &command);
         matches!(cluster.await_reply(stale, request), Reply::Read(Ok(())))
     };
     assert!(extend(&mut cluster));
-    cluster.cut_off = Some(stale);
+    cluster.cut_off(stale);
     for number in [4, 5] {
         assert_eq!(change(&mut cluster, leader, add(number, JOINS), true), Ok(()));
         cluster.boot(number, Disks::default()).unwrap();
         cluster.run_until("it votes", |it| {
-            it.members[&leader].replica.applied_configuration().is_voter(id(number))
+            it.replica(leader).applied_configuration().is_voter(id(number))
         });
     }
     cluster.tick();
     // The stale member and the old leader are a majority of the original three members, but the
     // other three members elect a leader without them.
-    cluster.cut_off = None;
-    cluster.network = Box::new(move |from, to, message| {
+    cluster.heal();
+    cluster.set_network(move |from, to, message| {
         let minority = [from, to].map(|end| end == stale || end == leader);
         usize::from(
             minority == [false; 2]
@@ -323,9 +321,9 @@ fn a_quorum_of_an_outdated_configuration_does_not_extend_timers() {
         )
     });
     cluster.run_until("a new leader", |it| {
-        it.members
-            .iter()
-            .any(|(&at, member)| at != leader && member.replica.node().role() == RoleKind::Leader)
+        it.running()
+            .into_iter()
+            .any(|at| at != leader && it.replica(at).node().role() == RoleKind::Leader)
     });
     assert!(!extend(&mut cluster));
 }
@@ -334,7 +332,7 @@ fn a_quorum_of_an_outdated_configuration_does_not_extend_timers() {
 fn a_lost_membership_request_is_retried() {
     let (mut cluster, leader) = cluster();
     let mut left_to_lose = 4;
-    cluster.network = Box::new(move |_, _, message| match message {
+    cluster.set_network(move |_, _, message| match message {
         PeerMessage::ChangeMembers(_) | PeerMessage::MembersChanged(_) if left_to_lose > 0 => {
             left_to_lose -= 1;
             0
@@ -365,7 +363,7 @@ fn a_late_copy_of_a_request_that_was_answered_changes_nothing() {
     let (mut cluster, mut leader) = cluster();
     let at = follower_of(leader);
     let (sender, copies) = std::sync::mpsc::channel();
-    cluster.network = Box::new(move |_, _, message| {
+    cluster.set_network(move |_, _, message| {
         if let PeerMessage::ChangeMembers(_) = message {
             sender.send(message.clone()).unwrap();
         }
@@ -401,11 +399,11 @@ fn cluster_with_a_dead_member() -> (Cluster, [u64; 3]) {
     let (mut cluster, leader) = cluster();
     let dead = follower_of(leader);
     let alive = follower_of(dead);
-    cluster.cut_off = Some(dead);
+    cluster.cut_off(dead);
     cluster.run_until("the dead one is noticed", |cluster| {
         let target = Configuration::from_voters([id(leader), id(dead)]);
-        let mut probe = cluster.members[&leader].replica.node().clone();
-        probe.change_membership(cluster.now, &target, false).is_err()
+        let mut probe = cluster.replica(leader).node().clone();
+        probe.change_membership(cluster.now(), &target, false).is_err()
     });
     (cluster, [leader, alive, dead])
 }
@@ -417,9 +415,9 @@ fn a_change_without_a_reachable_quorum_is_refused_unless_forced() {
     assert_eq!(change(&mut cluster, leader, remove(alive), false), Err(refused));
     let request = cluster.change_members(leader, remove(alive), true);
     cluster.tick();
-    assert!(cluster.members[&leader].replica.node().configuration().is_joint(), "forced");
-    assert!(!cluster.members[&leader].replies.contains_key(&request), "but not done");
-    cluster.cut_off = None;
+    assert!(cluster.replica(leader).node().configuration().is_joint(), "forced");
+    assert!(!cluster.replies(leader).contains_key(&request), "but not done");
+    cluster.heal();
     assert!(
         matches!(cluster.await_reply(leader, request), Reply::Change(Ok(_))),
         "somebody came back"
@@ -439,11 +437,10 @@ fn a_learner_dropped_during_a_voter_change_is_recorded_as_removed() {
     assert_eq!(change(&mut cluster, leader, add(4, Learner::Waits), false), Ok(()));
     let gone = follower_of(leader);
     let target = Configuration::from_voters((1..=3).filter(|&number| number != gone).map(id));
-    let now = cluster.now;
-    let member = cluster.members.get_mut(&leader).unwrap();
-    member.replica.change_membership(now, &target, false).unwrap();
+    let now = cluster.now();
+    cluster.replica_mut(leader).change_membership(now, &target, false).unwrap();
     cluster.run_until("both are gone", |cluster| {
-        let removed = cluster.members[&leader].replica.removed_members();
+        let removed = cluster.replica(leader).removed_members();
         removed.contains(&id(gone)) && removed.contains(&id(4))
     });
 }
@@ -482,22 +479,19 @@ fn deposed_leader_does_not_confirm_a_change_from_stale_state() {
     let new = follower_of(old);
     put(&mut cluster, old, "all are equal");
     cluster.tick();
-    cluster.network = Box::new(move |_, to, _| usize::from(to != old));
-    let now = cluster.now;
-    cluster.members.get_mut(&old).unwrap().replica.transfer_leadership(now, Some(id(new))).unwrap();
+    cluster.set_network(move |_, to, _| usize::from(to != old));
+    let now = cluster.now();
+    cluster.replica_mut(old).transfer_leadership(now, Some(id(new))).unwrap();
     cluster.run_until("another leads", |cluster| {
-        cluster.members[&new].replica.node().role() == RoleKind::Leader
+        cluster.replica(new).node().role() == RoleKind::Leader
     });
     let update = |to: u64| MemberChange::Update { id: id(old), peer_urls: url(to) };
     assert_eq!(change(&mut cluster, new, update(9), false), Ok(()));
     let request = cluster.change_members(old, update(old), false);
     cluster.tick();
-    assert_eq!(cluster.members[&old].replica.node().role(), RoleKind::Leader, "it does not know");
-    assert!(
-        !cluster.members[&old].replies.contains_key(&request),
-        "it was moved to another address"
-    );
-    cluster.network = Box::new(|_, _, _| 1);
+    assert_eq!(cluster.replica(old).node().role(), RoleKind::Leader, "it does not know");
+    assert!(!cluster.replies(old).contains_key(&request), "it was moved to another address");
+    cluster.set_network(|_, _, _| 1);
     assert!(matches!(cluster.await_reply(old, request), Reply::Change(Ok(_))));
     assert_eq!(cluster.info(new, old).peer_urls, url(old));
 }
@@ -513,8 +507,8 @@ fn a_follower_that_is_asked_to_remove_itself_answers_under_load() {
     let other = follower_of(gone);
     // Drop the acknowledgements beyond the joint configuration, so that C-new (the second entry
     // from here) is committed and applied only together with later entries.
-    let joint = cluster.members[&leader].replica.node().log().last_index().next();
-    cluster.network = Box::new(move |_, to, message| {
+    let joint = cluster.replica(leader).node().log().last_index().next();
+    cluster.set_network(move |_, to, message| {
         let is_late = matches!(message, PeerMessage::Raft(Envelope {
             message: Message::AppendEntriesReply(AppendReply::Accepted { match_index }), ..
         }) if *match_index > joint);
@@ -523,7 +517,7 @@ fn a_follower_that_is_asked_to_remove_itself_answers_under_load() {
     let request = cluster.change_members(gone, MemberChange::Remove { id: id(gone) }, false);
     let wanted = Configuration::from_voters([id(leader), id(other)]);
     cluster.run_until("C-new is appended", |cluster| {
-        cluster.members[&leader].replica.node().configuration().has_same_members(&wanted)
+        cluster.replica(leader).node().configuration().has_same_members(&wanted)
     });
     let last = (0..5).map(|number| {
         let put = cluster.put(leader, &format!("k{number}"), "value");
@@ -531,11 +525,10 @@ fn a_follower_that_is_asked_to_remove_itself_answers_under_load() {
         put
     });
     let last = last.last().unwrap();
-    cluster.network = Box::new(move |from, to, _| usize::from((from, to) != (gone, leader)));
+    cluster.set_network(move |from, to, _| usize::from((from, to) != (gone, leader)));
     cluster.await_reply(leader, last);
-    cluster
-        .run_until("it answers", |cluster| cluster.members[&gone].replies.contains_key(&request));
-    assert!(matches!(cluster.members[&gone].replies[&request], Reply::Change(Ok(_))));
+    cluster.run_until("it answers", |cluster| cluster.replies(gone).contains_key(&request));
+    assert!(matches!(cluster.replies(gone)[&request], Reply::Change(Ok(_))));
 }
 
 /// A restarted member may become leader before it has applied its log. The peer URLs from its flags
@@ -586,9 +579,9 @@ fn the_leader_refuses_a_change_whose_caller_is_not_root() {
         cluster.await_reply(follower, request);
     }
     for name in ["ann", "root"] {
-        let now = cluster.now;
+        let now = cluster.now();
         let caller = Caller::User { name: name.into(), proof: Proof::Certificate };
-        let replica = &mut cluster.members.get_mut(&follower).unwrap().replica;
+        let replica = cluster.replica_mut(follower);
         let request =
             replica.change_members(now, add(4, Learner::Waits), false, Some(caller.to_bytes()));
         let Reply::Change(outcome) = cluster.await_reply(follower, request) else {

@@ -44,16 +44,16 @@ fn loss() -> (u64, Disks, Cluster) {
         put(&mut cluster, leader, number);
     }
     let survivor = leader % 3 + 1;
-    cluster.cut_off = Some(survivor % 3 + 1);
-    cluster.network =
-        Box::new(move |_, to, message| usize::from(to != survivor || !tells_commit(message)));
+    cluster.cut_off(survivor % 3 + 1);
+    cluster
+        .set_network(move |_, to, message| usize::from(to != survivor || !tells_commit(message)));
     put(&mut cluster, leader, WRITES - 1);
-    let log = cluster.members[&survivor].replica.node().log();
+    let log = cluster.replica(survivor).node().log();
     assert!(log.commit_index() < log.persisted_index(), "it does not know of the last write");
-    let disks = cluster.members[&survivor].disks.clone();
-    cluster.members.clear();
-    cluster.cut_off = None;
-    cluster.network = Box::new(|_, _, _| 1);
+    let disks = cluster.disks(survivor).clone();
+    cluster.stop_all();
+    cluster.heal();
+    cluster.set_network(|_, _, _| 1);
     (survivor, disks, cluster)
 }
 
@@ -61,7 +61,7 @@ fn loss() -> (u64, Disks, Cluster) {
 fn assert_alone(cluster: &mut Cluster, survivor: u64, disks: Disks) {
     cluster.boot(survivor, disks).unwrap_or_else(|error| panic!("it starts: {error}"));
     assert_eq!(
-        cluster.members[&survivor].replica.applied_configuration().to_string(),
+        cluster.replica(survivor).applied_configuration().to_string(),
         format!("{{n{survivor}}}")
     );
     assert_eq!(cluster.await_leader(), survivor);
@@ -69,7 +69,7 @@ fn assert_alone(cluster: &mut Cluster, survivor: u64, disks: Disks) {
         let found = cluster.get_versioned(survivor, &format!("key {number}"));
         assert_eq!(found, Some(("value".to_owned(), 1)), "write {number} was acknowledged");
     }
-    let replica = &cluster.members[&survivor].replica;
+    let replica = cluster.replica(survivor);
     replica.store().check_invariants();
     assert!(
         (1..=3)
@@ -82,13 +82,13 @@ fn a_survivor_keeps_all_that_was_acknowledged_and_takes_in_new_members() {
     let (survivor, disks, mut cluster) = loss();
     let lost_term = {
         cluster.boot(survivor, disks.clone()).unwrap();
-        let term = cluster.members[&survivor].replica.node().current_term();
-        cluster.members.clear();
+        let term = cluster.replica(survivor).node().current_term();
+        cluster.stop_all();
         term
     };
     cluster.force_new_cluster(&disks).unwrap();
     assert_alone(&mut cluster, survivor, disks);
-    let term = cluster.members[&survivor].replica.node().current_term();
+    let term = cluster.replica(survivor).node().current_term();
     assert!(
         term > Term(lost_term.0 + 1000),
         "no entry of the lost members has the place of a new one"
@@ -100,7 +100,7 @@ fn a_survivor_keeps_all_that_was_acknowledged_and_takes_in_new_members() {
         assert!(matches!(cluster.await_reply(survivor, request), Reply::Change(Ok(_))));
         cluster.boot(number, Disks::default()).unwrap();
         cluster.run_until("it votes", |cluster| {
-            cluster.members[&survivor].replica.applied_configuration().voters.contains(id(number))
+            cluster.replica(survivor).applied_configuration().voters.contains(id(number))
         });
     }
     put(&mut cluster, 5, WRITES);
@@ -112,7 +112,7 @@ fn a_survivor_keeps_all_that_was_acknowledged_and_takes_in_new_members() {
 #[test]
 fn survives_power_loss_during_force_new_cluster() {
     let (survivor, disks, mut cluster) = loss();
-    for which in [|disks: &Disks| disks.snap.clone(), |disks: &Disks| disks.log.clone()] {
+    for which in [|disks: &Disks| disks.checkpoints.clone(), |disks: &Disks| disks.log.clone()] {
         let mut befores = 0;
         for changes in 0.. {
             let disks = disks.fork();
@@ -126,16 +126,15 @@ fn survives_power_loss_during_force_new_cluster() {
                 cluster
                     .boot(survivor, disks.clone())
                     .unwrap_or_else(|error| panic!("it starts: {error}"));
-                let members =
-                    cluster.members[&survivor].replica.applied_configuration().members().count();
-                cluster.members.clear();
+                let members = cluster.replica(survivor).applied_configuration().members().count();
+                cluster.stop_all();
                 assert!(members == 1 || result.is_err() && members == 3, "{members} members");
                 if members > 1 {
                     befores += 1;
                     cluster.force_new_cluster(&disks).unwrap();
                 }
                 assert_alone(&mut cluster, survivor, disks);
-                cluster.members.clear();
+                cluster.stop_all();
             }
             if through {
                 break;
@@ -150,7 +149,7 @@ fn force_new_cluster_fails_on_a_server_that_has_not_joined() {
     let mut cluster = Cluster::new(options());
     let disks = Disks::default();
     cluster.boot(4, disks.clone()).unwrap();
-    cluster.members.clear();
+    cluster.stop_all();
     let error = cluster.force_new_cluster(&disks).unwrap_err();
     assert!(matches!(error.downcast_ref(), Some(RecoveryError::NotAMember)), "{error}");
 }

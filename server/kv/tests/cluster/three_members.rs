@@ -7,14 +7,14 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use tenure_kv::{KvReplica, Written};
-use tenure_raft::{EntryId, Envelope, Index, Message, RoleKind, Term, Time};
+use tenure_raft::{EntryId, Envelope, Index, Message, RoleKind, Term};
 use tenure_replica::identity::IdentityFault;
 use tenure_replica::{Acknowledged, Failure, Halt, Options, PeerMessage, Reply};
 use tenure_store::{
     Command, KeyResponse, PutRequest, RangeRequest, RequestOp, Response, TxnRequest,
 };
 
-use crate::harness::{Cluster, Disks, Member, id, machine};
+use crate::harness::{Cluster, Disks, id};
 
 #[test]
 fn m7_a_write_at_any_member_is_read_at_every_member() {
@@ -88,14 +88,14 @@ fn p1_acknowledged_writes_survive_a_restart_of_all_members() {
 fn e8_a_write_at_an_isolated_leader_is_neither_acknowledged_nor_applied() {
     let mut cluster = Cluster::new(Options::default());
     let old = cluster.await_leader();
-    cluster.cut_off = Some(old);
+    cluster.cut_off(old);
     let lost = cluster.put(old, "lost", "yes");
     let new = cluster.await_leader();
     assert_ne!(new, old);
     let kept = cluster.put(new, "kept", "yes");
     cluster.await_reply(new, kept);
-    assert!(!cluster.members[&old].replies.contains_key(&lost), "nothing is known of it yet");
-    cluster.cut_off = None;
+    assert!(!cluster.replies(old).contains_key(&lost), "nothing is known of it yet");
+    cluster.heal();
     // Once an entry of the new term is applied, the old attempt can no longer be committed, so the
     // write is proposed again.
     assert!(matches!(
@@ -109,11 +109,11 @@ fn e8_a_write_at_an_isolated_leader_is_neither_acknowledged_nor_applied() {
 fn q3_without_a_majority_no_write_is_acknowledged() {
     let mut cluster = Cluster::new(Options::default());
     let leader = cluster.await_leader();
-    cluster.cut_off = Some(leader);
+    cluster.cut_off(leader);
     let in_log = cluster.put(leader, "in a log", "perhaps");
     cluster.tick();
     cluster.run_until("the leader steps down", |cluster| {
-        cluster.members[&leader].replica.node().role() != RoleKind::Leader
+        cluster.replica(leader).node().role() != RoleKind::Leader
     });
     let in_no_log = cluster.put(leader, "in no log", "no");
     let Reply::Write(Err(first)) = cluster.await_reply(leader, in_log) else {
@@ -137,14 +137,14 @@ fn p2_a_member_far_behind_is_sent_the_state() {
         let request = cluster.put(leader, &format!("key {number}"), "value");
         cluster.await_reply(leader, request);
     }
-    let log = cluster.members[&leader].replica.node().log();
+    let log = cluster.replica(leader).node().log();
     assert!(log.first_index().0 > 200, "the log was compacted behind the checkpoints");
-    cluster.cut_off = None;
+    cluster.heal();
     cluster.assert_equal_states();
     assert_eq!(cluster.get(behind, "key 7").as_deref(), Some("value"));
     // The follower has stored the snapshot durably.
     cluster.restart(behind);
-    assert!(cluster.members[&behind].replica.store().applied_index() >= 250);
+    assert!(cluster.replica(behind).store().applied_index() >= 250);
     cluster.assert_equal_states();
 }
 
@@ -155,31 +155,24 @@ fn p1_only_acknowledged_entries_are_reported() {
     let [silent, next] = [old % 3 + 1, (old + 1) % 3 + 1];
     let request = cluster.put(old, "key", "value");
     cluster.await_reply(old, request);
-    cluster.cut_off = Some(silent);
-    let now = cluster.now;
-    cluster
-        .members
-        .get_mut(&old)
-        .unwrap()
-        .replica
-        .transfer_leadership(now, Some(id(next)))
-        .unwrap();
+    cluster.cut_off(silent);
+    let now = cluster.now();
+    cluster.replica_mut(old).transfer_leadership(now, Some(id(next))).unwrap();
     cluster.run_until("the next leads", |cluster| cluster.leader() == Some(next));
     let request = cluster.put(next, "key", "value");
     cluster.await_reply(next, request);
-    let replica = &cluster.members[&next].replica;
+    let replica = cluster.replica(next);
     let term = replica.node().current_term();
     let said = [old, silent].map(|member| replica.acknowledged_by(id(member)).term == term);
     assert_eq!(said, [true, false], "the other has not heard of this term");
     // The leader reports the acknowledged indexes to the followers, including its own index.
-    let has_heard =
-        |cluster: &Cluster| cluster.members[&old].replica.acknowledged_by(id(next)).term == term;
+    let has_heard = |cluster: &Cluster| cluster.replica(old).acknowledged_by(id(next)).term == term;
     cluster.run_until("the leader has said what it has", has_heard);
     // A restarted member still has everything that it acknowledged, in the same term or a later
     // one.
-    let had = cluster.members[&next].replica.acknowledged_by(id(old));
+    let had = cluster.replica(next).acknowledged_by(id(old));
     cluster.restart(old);
-    let began = cluster.members[&old].replica.durable();
+    let began = cluster.replica(old).durable();
     assert!((began.term, began.index) >= (had.term, had.index), "{began} after {had}");
 }
 
@@ -191,12 +184,9 @@ fn a_member_detects_that_it_has_lost_acknowledged_entries() {
     let request = cluster.put(leader, "key", "value");
     cluster.await_reply(leader, request);
     cluster.run_until("all have it", |cluster| {
-        cluster
-            .members
-            .values()
-            .all(|member| member.replica.durable() == cluster.members[&leader].replica.durable())
+        cluster.replicas().all(|replica| replica.durable() == cluster.replica(leader).durable())
     });
-    let EntryId { term, index } = cluster.members[&leader].replica.durable();
+    let EntryId { term, index } = cluster.replica(leader).durable();
     let said = |term: Term, more: u64| {
         let members = vec![(id(follower), Index(index.0 + more))];
         PeerMessage::Acknowledged(Acknowledged { term, members, archived: Box::default() })
@@ -205,9 +195,9 @@ fn a_member_detects_that_it_has_lost_acknowledged_entries() {
     cluster.deliver(other, follower, said(term, 1));
     cluster.deliver(leader, follower, said(Term(term.0 - 1), 1));
     cluster.deliver(leader, follower, said(term, 0));
-    assert_eq!(cluster.members[&follower].replica.halt(), None);
+    assert_eq!(cluster.replica(follower).halt(), None);
     cluster.deliver(leader, follower, said(term, 1));
-    let replica = &cluster.members[&follower].replica;
+    let replica = cluster.replica(follower);
     let fault = IdentityFault::RolledBack(id(leader));
     assert_eq!(replica.halt(), Some(Halt::Identity(fault.clone())));
     assert_eq!(replica.record().fault, Some(fault));
@@ -218,21 +208,15 @@ fn l4_leadership_is_handed_over_and_writes_continue() {
     let mut cluster = Cluster::new(Options::default());
     let old = cluster.await_leader();
     let target = old % 3 + 1;
-    let now = cluster.now;
-    cluster
-        .members
-        .get_mut(&old)
-        .unwrap()
-        .replica
-        .transfer_leadership(now, Some(id(target)))
-        .unwrap();
+    let now = cluster.now();
+    cluster.replica_mut(old).transfer_leadership(now, Some(id(target))).unwrap();
     let request = cluster.put(old, "during", "transfer");
     assert!(matches!(
         cluster.await_reply(old, request),
         Reply::Write(Ok(Written { result: Ok(_), .. }))
     ));
     assert_eq!(cluster.leader(), Some(target));
-    assert!(cluster.now.0 < 5_000_000, "no election timeout had to pass");
+    assert!(cluster.now().0 < 5_000_000, "no election timeout had to pass");
 }
 
 /// A checkpoint that a follower receives can become durable before the term in which it was sent.
@@ -248,17 +232,13 @@ fn p2_a_crash_between_an_installed_checkpoint_and_the_log_does_no_harm() {
     }
     cluster.assert_equal_states();
     // A member with the leader's checkpoints, and a log that does not contain their last entry.
-    let snap = cluster.members[&leader].disks.snap.clone();
-    let disks = Disks { snap, ..Disks::default() };
-    let open = |disks: &Disks| {
-        Member::open(leader, 3, &options, machine(), disks.clone(), Time(0)).unwrap()
-    };
-    let member = open(&disks);
-    let node = member.replica.node();
+    let checkpoints = cluster.disks(leader).checkpoints.clone();
+    cluster.boot(leader, Disks { checkpoints, ..Disks::default() }).unwrap();
+    let node = cluster.replica(leader).node();
     assert!(node.log().last_applied().0 >= 80, "it starts from the checkpoint");
     assert!(node.current_term() >= node.log().last().term);
-    drop(member);
-    assert!(open(&disks).replica.node().log().last_applied().0 >= 80, "and does so again");
+    cluster.restart(leader);
+    assert!(cluster.replica(leader).node().log().last_applied().0 >= 80, "and does so again");
 }
 
 #[test]
@@ -283,9 +263,9 @@ fn p3_incremental_parts_are_appended_to_a_received_checkpoint() {
     };
     (0..20).for_each(|number| write(&mut cluster, number));
     assert!(cluster.segment_count(leader) > 1, "a checkpoint of several files is sent");
-    cluster.cut_off = None;
+    cluster.heal();
     cluster.run_until("the member that was away has caught up", |cluster| {
-        let applied = |number: u64| cluster.members[&number].replica.store().applied_index();
+        let applied = |number: u64| cluster.replica(number).store().applied_index();
         applied(behind) == applied(leader)
     });
     assert_eq!(cluster.segment_count(behind), 1, "it has arrived as one");
@@ -294,7 +274,7 @@ fn p3_incremental_parts_are_appended_to_a_received_checkpoint() {
     cluster.assert_equal_states();
     cluster.restart(behind);
     cluster.assert_equal_states();
-    cluster.members[&behind].replica.store().check_invariants();
+    cluster.replica(behind).store().check_invariants();
 }
 
 /// A follower that already has a checkpoint is sent an incremental snapshot with only the newer
@@ -305,7 +285,7 @@ fn p3_a_follower_is_sent_only_what_it_lacks() {
         Cluster::new(Options { checkpoint_entries: 50, catch_up_entries: 0, ..Options::default() });
     let sent_bytes = Rc::new(Cell::new(0));
     let counter = Rc::clone(&sent_bytes);
-    cluster.network = Box::new(move |_, _, message| {
+    cluster.set_network(move |_, _, message| {
         if let PeerMessage::Raft(Envelope {
             message: Message::InstallSnapshot { chunk, .. }, ..
         }) = message
@@ -325,7 +305,7 @@ fn p3_a_follower_is_sent_only_what_it_lacks() {
     };
     write(&mut cluster, 0..1000);
     cluster.assert_equal_states();
-    let state_bytes = cluster.members[&leader].replica.store().live_bytes() as usize;
+    let state_bytes = cluster.replica(leader).store().live_bytes() as usize;
     assert_eq!(sent_bytes.get(), 0);
     cluster.cut_off_for_long(behind);
     write(&mut cluster, 1000..1100);
@@ -334,7 +314,7 @@ fn p3_a_follower_is_sent_only_what_it_lacks() {
         cluster.await_reply(leader, request);
     }
     write(&mut cluster, 1100..1151);
-    cluster.cut_off = None;
+    cluster.heal();
     cluster.assert_equal_states();
     let lacked = sent_bytes.get();
     assert!(lacked > 100 * value.len(), "{lacked} bytes were sent");
@@ -342,7 +322,7 @@ fn p3_a_follower_is_sent_only_what_it_lacks() {
     assert_eq!(cluster.get(behind, "key 7"), None);
     cluster.restart(behind);
     cluster.assert_equal_states();
-    cluster.members[&behind].replica.store().check_invariants();
+    cluster.replica(behind).store().check_invariants();
     // The follower takes further checkpoints on top of the received parts.
     write(&mut cluster, 0..200);
     cluster.restart(behind);
@@ -357,7 +337,7 @@ fn watch_transfers(cluster: &mut Cluster) -> Transfers {
     let transfers: Transfers = Default::default();
     let begun = Rc::clone(&transfers.0);
     let arrive = Rc::clone(&transfers.1);
-    cluster.network = Box::new(move |_, _, message| {
+    cluster.set_network(move |_, _, message| {
         let PeerMessage::Raft(Envelope {
             message: Message::InstallSnapshot { snapshot, chunk },
             ..
@@ -388,17 +368,17 @@ fn p2_a_snapshot_transfer_completes_despite_newer_checkpoints() {
         }
     };
     write(&mut cluster, 50);
-    cluster.cut_off = None;
+    cluster.heal();
     cluster.run_until("a transfer begins", |_| !begun.borrow().is_empty());
     write(&mut cluster, 1_000);
-    let log = cluster.members[&leader].replica.node().log();
+    let log = cluster.replica(leader).node().log();
     let first = begun.borrow().first().unwrap().index;
     assert!(log.snapshot().last_included.index.0 > first.0 + 900, "checkpoints go on");
     assert!(log.first_index() <= first.next(), "the log behind the one that is sent is there");
     arrive.set(true);
     cluster.assert_equal_states();
     assert_eq!(begun.borrow().len(), 1, "the first was of use");
-    let log = cluster.members[&leader].replica.node().log();
+    let log = cluster.replica(leader).node().log();
     assert!(log.first_index().0 > first.0 + 900, "what nobody needs is let go of");
 }
 
@@ -423,10 +403,10 @@ fn p2_the_log_retained_for_a_follower_is_bounded_in_bytes() {
         }
     };
     write(&mut cluster, 50);
-    cluster.cut_off = None;
+    cluster.heal();
     cluster.run_until("a transfer begins", |_| !begun.borrow().is_empty());
     write(&mut cluster, 500);
-    let log = cluster.members[&leader].replica.node().log();
+    let log = cluster.replica(leader).node().log();
     let kept = log.snapshot().last_included.index.0 - log.start().index.0;
     assert!((10..=MAX_BYTES / 1_000).contains(&kept), "{kept} entries of 1,000 bytes and more");
     arrive.set(true);
@@ -451,14 +431,14 @@ fn p3_catch_up_entries_are_bounded_in_bytes_and_not_read_at_start() {
     }
     cluster.assert_equal_states();
     let kept_behind = |cluster: &Cluster| {
-        let log = cluster.members[&leader].replica.node().log();
+        let log = cluster.replica(leader).node().log();
         log.snapshot().last_included.index.0 - log.start().index.0
     };
     let kept = kept_behind(&cluster);
     assert!((30..=MAX_BYTES / 1_000).contains(&kept), "{kept} entries of 1,000 bytes and more");
     cluster.restart(leader);
     assert_eq!(kept_behind(&cluster), kept);
-    let log = cluster.members[&leader].replica.node().log();
+    let log = cluster.replica(leader).node().log();
     let above = log.last_index().0 - log.snapshot().last_included.index.0;
     assert!(above < 100);
     assert!(
@@ -476,7 +456,7 @@ fn p3_catch_up_entries_are_bounded_in_bytes_and_not_read_at_start() {
         let request = cluster.put(at, &format!("key {number}"), &value);
         cluster.await_reply(at, request);
     }
-    cluster.cut_off = None;
+    cluster.heal();
     cluster.assert_equal_states();
     assert!(begun.borrow().is_empty(), "the log reaches back");
 }

@@ -41,7 +41,7 @@ fn raft(to: u64, term: Term, message: Message) -> PeerMessage {
 
 /// Returns messages from a non-member that would do harm if member `to` accepted them.
 fn lies(cluster: &Cluster, to: u64) -> Vec<PeerMessage> {
-    let node = cluster.members[&to].replica.node();
+    let node = cluster.replica(to).node();
     let term = node.current_term();
     let log = node.log();
     let last = log.last();
@@ -87,7 +87,7 @@ fn lies(cluster: &Cluster, to: u64) -> Vec<PeerMessage> {
     }));
     for why in [ForwardRefusal::NotLeader, ForwardRefusal::Overloaded, ForwardRefusal::Unsupported]
     {
-        let boot = cluster.members[&to].replica.identity().boot;
+        let boot = cluster.replica(to).identity().boot;
         lies.push(PeerMessage::ForwardRefused(ForwardRefused {
             term,
             boot,
@@ -105,18 +105,16 @@ fn an_unknown_peer_changes_nothing_where_there_is_a_leader() {
     let request = cluster.put(leader, "key", "value");
     cluster.await_reply(leader, request);
     cluster.run_until("all know all", |cluster| {
-        let commits =
-            cluster.members.values().map(|member| member.replica.node().log().commit_index());
+        let commits = cluster.replicas().map(|replica| replica.node().log().commit_index());
         commits.collect::<std::collections::BTreeSet<_>>().len() == 1
     });
     // Keep a write pending, to check that a non-member's refusals of its forward are ignored.
-    cluster.network =
-        Box::new(|_, _, message| usize::from(!matches!(message, PeerMessage::Forward(_))));
+    cluster.set_network(|_, _, message| usize::from(!matches!(message, PeerMessage::Forward(_))));
     let follower = leader % 3 + 1;
     let waiting = cluster.put(follower, "key", "new value");
     cluster.tick();
     let status = |cluster: &Cluster| -> Vec<_> {
-        cluster.members.values().map(|member| member.replica.status()).collect()
+        cluster.replicas().map(|replica| replica.status()).collect()
     };
     let before = status(&cluster);
     for to in 1..=3 {
@@ -125,7 +123,7 @@ fn an_unknown_peer_changes_nothing_where_there_is_a_leader() {
             assert_eq!(status(&cluster), before, "n{to} was told {lie:?}");
         }
     }
-    cluster.network = Box::new(|_, _, _| 1);
+    cluster.set_network(|_, _, _| 1);
     let reply = cluster.await_reply(follower, waiting);
     assert!(matches!(reply, Reply::Write(Ok(Written { result: Ok(_), .. }))), "{reply:?}");
     assert_eq!(cluster.get_versioned(leader, "key"), Some(("new value".to_owned(), 2)));
@@ -140,10 +138,10 @@ fn a_leaderless_member_accepts_only_raft_messages_from_unknown_peers() {
     let mut cluster = Cluster::new(Options::default());
     let leader = cluster.await_leader();
     let alone = leader % 3 + 1;
-    cluster.cut_off = Some(alone);
+    cluster.cut_off(alone);
     let timeout_us = Options::default().raft.election_timeout_us;
     let hears = |cluster: &Cluster, lie: &PeerMessage| {
-        cluster.members[&alone].replica.listens_to(cluster.now, id(UNKNOWN_PEER), lie)
+        cluster.replica(alone).listens_to(cluster.now(), id(UNKNOWN_PEER), lie)
     };
     for (us, is_heard) in [(3 * timeout_us, false), (2 * timeout_us, true)] {
         for _ in 0..us / 1_000 {
@@ -155,7 +153,7 @@ fn a_leaderless_member_accepts_only_raft_messages_from_unknown_peers() {
         }
     }
     // Once there is a leader, non-members are ignored again.
-    cluster.cut_off = None;
+    cluster.heal();
     cluster.await_leader();
     let heartbeat = raft(
         alone,
@@ -171,7 +169,7 @@ fn a_leaderless_member_accepts_only_raft_messages_from_unknown_peers() {
 fn replace_forwards(cluster: &mut Cluster, with: impl Fn(NodeId, u64, u64) -> Bytes) {
     let captured = std::rc::Rc::new(std::cell::RefCell::new(Vec::new()));
     let kept = captured.clone();
-    cluster.network = Box::new(move |from, to, message| match message {
+    cluster.set_network(move |from, to, message| match message {
         PeerMessage::Forward(forward) => {
             kept.borrow_mut().push((from, to, forward.clone()));
             0
@@ -199,7 +197,7 @@ fn replace_forwards(cluster: &mut Cluster, with: impl Fn(NodeId, u64, u64) -> By
         }
         cluster.deliver(from, to, PeerMessage::Forward(forward));
     }
-    cluster.network = Box::new(|_, _, _| 1);
+    cluster.set_network(|_, _, _| 1);
 }
 
 #[test]
@@ -220,7 +218,7 @@ fn a_forward_that_the_leader_cannot_execute_is_certainly_not_done() {
     };
     let wrong =
         |member: NodeId, boot, attempt| command_of(member.as_u64(), boot, attempt, &put(""));
-    let last = |cluster: &Cluster| cluster.members[&leader].replica.node().log().last();
+    let last = |cluster: &Cluster| cluster.replica(leader).node().log().last();
     for command in [&unknown as &dyn Fn(NodeId, u64, u64) -> Bytes, &newer, &wrong] {
         let request = cluster.put(follower, "key", "value");
         let before = last(&cluster);
@@ -244,7 +242,7 @@ fn leadership_is_not_handed_to_a_member_that_has_just_died() {
     let dead = leader % 3 + 1;
     let behind = (leader + 1) % 3 + 1;
     // The member that will die has the whole log, the other one almost all of it.
-    cluster.network = Box::new(move |from, to, message| {
+    cluster.set_network(move |from, to, message| {
         let is_append = matches!(
             message,
             PeerMessage::Raft(Envelope { message: Message::AppendEntries { .. }, .. })
@@ -253,7 +251,7 @@ fn leadership_is_not_handed_to_a_member_that_has_just_died() {
     });
     let request = cluster.put(leader, "key", "value");
     cluster.await_reply(leader, request);
-    cluster.network = Box::new(move |from, to, message| {
+    cluster.set_network(move |from, to, message| {
         let is_append = matches!(
             message,
             PeerMessage::Raft(Envelope { message: Message::AppendEntries { .. }, .. })
@@ -265,12 +263,12 @@ fn leadership_is_not_handed_to_a_member_that_has_just_died() {
     for _ in 0..3 * heartbeat_us / 1_000 {
         cluster.tick();
     }
-    let matches: Vec<_> = cluster.members[&leader].replica.node().match_indexes().collect();
+    let matches: Vec<_> = cluster.replica(leader).node().match_indexes().collect();
     let of = |number| matches.iter().find(|&&(member, _)| member == id(number)).unwrap().1;
     assert!(of(dead) > of(behind), "{matches:?}");
-    let now = cluster.now;
-    cluster.members.get_mut(&leader).unwrap().replica.transfer_leadership(now, None).unwrap();
-    cluster.network = Box::new(move |from, to, _| usize::from(![from, to].contains(&dead)));
+    let now = cluster.now();
+    cluster.replica_mut(leader).transfer_leadership(now, None).unwrap();
+    cluster.set_network(move |from, to, _| usize::from(![from, to].contains(&dead)));
     cluster.run_until("the living one leads", |cluster| cluster.leader() == Some(behind));
-    assert!(cluster.now.since_us(now) < Options::default().raft.election_timeout_us / 2);
+    assert!(cluster.now().since_us(now) < Options::default().raft.election_timeout_us / 2);
 }

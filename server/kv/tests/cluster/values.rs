@@ -12,16 +12,18 @@ fn put_in_file(cluster: &mut Cluster, key: &str, value: &str) {
     let request = cluster.put(leader, key, value);
     cluster.await_reply(leader, request);
     cluster.assert_equal_states();
-    cluster.members.values_mut().for_each(|member| member.replica.request_checkpoint());
+    for number in cluster.running() {
+        cluster.replica_mut(number).request_checkpoint();
+    }
     cluster.run_until("the value is saved", |cluster| {
-        cluster.members.values().all(|member| member.replica.value_status().unsaved_bytes == 0)
+        cluster.replicas().all(|replica| replica.value_status().unsaved_bytes == 0)
     });
 }
 
 /// Corrupts each value file of member `number`, and restarts the member so that it reopens the
 /// files.
 fn damage_files(cluster: &mut Cluster, number: u64) {
-    let disk = &cluster.members[&number].disks.snap;
+    let disk = &cluster.disks(number).checkpoints;
     disk.names()
         .iter()
         .filter(|name| name.contains(".data"))
@@ -31,8 +33,8 @@ fn damage_files(cluster: &mut Cluster, number: u64) {
 
 fn lead(cluster: &mut Cluster, number: u64) {
     let leader = cluster.await_leader();
-    let now = cluster.now;
-    let replica = &mut cluster.members.get_mut(&leader).unwrap().replica;
+    let now = cluster.now();
+    let replica = cluster.replica_mut(leader);
     replica.transfer_leadership(now, Some(id(number))).unwrap();
     cluster.run_until("the transfer", |cluster| cluster.leader() == Some(number));
     cluster.await_leader();
@@ -49,13 +51,13 @@ fn the_leadership_reaches_the_only_member_that_can_apply_an_entry() {
         lead(&mut cluster, leader);
         // Drop repair requests, as if the intact member had compacted the value. Then only a
         // snapshot from that member helps.
-        cluster.network = Box::new(|_, _, message| {
+        cluster.set_network(|_, _, message| {
             usize::from(!matches!(message, PeerMessage::Repair(Repair::Request(_))))
         });
         let touch = PutRequest { key: "k".into(), ignore_value: true, ..PutRequest::default() };
         cluster.write(leader, &Command::put(touch));
         cluster.run_until("all are past the entry", |cluster| {
-            cluster.members.values().all(|member| member.replica.store().revision() == 3)
+            cluster.replicas().all(|replica| replica.store().revision() == 3)
         });
         assert_eq!(cluster.leader(), Some(6 - leader - other));
     }
@@ -67,7 +69,7 @@ fn a_snapshot_lacks_a_damaged_value_only_if_no_voter_has_it() {
     for is_lost in [false, true] {
         let mut cluster = Cluster::new(options.clone());
         lead(&mut cluster, 1);
-        let behind = cluster.members.remove(&3).unwrap().disks;
+        cluster.stop(3);
         cluster.cut_off_for_long(3);
         put_in_file(&mut cluster, "k", &"v".repeat(1000));
         damage_files(&mut cluster, 1);
@@ -75,20 +77,19 @@ fn a_snapshot_lacks_a_damaged_value_only_if_no_voter_has_it() {
             damage_files(&mut cluster, 2);
         } else {
             // Member 2 has the value, but its repair responses are dropped.
-            cluster.network = Box::new(|from, _, message| {
+            cluster.set_network(|from, _, message| {
                 usize::from(
                     from != 2 || !matches!(message, PeerMessage::Repair(Repair::Response(_))),
                 )
             });
         }
         lead(&mut cluster, 1);
-        cluster.cut_off = None;
-        cluster.boot(3, behind).unwrap();
-        cluster.run_until("the value is lost", |cluster| {
-            cluster.members[&1].replica.lost_values().len() == 1
-        });
+        cluster.heal();
+        cluster.restart(3);
+        cluster
+            .run_until("the value is lost", |cluster| cluster.replica(1).lost_values().len() == 1);
         (0..3_000).for_each(|_| cluster.tick());
-        assert_eq!(cluster.members[&3].replica.store().revision(), if is_lost { 2 } else { 1 });
+        assert_eq!(cluster.replica(3).store().revision(), if is_lost { 2 } else { 1 });
     }
 }
 
@@ -100,7 +101,7 @@ fn files_grow_so_that_their_number_stays_within_its_limit() {
     let value = |number: usize| format!("{number:04}").repeat(250);
     for number in 0..200 {
         put_in_file(&mut cluster, &number.to_string(), &value(number));
-        let files = cluster.members[&1].replica.value_status().files;
+        let files = cluster.replica(1).value_status().files;
         assert!(files <= values.max_files, "{files} files for {number} values");
     }
     assert!((0..200).all(|number| cluster.get(1, &number.to_string()) == Some(value(number))));
