@@ -9,7 +9,7 @@ use tenure_migrate::format::raftpb::{
     CAMPAIGN_TRANSFER, CONF_CHANGE_ENTRY, ConfChange, Entry, Message, Snapshot, SnapshotMetadata,
     change, kind,
 };
-use tenure_testkit::Random;
+use tenure_sim_cluster::Random;
 
 /// The minimum election timeout, in ticks.
 const ELECTION_TIMEOUT: u64 = 30;

@@ -26,7 +26,8 @@ fn play(seed: u64) -> World {
         std::array::from_fn(|_| world.random.pick(&[0, 5_000, 30_000]));
     let replace_ppm = world.random.pick(&[2_000, 10_000]);
     let mid_fence_ppm = world.random.pick(&[0, 300_000]);
-    world.loss_ppm = world.random.pick(&[0, 20_000, 200_000]);
+    let loss_ppm = world.random.pick(&[0, 20_000, 200_000]);
+    world.set_loss_ppm(loss_ppm);
     // The members have different flags, so their leases get different TTLs.
     world.kept_entries = world.random.pick(&[0, 20]);
     for number in 1..=voters {
@@ -53,7 +54,7 @@ fn play(seed: u64) -> World {
         let is_fencing = !world.fenced.contains(&one)
             && world
                 .tenure(one)
-                .is_some_and(|it| it.begun.is_some() && !follows_predecessor(it.replica.node()));
+                .is_some_and(|it| it.is_syncing() && !follows_predecessor(it.replica.node()));
         if puts {
             world.put(one);
         }
@@ -214,7 +215,7 @@ fn a_pending_change_needs_the_former_voters_too() {
     let mut world = led_by_three();
     assert!(world.change(3, change::ADD, 4));
     world.step();
-    world.cut = [(3, 1), (3, 2)].into();
+    world.cut_only(&[(3, 1), (3, 2)]);
     world.run_until("the second change", |world| world.change(3, change::ADD, 5));
     world.partition(&[1, 2]);
     let leader = world.etcd(3).expect("it runs").clone();

@@ -157,13 +157,14 @@ fn followers_get_past_an_unknown_entry_by_etcds_snapshot() {
         fill(&mut world, 10);
         let key = world.put_opaque(3);
         world.acknowledged.insert(key);
-        world.run(10);
-        for &number in replaced {
-            assert!(matches!(
-                settlement(&mut world, number),
-                Settlement::Rejected(Rejection::UnknownEntry(_))
-            ));
-        }
+        world.run_until("the followers reject the entry", |world| {
+            replaced.iter().all(|&number| {
+                matches!(
+                    settlement(world, number),
+                    Settlement::Rejected(Rejection::UnknownEntry(_))
+                )
+            })
+        });
         for &number in replaced {
             world.run_until("a snapshot", |world| settlement(world, number) == Settlement::Pending);
         }
@@ -231,7 +232,8 @@ fn followers_get_their_snapshots_whatever_restarts_meanwhile() {
         let followers = 1..=world.random.between(1, 2);
         world.run_until("an etcd leads", |world| (1..=3).any(|number| leads(world, number)));
         followers.clone().for_each(|number| world.replace(number));
-        world.loss_ppm = world.random.pick(&[0, 50_000]);
+        let loss_ppm = world.random.pick(&[0, 50_000]);
+        world.set_loss_ppm(loss_ppm);
         for _ in 0..1_000 {
             let number = world.random.between(1, 3);
             if world.random.chance(20_000) {
@@ -243,7 +245,7 @@ fn followers_get_their_snapshots_whatever_restarts_meanwhile() {
             }
             world.step();
         }
-        world.loss_ppm = 0;
+        world.set_loss_ppm(0);
         world.run(100);
         // After a switch, an opaque entry may be in no member's database.
         if !world.fenced.is_empty() {

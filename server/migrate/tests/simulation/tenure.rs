@@ -1,25 +1,29 @@
-//! A Tenure member: the real replica and bridge, on simulated disks.
+//! A Tenure member: the real replica and bridge, in the simulated cluster.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
 
 use prost::Message as _;
 use tenure_api::pb::etcdserverpb::PutRequest;
-use tenure_disk::{Crash, MemoryDisk};
-use tenure_kv::{Kv, Replica};
+use tenure_kv::Kv;
 use tenure_migrate::bridge::{self, Bridge};
 use tenure_migrate::format::raftpb;
 use tenure_migrate::format::request::Request;
 use tenure_migrate::translate::{Rules, meaning, translate};
-use tenure_raft::{Configuration, Entry, HardState, Index, NodeId, Snapshot, Term, Time};
+use tenure_raft::{Configuration, Entry, HardState, Index, NodeId, Snapshot, Term};
 use tenure_replica::identity::InitialState;
 use tenure_replica::takeover::{InheritedLog, InheritedState, write_log, write_state};
-use tenure_replica::{
-    CheckpointWorker, Job, LogJob, LogWorker, MemberRecord, PeerMessage, Reply, RequestId, Start,
-    Started, StartedJob, State,
+use tenure_replica::{MemberRecord, PeerMessage, RecoveryError, Reply, RequestId, State};
+use tenure_sim_cluster::history::History;
+use tenure_sim_cluster::observation::Observation;
+use tenure_sim_cluster::{
+    AnyReply, Cluster, ClusterPlan, Disks, Hosted, Launch, Process, Random, Workload,
 };
-use tenure_testkit::Random;
 
 use crate::etcd::{Divergence, Etcd};
+
+/// The duration of a step of the etcd models, and the usual latency of a message.
+pub(crate) const TICK_US: u64 = 10_000;
 
 const LOG_OPTIONS: tenure_wal::Options = tenure_wal::Options {
     first_segment_bytes: 64 << 10,
@@ -39,26 +43,24 @@ pub(crate) enum Packet {
     Tenure(PeerMessage),
 }
 
-/// The persistent state of a Tenure member, which survives a crash.
-#[derive(Clone)]
-pub(crate) struct Disks {
-    record: MemberRecord,
-    log: MemoryDisk,
-    checkpoints: MemoryDisk,
-}
+/// A running Tenure member.
+pub(crate) type Tenure = Process<Hosted<Kv>, FrontEnd>;
 
-pub(crate) struct Tenure {
-    pub(crate) replica: Replica,
+/// The state of a Tenure member besides its replica.
+pub(crate) struct FrontEnd {
     pub(crate) bridge: Bridge,
-    log: LogWorker<MemoryDisk>,
-    checkpoints: CheckpointWorker<MemoryDisk>,
-    jobs: VecDeque<LogJob>,
-    /// The log write that has begun and is not synced yet.
-    pub(crate) begun: Option<StartedJob>,
     /// The key numbers of the puts that wait for a response, by request id.
     pub(crate) puts: BTreeMap<RequestId, u64>,
     pub(crate) acknowledged: Vec<u64>,
+    /// The packets to send at the next tick, each with its receiver.
     pub(crate) outbox: Vec<(u64, Packet)>,
+}
+
+/// The workload that puts a bridge between each replica and the network.
+#[derive(Default)]
+pub(crate) struct Bridged {
+    /// The messages of etcd's protocol that have arrived since the last tick.
+    pub(crate) arrived: Vec<raftpb::Message>,
 }
 
 pub(crate) fn id(number: u64) -> NodeId {
@@ -116,133 +118,108 @@ fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedStat
     )
 }
 
-impl Disks {
-    /// Takes over the files of an etcd member that has applied the entries up to `applied`. The new
-    /// log keeps the last `kept` of the applied entries.
-    pub(crate) fn take_over(
-        etcd: &Etcd,
-        applied: u64,
-        kept: u64,
-        founders: &Configuration,
-    ) -> Disks {
-        let (state, mut entries) = import(etcd, applied, founders);
-        let tail = entries.split_off(applied.saturating_sub(kept).max(1) as usize);
-        let hard_state =
-            HardState { current_term: Term(etcd.term), voted_for: NodeId::new(etcd.vote) };
-        let mut record = MemberRecord::new(1, id(etcd.id), etcd.id, Configuration::default());
-        record.initial_state = InitialState::Inherited;
-        let disks = Disks { record, log: MemoryDisk::new(), checkpoints: MemoryDisk::new() };
-        let start = entries[entries.len() - 1].id;
-        let log = InheritedLog { hard_state, entries: tail };
-        write_log(disks.log.clone(), LOG_OPTIONS, start, &log).expect("a log");
-        write_state(disks.checkpoints.clone(), state).expect("a checkpoint");
-        disks
-    }
-
-    /// Installs an etcd member's database at index `applied` as this member's state.
-    pub(crate) fn install(&self, etcd: &Etcd, applied: u64, founders: &Configuration) {
-        write_state(self.checkpoints.clone(), import(etcd, applied, founders).0)
-            .expect("a checkpoint");
-    }
-
-    pub(crate) fn lose_power(&self, seed: u64) {
-        self.log.crash(Crash::Power, seed);
-        self.checkpoints.crash(Crash::Power, seed);
-    }
-
-    pub(crate) fn start(&mut self, now: Time, seed: u64) -> Tenure {
-        self.record.count_start(seed);
-        let mut options = tenure_replica::Options {
-            checkpoint_entries: 50,
-            reserve_bytes: 0,
-            ..Default::default()
-        };
-        let raft = &mut options.raft;
-        (raft.election_timeout_us, raft.election_spread_us, raft.heartbeat_interval_us) =
-            (300_000, 100_000, 50_000);
-        let start = Start { record: self.record.clone(), options, log_options: LOG_OPTIONS, seed };
-        let Started { replica, log, checkpoints, .. } = tenure_replica::start(
-            start,
-            Kv::default(),
-            self.log.clone(),
-            self.checkpoints.clone(),
-            now,
-        )
-        .expect("it recovers");
-        let bridge = Bridge::new(
-            bridge::Options { rules: Rules::default(), max_leaderless_us: 4_000_000 },
-            &replica,
-        );
-        let (jobs, puts, acknowledged, outbox) = Default::default();
-        Tenure { replica, bridge, log, checkpoints, jobs, begun: None, puts, acknowledged, outbox }
-    }
+/// Takes over the files of an etcd member that has applied the entries up to `applied`. The new
+/// log keeps the last `kept` of the applied entries.
+pub(crate) fn take_over(etcd: &Etcd, applied: u64, kept: u64, founders: &Configuration) -> Disks {
+    let (state, mut entries) = import(etcd, applied, founders);
+    let tail = entries.split_off(applied.saturating_sub(kept).max(1) as usize);
+    let hard_state = HardState { current_term: Term(etcd.term), voted_for: NodeId::new(etcd.vote) };
+    let mut record = MemberRecord::new(1, id(etcd.id), etcd.id, Configuration::default());
+    record.initial_state = InitialState::Inherited;
+    let disks = Disks::default();
+    record.save(&disks.identity).expect("a record");
+    let start = entries[entries.len() - 1].id;
+    let log = InheritedLog { hard_state, entries: tail };
+    write_log(disks.log.clone(), LOG_OPTIONS, start, &log).expect("a log");
+    write_state(disks.checkpoints.clone(), state).expect("a checkpoint");
+    disks
 }
 
-fn transport(outbox: &mut Vec<(u64, Packet)>) -> impl FnMut(raftpb::Message) -> bool {
+/// Installs an etcd member's database at index `applied` as the state on `disks`.
+pub(crate) fn install(disks: &Disks, etcd: &Etcd, applied: u64, founders: &Configuration) {
+    write_state(disks.checkpoints.clone(), import(etcd, applied, founders).0)
+        .expect("a checkpoint");
+}
+
+/// Returns the plan of a cluster whose messages and fsyncs take about one tick.
+pub(crate) fn plan(seed: u64, machines: usize) -> ClusterPlan {
+    let mut options =
+        tenure_replica::Options { checkpoint_entries: 50, reserve_bytes: 0, ..Default::default() };
+    options.raft.election_timeout_us = 300_000;
+    options.raft.election_spread_us = 100_000;
+    options.raft.heartbeat_interval_us = 50_000;
+    let mut plan = ClusterPlan::without_faults(seed, machines, options);
+    plan.log = LOG_OPTIONS;
+    plan.publishes_names = false;
+    plan.disks.mean_sync_us = TICK_US;
+    plan.network.min_delay_us = TICK_US;
+    plan.network.mean_extra_delay_us = 0;
+    plan.network.mean_tail_us = 70 * TICK_US;
+    plan.network.bandwidth_bytes_per_s = u64::MAX;
+    plan.network.in_order = false;
+    plan.network.notice_ppm = 0;
+    plan
+}
+
+pub(crate) fn transport(outbox: &mut Vec<(u64, Packet)>) -> impl FnMut(raftpb::Message) -> bool {
     |message| {
         outbox.push((message.to, Packet::Etcd(message)));
         true
     }
 }
 
-impl Tenure {
-    pub(crate) fn receive(&mut self, now: Time, from: u64, packet: Packet) {
-        match packet {
-            Packet::Tenure(message) => self.replica.on_peer(now, id(from), message),
-            Packet::Etcd(message) => {
-                let delivered = self.bridge.on_message(
-                    now,
-                    &mut self.replica,
-                    &message,
-                    &mut transport(&mut self.outbox),
-                );
-                delivered.expect("its entries are known");
-            }
+impl Workload for Bridged {
+    type Replica = Hosted<Kv>;
+    type FrontEnd = FrontEnd;
+    type Event = raftpb::Message;
+    type Activity<'a> = Infallible;
+
+    const IS_SCRIPTED: bool = true;
+
+    fn start(&mut self, launch: Launch, _: &mut Random) -> Result<Tenure, RecoveryError> {
+        let (replica, workers) = launch.recover(Kv::default())?;
+        let options = bridge::Options { rules: Rules::default(), max_leaderless_us: 4_000_000 };
+        let front_end = FrontEnd {
+            bridge: Bridge::new(options, &replica),
+            puts: BTreeMap::new(),
+            acknowledged: Vec::new(),
+            outbox: Vec::new(),
+        };
+        Ok(Process::new(replica, workers, front_end))
+    }
+
+    fn on_event(cluster: &mut Cluster<Self>, message: raftpb::Message) {
+        cluster.workload.arrived.push(message);
+    }
+
+    fn on_reply(
+        cluster: &mut Cluster<Self>,
+        member: usize,
+        request: RequestId,
+        reply: AnyReply,
+        _: Index,
+    ) {
+        let FrontEnd { puts, acknowledged, .. } = &mut cluster.process(member).front_end;
+        if let Reply::Write(Ok(_)) = reply {
+            acknowledged.extend(puts.remove(&request));
         }
     }
 
-    pub(crate) fn tick(&mut self, now: Time, random: &mut Random) {
-        self.bridge.on_time(now, &mut self.replica, &mut transport(&mut self.outbox));
-        self.replica.on_time(now);
-        if self.begun.is_some()
-            && random.chance(600_000)
-            && let Some(begun) = self.begun.take()
-        {
-            self.replica.on_log_done(now, self.log.finish(begun).expect("a sound disk"));
-        }
-        while let Some(job) = self.replica.poll_job() {
-            match job {
-                Job::Send { to, message } => {
-                    let own = self.bridge.on_send(
-                        now,
-                        &mut self.replica,
-                        to,
-                        message,
-                        &mut transport(&mut self.outbox),
-                    );
-                    self.outbox.extend(own.map(|message| (to.as_u64(), Packet::Tenure(message))));
-                }
-                Job::Log(job) => self.jobs.push_back(job),
-                Job::Checkpoint(job) => {
-                    self.replica
-                        .on_checkpoint_done(now, self.checkpoints.run(job).expect("a sound disk"));
-                }
-                Job::Apply(job) => self.replica.on_apply_done(now, job.run()),
-                Job::Reply { request, reply: Reply::Write(Ok(_)), .. } => {
-                    self.acknowledged.extend(self.puts.remove(&request));
-                }
-                Job::Reply { .. }
-                | Job::SaveRecord(_)
-                | Job::Discard(_)
-                | Job::Event(_)
-                | Job::Notice(_) => {}
+    fn observe(&mut self, _: u64, _: &History, seen: &Observation<'_, Hosted<Kv>, Infallible>) {
+        match seen {
+            Observation::Settled { member, .. } => {
+                assert_eq!(member.replica.halt(), None, "no member stops");
             }
+            Observation::Stopped { .. } => panic!("{seen}"),
+            _ => {}
         }
-        if self.begun.is_none()
-            && let Some(job) = self.jobs.pop_front()
-        {
-            self.begun = self.log.begin(job).expect("a sound disk");
-        }
-        assert_eq!(self.replica.halt(), None, "no member stops");
+    }
+
+    fn route(cluster: &mut Cluster<Self>, member: usize, to: NodeId, message: PeerMessage) {
+        let now = cluster.members[member].clock.time_at(cluster.now_us);
+        let Tenure { replica, front_end, .. } = cluster.process(member);
+        let FrontEnd { bridge, outbox, .. } = front_end;
+        let own = bridge.on_send(now, replica, to, message, &mut transport(outbox));
+        outbox.extend(own.map(|message| (to.as_u64(), Packet::Tenure(message))));
     }
 }

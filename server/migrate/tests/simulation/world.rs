@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message as _;
 use serde_json::json;
 use tenure_api::pb::etcdserverpb as pb;
+use tenure_disk::Crash;
 use tenure_kv::{KvReplica, Proposal};
 use tenure_migrate::bridge::Presence;
 use tenure_migrate::format::members::{Member, Members};
@@ -15,19 +16,19 @@ use tenure_raft::takeover::{TERM_FENCE, follows_predecessor};
 use tenure_raft::{Configuration, EntryId, Index, Message, RoleKind, Time};
 use tenure_replica::PeerMessage;
 use tenure_replica::takeover::{self, Settlement};
+use tenure_sim_cluster::{Cluster, Random};
 use tenure_store::{Command, PutRequest, RangeRequest};
-use tenure_testkit::Random;
 
 use crate::etcd::{Etcd, Role};
-use crate::tenure::{Disks, OPAQUE, Packet, Tenure, WRONG, id};
+use crate::tenure::{
+    self, Bridged, FrontEnd, OPAQUE, Packet, TICK_US, Tenure, WRONG, id, transport,
+};
 
-const TICK_US: u64 = 10_000;
-
-#[expect(clippy::large_enum_variant, reason = "there are at most five")]
 pub(crate) enum Machine {
     /// An etcd member, and whether it is running.
     Etcd(Box<Etcd>, bool),
-    Tenure(Disks, Option<Box<Tenure>>),
+    /// A Tenure member, whose disks and process are in the simulated cluster.
+    Tenure,
 }
 
 pub(crate) struct World {
@@ -35,13 +36,9 @@ pub(crate) struct World {
     tick: u64,
     pub(crate) machines: BTreeMap<u64, Machine>,
     founders: Configuration,
-    /// The links that drop all messages, as pairs of sender and receiver.
-    pub(crate) cut: BTreeSet<(u64, u64)>,
-    pub(crate) loss_ppm: u32,
+    cluster: Cluster<Bridged>,
     /// The number of already applied entries that stay in a member's log when Tenure replaces etcd.
     pub(crate) kept_entries: u64,
-    /// The packets in flight, each with its arrival tick, its sender and its receiver.
-    in_flight: Vec<(u64, u64, u64, Packet)>,
     next_key: u64,
     pub(crate) acknowledged: BTreeSet<u64>,
     /// The term of every entry that any member has considered committed, by index.
@@ -65,22 +62,19 @@ impl World {
             by_id: (1..=voters).map(|number| (id(number), Member::default())).collect(),
             removed: Vec::new(),
         };
-        let (cut, in_flight, acknowledged, committed, leaders, fenced) = Default::default();
         World {
             random: Random::new(seed).split(),
             tick: 0,
             machines: (1..=machines).map(etcd).collect(),
             founders: founders.configuration(),
-            cut,
-            loss_ppm: 0,
+            cluster: Cluster::new(tenure::plan(seed, machines as usize), |_| Bridged::default()),
             kept_entries: 0,
-            in_flight,
             next_key: 0,
-            acknowledged,
-            committed,
-            leaders,
+            acknowledged: BTreeSet::new(),
+            committed: BTreeMap::new(),
+            leaders: BTreeMap::new(),
             switched_at: None,
-            fenced,
+            fenced: BTreeSet::new(),
         }
     }
 
@@ -105,11 +99,7 @@ impl World {
     }
 
     pub(crate) fn tenure(&mut self, number: u64) -> Option<&mut Tenure> {
-        if let Some(Machine::Tenure(_, Some(tenure))) = self.machines.get_mut(&number) {
-            Some(tenure)
-        } else {
-            None
-        }
+        self.cluster.members[place(number)].process.as_deref_mut()
     }
 
     // ---- Faults and operators -------------------------------------------------------------------
@@ -117,29 +107,26 @@ impl World {
     pub(crate) fn crash(&mut self, number: u64) {
         match self.machines.get_mut(&number).expect("a machine") {
             Machine::Etcd(_, runs) => *runs = false,
-            Machine::Tenure(disks, running) => {
-                *running = None;
-                disks.lose_power(self.random.next_u64());
-            }
+            Machine::Tenure => self.cluster.crash(place(number), Crash::Power),
         }
     }
 
     /// Starts a machine if it is down.
     pub(crate) fn start(&mut self, number: u64) {
-        let now = self.now();
         match self.machines.get_mut(&number).expect("a machine") {
             Machine::Etcd(etcd, runs @ false) => {
                 etcd.restart();
                 *runs = true;
             }
-            Machine::Tenure(disks, running @ None) => {
-                let tenure = running.insert(Box::new(disks.start(now, self.random.next_u64())));
+            Machine::Tenure if self.cluster.members[place(number)].process.is_none() => {
+                self.cluster.try_start(place(number)).expect("it recovers");
+                let tenure = self.cluster.process(place(number));
                 assert!(
                     !self.fenced.contains(&number) || !follows_predecessor(tenure.replica.node()),
                     "the fence is durable"
                 );
             }
-            Machine::Etcd(..) | Machine::Tenure(..) => {}
+            Machine::Etcd(..) | Machine::Tenure => {}
         }
     }
 
@@ -156,8 +143,9 @@ impl World {
                 .random
                 .between(etcd.applied.saturating_sub(5).max(1), etcd.applied)
                 .max(opaque);
-            let disks = Disks::take_over(etcd, applied, self.kept_entries, &self.founders);
-            self.machines.insert(number, Machine::Tenure(disks, None));
+            self.cluster.members[place(number)].disks =
+                tenure::take_over(etcd, applied, self.kept_entries, &self.founders);
+            self.machines.insert(number, Machine::Tenure);
         }
         self.start(number);
     }
@@ -166,9 +154,30 @@ impl World {
     /// links.
     pub(crate) fn partition(&mut self, side: &[u64]) {
         let others = self.machines.keys().filter(|other| !side.contains(other));
-        self.cut = others
+        let links: Vec<_> = others
             .flat_map(|&other| side.iter().flat_map(move |&one| [(one, other), (other, one)]))
             .collect();
+        self.cut_only(&links);
+    }
+
+    /// Cuts these links, each given as its sender and its receiver, and heals all other links.
+    pub(crate) fn cut_only(&mut self, links: &[(u64, u64)]) {
+        let all = 0..self.machines.len();
+        self.cluster.heal_links(
+            all.clone().flat_map(|from| all.clone().map(move |to| (from, to))).collect(),
+        );
+        self.cluster.cut_links(links.iter().map(|&(from, to)| (place(from), place(to))).collect());
+    }
+
+    fn is_cut(&self, from: u64, to: u64) -> bool {
+        self.cluster.network.is_cut(place(from), place(to))
+    }
+
+    /// Sets the share of lost packets, in millionths. A quarter as many are delayed for long.
+    pub(crate) fn set_loss_ppm(&mut self, loss_ppm: u32) {
+        let network = self.cluster.network.plan_mut();
+        network.loss_ppm = loss_ppm;
+        network.tail_ppm = loss_ppm / 4;
     }
 
     /// Puts a new key at the member `number`, and returns the number of the key.
@@ -187,7 +196,7 @@ impl World {
             let request = tenure
                 .replica
                 .propose(now, &Proposal(Command::put(PutRequest { key, ..PutRequest::default() })));
-            tenure.puts.insert(request, key_number);
+            tenure.front_end.puts.insert(request, key_number);
         }
         key_number
     }
@@ -246,18 +255,9 @@ impl World {
         let now = self.now();
         let tick = self.tick;
         let numbers = self.machines.keys().copied().collect::<Vec<_>>();
-        let arrived: Vec<_> = self.in_flight.extract_if(.., |(at, ..)| *at <= tick).collect();
-        for (_, from, to, packet) in arrived {
-            match (self.machines.get_mut(&to), packet) {
-                (_, Packet::Etcd(message)) if message.snapshot.is_some() => {
-                    self.deliver_snapshot(&message);
-                }
-                (Some(Machine::Etcd(etcd, true)), Packet::Etcd(message)) => etcd.step(message),
-                (Some(Machine::Tenure(_, Some(tenure))), packet) => {
-                    tenure.receive(now, from, packet);
-                }
-                _ => {}
-            }
+        while self.cluster.step(now.0) {}
+        for message in std::mem::take(&mut self.cluster.workload.arrived) {
+            self.deliver(message);
         }
         for &number in &numbers {
             if (tick + number).is_multiple_of(10) {
@@ -271,12 +271,8 @@ impl World {
                         .map(|message| (message.to, Packet::Etcd(message)))
                         .collect()
                 }
-                Machine::Tenure(_, Some(tenure)) => {
-                    tenure.tick(now, &mut self.random);
-                    self.acknowledged.extend(tenure.acknowledged.drain(..));
-                    std::mem::take(&mut tenure.outbox)
-                }
-                Machine::Etcd(..) | Machine::Tenure(..) => Vec::new(),
+                Machine::Etcd(..) => Vec::new(),
+                Machine::Tenure => self.tick_bridge(number),
             };
             for (to, packet) in outbox {
                 self.send(number, to, packet);
@@ -293,18 +289,48 @@ impl World {
         self.check_exclusion();
     }
 
+    /// Runs the timers of a Tenure member's bridge, and returns the member's packets.
+    fn tick_bridge(&mut self, number: u64) -> Vec<(u64, Packet)> {
+        let now = self.now();
+        let Some(Tenure { replica, front_end, .. }) = self.tenure(number) else {
+            return Vec::new();
+        };
+        front_end.bridge.on_time(now, replica, &mut transport(&mut front_end.outbox));
+        self.cluster.wake(place(number));
+        let front_end = &mut self.cluster.process(place(number)).front_end;
+        self.acknowledged.extend(front_end.acknowledged.drain(..));
+        std::mem::take(&mut front_end.outbox)
+    }
+
+    /// Delivers a message of etcd's protocol to an etcd member or to a bridge.
+    fn deliver(&mut self, message: raftpb::Message) {
+        let now = self.now();
+        if message.snapshot.is_some() {
+            self.deliver_snapshot(&message);
+        } else if let Some(etcd) = self.etcd(message.to) {
+            etcd.step(message);
+        } else if let Some(Tenure { replica, front_end, .. }) = self.tenure(message.to) {
+            let FrontEnd { bridge, outbox, .. } = front_end;
+            bridge
+                .on_message(now, replica, &message, &mut transport(outbox))
+                .expect("its entries are known");
+        }
+    }
+
     /// Delivers a snapshot from etcd. If the receiver accepts it, the receiver restarts with the
     /// sender's database.
     fn deliver_snapshot(&mut self, message: &raftpb::Message) {
         let now = self.now();
         let Some(Machine::Etcd(sender, _)) = self.machines.get(&message.from) else { return };
         let sender = sender.clone();
-        if let Some(Machine::Tenure(disks, running)) = self.machines.get_mut(&message.to)
-            && running.take_if(|it| it.bridge.on_snapshot(now, &mut it.replica, message)).is_some()
+        if let Some(Tenure { replica, front_end, .. }) = self.tenure(message.to)
+            && front_end.bridge.on_snapshot(now, replica, message)
         {
+            self.cluster.stop(place(message.to));
             let metadata =
                 message.snapshot.as_ref().and_then(|it| it.metadata.as_ref()).expect("a snapshot");
-            disks.install(&sender, metadata.index, &self.founders);
+            let disks = &self.cluster.members[place(message.to)].disks;
+            tenure::install(disks, &sender, metadata.index, &self.founders);
             self.start(message.to);
         }
     }
@@ -312,16 +338,14 @@ impl World {
     fn probe(&mut self, number: u64, peers: &[u64]) {
         for &peer in peers.iter().filter(|&&peer| peer != number) {
             let presence = match &self.machines[&peer] {
-                _ if self.cut.contains(&(number, peer)) || self.cut.contains(&(peer, number)) => {
-                    Presence::Down
-                }
+                _ if self.is_cut(number, peer) || self.is_cut(peer, number) => Presence::Down,
                 Machine::Etcd(_, true) => Presence::Etcd,
-                Machine::Tenure(_, Some(_)) => Presence::Tenure,
-                Machine::Etcd(..) | Machine::Tenure(..) => Presence::Down,
+                _ if self.cluster.members[place(peer)].process.is_some() => Presence::Tenure,
+                Machine::Etcd(..) | Machine::Tenure => Presence::Down,
             };
             let now = self.now();
-            if let Some(Tenure { bridge, replica, .. }) = self.tenure(number) {
-                bridge.on_presence(now, replica, id(peer), presence);
+            if let Some(Tenure { replica, front_end, .. }) = self.tenure(number) {
+                front_end.bridge.on_presence(now, replica, id(peer), presence);
             }
         }
     }
@@ -349,10 +373,13 @@ impl World {
             }
             Packet::Tenure(_) => {}
         }
-        if !self.cut.contains(&(from, to)) && !self.random.chance(self.loss_ppm) {
-            let delay =
-                if self.random.chance(self.loss_ppm / 4) { self.random.below(200) } else { 1 };
-            self.in_flight.push((self.tick + delay, from, to, packet));
+        match packet {
+            Packet::Tenure(message) => self.cluster.send(place(from), id(to), message),
+            Packet::Etcd(_) if self.is_cut(from, to) || self.cluster.network.loses() => {}
+            Packet::Etcd(message) => {
+                let delay_us = self.cluster.network.delay_us();
+                self.cluster.schedule(delay_us, message);
+            }
         }
     }
 
@@ -369,7 +396,8 @@ impl World {
                     };
                     (etcd.term, etcd.role == Role::Leader, etcd.commit, Box::new(term_at))
                 }
-                Machine::Tenure(_, Some(tenure)) => {
+                Machine::Tenure => {
+                    let Some(tenure) = &self.cluster.members[place(number)].process else { return };
                     let node = tenure.replica.node();
                     let log = tenure.replica.node().log();
                     let term_at = |index| {
@@ -386,7 +414,7 @@ impl World {
                         Box::new(term_at),
                     )
                 }
-                Machine::Etcd(..) | Machine::Tenure(..) => return,
+                Machine::Etcd(..) => return,
             };
         for index in commit.saturating_sub(20).max(1)..=commit {
             let Some(found) = term_at(index) else { continue };
@@ -437,7 +465,8 @@ impl World {
             let Machine::Etcd(leader, true) = machine else { continue };
             let acknowledges = |number| match &self.machines[&number] {
                 Machine::Etcd(etcd, _) => etcd.term <= leader.term,
-                Machine::Tenure(_, tenure) => {
+                Machine::Tenure => {
+                    let tenure = &self.cluster.members[place(number)].process;
                     !self.fenced.contains(&number)
                         && tenure
                             .as_ref()
@@ -455,7 +484,8 @@ impl World {
     /// that each acknowledged write was executed exactly once, and that all members have the same
     /// state, without a wrong value.
     pub(crate) fn finish(&mut self) {
-        (self.cut, self.loss_ppm) = Default::default();
+        self.cut_only(&[]);
+        self.set_loss_ppm(0);
         let numbers: Vec<u64> = self.machines.keys().copied().collect();
         for &number in &numbers {
             self.replace(number);
@@ -509,4 +539,9 @@ impl World {
             );
         }
     }
+}
+
+/// The position of the member `number` among the simulated cluster's machines.
+fn place(number: u64) -> usize {
+    number as usize - 1
 }
