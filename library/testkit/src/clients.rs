@@ -58,6 +58,8 @@ pub(crate) trait Application {
 pub(crate) struct FrontEnd {
     /// Whether the member runs the old release.
     is_old: bool,
+    /// Whether the member's options limit it to the old feature level, whichever release it runs.
+    is_limited: bool,
     requests: BTreeMap<RequestId, Pending>,
     /// The applied index at which the member's state was last compared with the expected state.
     pub(crate) compared: Option<Index>,
@@ -173,7 +175,7 @@ impl<Old: Testable, New: Testable> Application for Clients<'_, Old, New> {
         if may_roll_back {
             launch.start.options.feature_level = FeatureLevel(Old::FEATURE_LEVEL);
         }
-        let front_end = FrontEnd { is_old, ..FrontEnd::default() };
+        let front_end = FrontEnd { is_old, is_limited: may_roll_back, ..FrontEnd::default() };
         let process = if is_old {
             let (replica, workers) = launch.recover((self.old().subject.new)())?;
             Process::new(replica, workers, front_end)
@@ -280,8 +282,8 @@ impl<Old: Testable, New: Testable> Application for Clients<'_, Old, New> {
         } else {
             check_state(process, &self.checker.new)?;
         }
-        // The level may rise while the old release runs on a machine that is leaving or joining.
-        let is_outdated = process.front_end.is_old && self.checker.current_old().is_none();
+        // The level may rise before a machine that is leaving or joining has been upgraded.
+        let is_outdated = process.front_end.is_limited && self.checker.current_old().is_none();
         match process.replica.halt() {
             Some(halt) if !is_outdated => Err(stopped(id)(halt)),
             _ => Ok(()),
