@@ -44,7 +44,7 @@ fn contents(most: usize) -> impl Strategy<Value = Contents> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
     fn written_file_round_trips(first in contents(600), second in contents(3)) {

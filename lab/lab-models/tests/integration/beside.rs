@@ -62,8 +62,9 @@ fn troubled(servers: usize, seed: u64) -> Plan {
 
 #[test]
 fn without_mistakes_no_rule_is_broken() {
+    let seeds = if std::env::var_os("ALL_SEEDS").is_some() { 100 } else { 20 };
     for (protocol, servers) in ALL {
-        for seed in 0..100 {
+        for seed in 0..seeds {
             let run = protocol.play(&troubled(servers, seed));
             assert_eq!(run.verdict, None, "{protocol:?}, seed {seed}");
         }
@@ -74,15 +75,23 @@ fn without_mistakes_no_rule_is_broken() {
 /// effect would not be worth offering to the user.
 #[test]
 fn each_mistake_breaks_a_rule() {
+    // One recorded seed for each mistake, in the order of `ALL`.
+    const SEEDS: &[u64] = &[
+        0, 1, 31, 1, 87, 0, 0, 124, 0, 2686, 18, 1, 1, 1, 1, 0, 0, 0, 60, 60, 9, 7, 0, 0, 7, 1, 0,
+        10, 347, 0, 0, 16, 1, 16, 0, 2, 2, 0, 3, 0,
+    ];
+    let mut found = Vec::new();
     for (protocol, servers) in ALL {
         for mistake in protocol.mistakes() {
-            let breaks = |seed| {
+            let breaks = |&seed: &u64| {
                 let plan = Plan { mistakes: vec![*mistake], ..troubled(servers, seed) };
                 protocol.play(&plan).verdict.is_some()
             };
-            assert!((0..3_000).any(breaks), "{protocol:?}: {}", mistake.about);
+            let seed = SEEDS.get(found.len()).copied().into_iter().chain(0..3_000).find(breaks);
+            found.push(seed.unwrap_or_else(|| panic!("{protocol:?}: {}", mistake.about)));
         }
     }
+    assert_eq!(found, SEEDS, "the seeds have changed: record the new ones");
 }
 
 #[test]

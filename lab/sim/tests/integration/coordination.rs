@@ -3,15 +3,15 @@
 //! behaviour numbers from `docs/internals/behaviours.md`. The checkers verify the rules; each test
 //! checks that its scenario has occurred.
 
-use tenure_sim::{Coverage, FaultPlan, Mark, Plan, run};
+use tenure_sim::{FaultPlan, Mark, Plan, Report};
+
+use crate::recorded::{replay, seeds};
 
 const SECOND_US: u64 = 1_000_000;
 
-/// Runs `seeds` consecutive seeds in which leaders often crash or are cut off, and returns their
-/// total coverage. `change` adjusts each plan.
-fn play(first_seed: u64, seeds: u64, change: impl Fn(&mut Plan)) -> Coverage {
-    let mut coverage = Coverage::default();
-    for seed in first_seed..first_seed + seeds {
+/// Replays `seeds` with crashes and partitions, after `change` has adjusted each plan.
+fn play(seeds: Vec<u64>, marks: &[Mark], change: impl Fn(&mut Plan)) -> Vec<Report> {
+    replay(seeds, marks, |seed| {
         let mut plan = Plan::typical(seed);
         (plan.cluster.members, plan.cluster.spares) = (3, 0);
         (plan.watchers, plan.lease_clients, plan.sessions) = (0, 0, 0);
@@ -26,61 +26,50 @@ fn play(first_seed: u64, seeds: u64, change: impl Fn(&mut Plan)) -> Coverage {
         };
         plan.clients.think_us = 20_000;
         change(&mut plan);
-        let report = run(plan).unwrap_or_else(|failure| panic!("{failure}"));
-        coverage.add(&report.coverage);
-    }
-    coverage
-}
-
-fn assert_reached(coverage: &Coverage, marks: &[Mark]) {
-    for &mark in marks {
-        assert!(coverage.count(mark) > 0, "{mark:?} never happened, in\n{coverage}");
-    }
+        plan
+    })
 }
 
 /// All clients have a session, and may retry a write with an unknown outcome at any member.
 #[test]
 fn l2_write_retried_until_answered_is_executed_once() {
-    let coverage = play(31_000, 15, |plan| {
+    let marks = [Mark::Unknown, Mark::ProcessCrashed, Mark::Partitioned];
+    play(seeds(&[31_003], 31_000..31_015), &marks, |plan| {
         plan.sessions = 100;
         plan.clients.timeout_us = plan.cluster.replica.raft.election_timeout_us;
         plan.cluster.network.loss_ppm = 50_000;
     });
-    assert_reached(&coverage, &[Mark::Unknown, Mark::ProcessCrashed, Mark::Partitioned]);
 }
 
 #[test]
 fn z1_z2_only_the_first_compare_and_swap_wins() {
-    let coverage = play(32_000, 15, |plan| {
+    let marks = [Mark::Elected, Mark::ProcessCrashed];
+    play(seeds(&[32_008], 32_000..32_015), &marks, |plan| {
         plan.clients.keys = 2;
         plan.clients.weights.compare_and_swap = 10 * plan.clients.weights.put.max(1);
     });
-    assert_reached(&coverage, &[Mark::Elected, Mark::ProcessCrashed]);
 }
 
 #[test]
 fn z5_z6_multi_key_writes_are_atomic_and_reads_see_completed_writes() {
-    let coverage = play(33_000, 15, |plan| {
+    let marks = [Mark::Elected, Mark::ProcessCrashed];
+    play(seeds(&[33_009], 33_000..33_015), &marks, |plan| {
         let most = 10 * plan.clients.weights.put.max(1);
         (plan.clients.weights.put_two, plan.clients.weights.get_all) = (most, most);
     });
-    assert_reached(&coverage, &[Mark::Elected, Mark::ProcessCrashed]);
 }
 
 /// The lock stays exclusive while clocks drift as far as allowed, and leaders are paused for longer
 /// than a lease's TTL.
 #[test]
 fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
-    let coverage = play(34_000, 20, |plan| {
+    let marks = [Mark::Paused, Mark::LeaseRenewed, Mark::LeaseEnded, Mark::LockUsed];
+    play(seeds(&[34_019], 34_000..34_020), &marks, |plan| {
         plan.lease_clients = 6;
         plan.cluster.max_clock_drift_ppm = 50_000;
         plan.cluster.faults.pause_us = Some(3 * SECOND_US);
         plan.cluster.faults.mean_pause_us = 2 * SECOND_US;
     });
-    assert_reached(
-        &coverage,
-        &[Mark::Paused, Mark::LeaseRenewed, Mark::LeaseEnded, Mark::LockUsed],
-    );
 }
 
 /// Clients stop renewing their leases, and their keys in the lock's queue expire with the leases.
@@ -88,10 +77,10 @@ fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
 /// configuration of another system can be changed safely (Z7).
 #[test]
 fn a2_a4_z4_z7_lock_passes_to_the_next_client_when_its_lease_expires() {
-    let coverage = play(35_000, 20, |plan| {
+    let marks = [Mark::PowerLost, Mark::LeaseEnded, Mark::LockUsed];
+    play(seeds(&[35_005], 35_000..35_020), &marks, |plan| {
         plan.lease_clients = 6;
         plan.cluster.faults.power_loss_us = Some(4 * SECOND_US);
         plan.cluster.faults.total_outage_us = Some(8 * SECOND_US);
     });
-    assert_reached(&coverage, &[Mark::PowerLost, Mark::LeaseEnded, Mark::LockUsed]);
 }

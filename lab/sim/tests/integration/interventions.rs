@@ -5,6 +5,8 @@ use std::rc::Rc;
 
 use tenure_sim::{Action, Activity, ClientResponse, Intervention, Observation, Plan, Run};
 
+use crate::recorded::seeds;
+
 const HALF_US: u64 = 2_000_000;
 
 fn plan(seed: u64) -> Plan {
@@ -33,7 +35,7 @@ fn played(seed: u64, interventions: &[(u64, Intervention)], until_us: u64) -> (V
 
 #[test]
 fn intervention_changes_only_later_events() {
-    for seed in 1..=4 {
+    for seed in seeds(&[1], 1..5) {
         let cut = [(HALF_US, Intervention::Cut { links: vec![(0, 1), (1, 2), (2, 0)] })];
         let (untouched, hash) = played(seed, &[], HALF_US);
         let (past, other_hash) = played(seed, &cut, HALF_US);

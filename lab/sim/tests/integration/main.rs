@@ -10,5 +10,6 @@ mod forks;
 mod interventions;
 mod members;
 mod persistence;
+mod recorded;
 mod seeds;
 mod zookeeper;

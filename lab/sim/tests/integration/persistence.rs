@@ -2,30 +2,20 @@
 //! numbers from `docs/internals/behaviours.md`. The checkers verify that no rule is broken; each
 //! test checks that its scenario has occurred.
 
-use tenure_sim::{ClientPlan, Coverage, DiskPlan, FaultPlan, Mark, Plan, Report, run};
+use tenure_sim::{ClientPlan, DiskPlan, FaultPlan, Mark, Plan, Report};
+
+use crate::recorded::{replay, seeds};
 
 const SECOND_US: u64 = 1_000_000;
 
-/// Runs `seeds` consecutive seeds of the typical plan, adjusted by `change`, and returns their
-/// total coverage and their reports.
-fn play(first_seed: u64, seeds: u64, change: impl Fn(&mut Plan)) -> (Coverage, Vec<Report>) {
-    let mut coverage = Coverage::default();
-    let mut reports = Vec::new();
-    for seed in first_seed..first_seed + seeds {
+/// Replays `seeds` with ten seconds of typical faults, after `change` has adjusted each plan.
+fn play(seeds: Vec<u64>, marks: &[Mark], change: impl Fn(&mut Plan)) -> Vec<Report> {
+    replay(seeds, marks, |seed| {
         let mut plan = Plan::typical(seed);
         plan.faults_us = 10 * SECOND_US;
         change(&mut plan);
-        let report = run(plan).unwrap_or_else(|failure| panic!("{failure}"));
-        coverage.add(&report.coverage);
-        reports.push(report);
-    }
-    (coverage, reports)
-}
-
-fn assert_reached(coverage: &Coverage, marks: &[Mark]) {
-    for &mark in marks {
-        assert!(coverage.count(mark) > 0, "{mark:?} never happened, in\n{coverage}");
-    }
+        plan
+    })
 }
 
 /// Members crash and lose power often, mostly in the middle of disk jobs. The checkers compare
@@ -33,7 +23,9 @@ fn assert_reached(coverage: &Coverage, marks: &[Mark]) {
 /// that was reported durable.
 #[test]
 fn p1_state_is_persisted_before_messages_that_depend_on_it_are_sent() {
-    let (coverage, _) = play(11_000, 10, |plan| {
+    let marks =
+        [Mark::PowerLost, Mark::ProcessCrashed, Mark::CrashedMidJob, Mark::CrashedInRecovery];
+    play(seeds(&[11_005], 11_000..11_010), &marks, |plan| {
         plan.cluster.disks = DiskPlan { mean_sync_us: 5_000, ..plan.cluster.disks.clone() };
         plan.cluster.faults = FaultPlan {
             power_loss_us: Some(2 * SECOND_US),
@@ -46,15 +38,12 @@ fn p1_state_is_persisted_before_messages_that_depend_on_it_are_sent() {
         };
         plan.clients.think_us = 20_000;
     });
-    assert_reached(
-        &coverage,
-        &[Mark::PowerLost, Mark::ProcessCrashed, Mark::CrashedMidJob, Mark::CrashedInRecovery],
-    );
 }
 
 #[test]
 fn p2_a_restarted_member_catches_up_by_the_log_or_by_a_checkpoint() {
-    let (coverage, _) = play(12_000, 10, |plan| {
+    let marks = [Mark::EntriesLoaded, Mark::SnapshotInstalled, Mark::CheckpointExtended];
+    play(seeds(&[12_006], 12_000..12_010), &marks, |plan| {
         plan.cluster.faults = FaultPlan {
             process_crash_us: Some(3 * SECOND_US),
             mean_down_us: 2 * SECOND_US,
@@ -64,10 +53,6 @@ fn p2_a_restarted_member_catches_up_by_the_log_or_by_a_checkpoint() {
         (plan.cluster.replica.checkpoint_entries, plan.cluster.replica.catch_up_entries) = (50, 10);
         plan.cluster.replica.raft.max_recent_bytes = 2_000;
     });
-    assert_reached(
-        &coverage,
-        &[Mark::EntriesLoaded, Mark::SnapshotInstalled, Mark::CheckpointExtended],
-    );
 }
 
 /// Checkpoints write only what has changed. Without compaction the state grows to a megabyte, of
@@ -76,7 +61,8 @@ fn p2_a_restarted_member_catches_up_by_the_log_or_by_a_checkpoint() {
 #[test]
 fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
     const VALUE_BYTES: usize = 700;
-    let (coverage, reports) = play(13_000, 8, |plan| {
+    let marks = [Mark::CheckpointExtended, Mark::SnapshotInstalled, Mark::PowerLost];
+    let reports = play(seeds(&[13_004], 13_000..13_008), &marks, |plan| {
         plan.faults_us = 20 * SECOND_US;
         plan.clients =
             ClientPlan { think_us: 20_000, value_bytes: VALUE_BYTES, ..plan.clients.clone() };
@@ -87,10 +73,6 @@ fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
         plan.cluster.replica.max_checkpoint_delay = 8;
         plan.cluster.replica.max_dead_checkpoint_bytes = 0;
     });
-    assert_reached(
-        &coverage,
-        &[Mark::CheckpointExtended, Mark::SnapshotInstalled, Mark::PowerLost],
-    );
     for report in reports {
         let changed_bytes = 3 * report.committed * VALUE_BYTES as u64;
         let written = report.checkpoint_bytes;
@@ -105,7 +87,8 @@ fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
 /// members recover from those checkpoints, in which the keys must not reappear.
 #[test]
 fn p3_deleted_and_compacted_keys_do_not_reappear() {
-    let (coverage, _) = play(14_000, 15, |plan| {
+    let marks = [Mark::CheckpointExtended, Mark::PowerLost];
+    play(seeds(&[14_002], 14_000..14_015), &marks, |plan| {
         plan.cluster.faults = FaultPlan {
             process_crash_us: Some(SECOND_US),
             power_loss_us: Some(2 * SECOND_US),
@@ -117,12 +100,13 @@ fn p3_deleted_and_compacted_keys_do_not_reappear() {
         (plan.clients.weights.delete, plan.clients.weights.compact) = (30, 10);
         (plan.cluster.replica.checkpoint_entries, plan.cluster.replica.catch_up_entries) = (40, 0);
     });
-    assert_reached(&coverage, &[Mark::CheckpointExtended, Mark::PowerLost]);
 }
 
 #[test]
 fn l1_operations_on_any_member_are_linearizable() {
-    let (coverage, reports) = play(15_000, 10, |plan| {
+    let marks =
+        [Mark::Partitioned, Mark::Paused, Mark::ReadCompleted, Mark::Forwarded, Mark::Unknown];
+    let reports = play(seeds(&[15_000, 15_001], 15_000..15_010), &marks, |plan| {
         plan.cluster.faults = FaultPlan {
             partition_us: Some(2 * SECOND_US),
             mean_partition_us: SECOND_US,
@@ -135,19 +119,22 @@ fn l1_operations_on_any_member_are_linearizable() {
         plan.clients.think_us = 20_000;
         plan.clients.loyalty_ppm = 0;
     });
-    assert_reached(
-        &coverage,
-        &[Mark::Partitioned, Mark::Paused, Mark::ReadCompleted, Mark::Forwarded, Mark::Unknown],
-    );
     let answered: u64 = reports.iter().map(|report| report.answered).sum();
-    assert!(answered > 5_000, "only {answered} operations were answered");
+    assert!(answered > 500 * reports.len() as u64, "only {answered} operations were answered");
 }
 
 /// Reads stay linearizable when they reach leaders that were deposed without knowing it, or that
 /// were just elected.
 #[test]
 fn l3_read_index_reads_are_never_stale() {
-    let (coverage, _) = play(16_000, 15, |plan| {
+    let marks = [
+        Mark::ReadCompleted,
+        Mark::LostQuorum,
+        Mark::TransferStarted,
+        Mark::Partitioned,
+        Mark::Paused,
+    ];
+    play(seeds(&[16_009], 16_000..16_015), &marks, |plan| {
         plan.cluster.faults = FaultPlan {
             partition_us: Some(2 * SECOND_US),
             mean_partition_us: 3 * SECOND_US,
@@ -161,14 +148,4 @@ fn l3_read_index_reads_are_never_stale() {
         plan.clients.think_us = 10_000;
         (plan.clients.weights.get, plan.clients.weights.put) = (60, 20);
     });
-    assert_reached(
-        &coverage,
-        &[
-            Mark::ReadCompleted,
-            Mark::LostQuorum,
-            Mark::TransferStarted,
-            Mark::Partitioned,
-            Mark::Paused,
-        ],
-    );
 }

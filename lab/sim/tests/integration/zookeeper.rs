@@ -6,6 +6,8 @@ use std::rc::Rc;
 use tenure_kv::zookeeper::Output;
 use tenure_sim::{Activity, Intervention, Observation, Plan, Run, Traffic, ZooKeeperAction};
 
+use crate::recorded::seeds;
+
 const START_US: u64 = 5_000_000;
 const LASTS_US: u64 = 20_000_000;
 const TIMEOUT_MS: u32 = 4_000;
@@ -54,7 +56,7 @@ fn stall(machine: usize) -> Intervention {
 
 #[test]
 fn pings_get_a_response_while_the_disks_of_a_quorum_stall() {
-    for seed in 1..=3 {
+    for seed in seeds(&[1], 1..4) {
         for machines in [&[0, 1, 2][..], &[0, 1], &[1, 2], &[0, 2]] {
             let faults: Vec<_> = machines.iter().copied().map(stall).collect();
             assert_eq!(disconnected(seed, &faults), [false; 3], "seed {seed}, {machines:?}");

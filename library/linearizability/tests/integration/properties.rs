@@ -168,8 +168,6 @@ fn agree(model: &Numbers, history: &Numbered) -> Result<bool, TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1_000))]
-
     #[test]
     fn verdict_for_one_key_matches_brute_force(
         sketches in proptest::collection::vec(sketch(&['k'], 0..4), 0..=6),

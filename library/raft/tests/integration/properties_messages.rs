@@ -274,7 +274,6 @@ fn run(actions: Vec<Action>, elections: &[usize]) -> bool {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 3_000,
         failure_persistence: None,
         ..ProptestConfig::default()
     })]

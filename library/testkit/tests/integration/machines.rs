@@ -14,6 +14,8 @@ use tenure_replica::{
 };
 use tenure_testkit::{Random, Simulation, Violation};
 
+use crate::seeds;
+
 /// Defines a state machine whose commands are numbers, given its fields and the body of `apply`.
 macro_rules! machine {
     ($name:ident { $($fields:tt)* } |$this:ident, $number:ident| $apply:block) => {
@@ -58,7 +60,7 @@ machine!(
 
 #[test]
 fn a_correct_machine_passes_all_kinds_of_faults() {
-    let report = Simulation::new(Counter::default, number).check(0..30).expect("it is correct");
+    let report = Simulation::new(Counter::default, number).check(seeds(30)).expect("it is correct");
     let counts = [
         report.outputs,
         report.reads,
@@ -191,7 +193,8 @@ fn a_timer_that_does_not_advance_is_found() {
 
         serde_snapshots!();
     }
-    assert!(matches!(violation::<Alarm>(), Violation::Timer { .. }));
+    let result = Simulation::new(Alarm::default, number).check(0..1);
+    assert!(matches!(result, Err((_, Violation::Timer { .. }))), "{result:?}");
 }
 
 /// A state machine that uses the optional methods: a timer, slow commands, incremental snapshots
@@ -285,10 +288,10 @@ impl<const FORKS: bool> Incremental for Journal<FORKS> {
 #[test]
 fn the_optional_methods_work_with_and_without_a_fork() {
     Simulation::new(Journal::<true>::default, |random, _| Some(random.below(1_000)))
-        .check(0..15)
+        .check(seeds(5))
         .expect("with a fork");
     Simulation::new(Journal::<false>::default, |random, _| Some(random.below(1_000)))
-        .check(0..15)
+        .check(seeds(5))
         .expect("without");
 }
 
@@ -371,6 +374,6 @@ impl Files for Ledger {
 
 #[test]
 fn a_machine_finds_its_files_after_crashes_and_snapshots() {
-    let report = Simulation::with_view(Ledger::default, number, |ledger| ledger.len).run(0..15);
+    let report = Simulation::with_view(Ledger::default, number, |ledger| ledger.len).run(seeds(5));
     assert!(report.snapshots_installed >= 5 && report.power_losses >= 5, "{report:?}");
 }

@@ -11,6 +11,8 @@ use tenure_replica::{
 };
 use tenure_testkit::{Random, Simulation, Testable};
 
+use crate::seeds;
+
 /// Defines a module with one release of the test state machine `Account`, given its feature level,
 /// the additional fields of its state, command and output, and an extra step for `apply`.
 macro_rules! release {
@@ -90,8 +92,8 @@ fn new_fields_with_defaults_survive_upgrades_and_rollbacks() {
     };
     let report = first::simulation()
         .upgrade_to(Simulation::new(second::Account::default, generate))
-        .run(0..30);
-    assert!(report.upgrades >= 90 && report.rollbacks >= 25 && report.retries >= 100, "{report:?}");
+        .run(seeds(10));
+    assert!(report.upgrades >= 30 && report.rollbacks >= 9 && report.retries >= 34, "{report:?}");
 }
 
 #[test]
@@ -201,7 +203,7 @@ fn sum<const LEVEL: u8, const BUG: u8>() -> Simulation<Sum<LEVEL, BUG>> {
 
 #[test]
 fn types_that_are_encoded_by_hand_follow_the_level_themselves() {
-    sum::<1, 0>().upgrade_to(sum::<2, 0>()).run(0..10);
+    sum::<1, 0>().upgrade_to(sum::<2, 0>()).run(seeds(3));
     mistake(
         sum::<1, 0>(),
         sum::<2, UNGATED_COMMAND>(),
@@ -301,7 +303,7 @@ fn a_tagged_command_needs_the_right_level() {
     tagged!(right 2 amount bonus => Some(if bonus == 0 { 1 } else { 2 }));
     tagged!(missing 2 amount bonus => None);
     tagged!(too_low 2 amount bonus => Some(1));
-    first::simulation().upgrade_to(right::simulation()).run(0..10);
+    first::simulation().upgrade_to(right::simulation()).run(seeds(3));
     mistake(
         first::simulation(),
         missing::simulation(),

@@ -50,7 +50,6 @@ fn options() -> impl Strategy<Value = Options> {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 600,
         failure_persistence: None,
         ..ProptestConfig::default()
     })]

@@ -119,12 +119,14 @@ fn large_files_are_written_again_less_often() {
 fn disk_usage_is_proportional_to_the_state() {
     let mut machine = Machine::new(0);
     let mut whole = 0;
+    // The loop only overwrites keys, so the state keeps its size.
+    let whole_bytes = machine.whole_bytes();
     for _ in 0..300 {
         (0..KEYS / 100).for_each(|key| machine.put(key));
         machine.compact();
         machine.checkpoint();
         let stored: u64 = machine.segments.iter().sum();
-        assert!(stored < 3 * machine.whole_bytes(), "{stored} bytes");
+        assert!(stored < 3 * whole_bytes, "{stored} bytes");
         whole += u64::from(machine.segments.len() == 1);
     }
     // Only the small segments with the same hundred keys are merged, so the first segment is never

@@ -114,7 +114,7 @@ fn an_unknown_peer_changes_nothing_where_there_is_a_leader() {
     let waiting = cluster.put(follower, "key", "new value");
     cluster.tick();
     let status = |cluster: &Cluster| -> Vec<_> {
-        cluster.replicas().map(|replica| replica.status()).collect()
+        cluster.replicas().map(tenure_kv::Replica::status).collect()
     };
     let before = status(&cluster);
     for to in 1..=3 {

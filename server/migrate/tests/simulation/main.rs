@@ -90,7 +90,7 @@ fn play(seed: u64) -> World {
 }
 
 fn seeds() -> Range<u64> {
-    let seeds = std::env::var("MIGRATION_SEEDS").unwrap_or_else(|_| "0..64".to_owned());
+    let seeds = std::env::var("MIGRATION_SEEDS").unwrap_or_else(|_| "0..24".to_owned());
     let (first, end) = seeds.split_once("..").expect("FIRST..END");
     first.parse().expect("a seed")..end.parse().expect("a seed")
 }

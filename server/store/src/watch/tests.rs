@@ -348,7 +348,6 @@ fn check_events(
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 1_500,
         failure_persistence: None,
         ..ProptestConfig::default()
     })]

@@ -1,4 +1,6 @@
 //! Random requests that often overlap: few keys, revisions near the current ones.
+//!
+//! The larger strategies are boxed, to keep the stack frames of an unoptimized build small.
 
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -31,16 +33,16 @@ fn revision() -> impl Strategy<Value = i64> {
 fn put() -> impl Strategy<Value = PutRequest> {
     let lease = prop_oneof![12 => Just(0), 6 => 1..4_i64, 1 => any::<i64>()];
     let rarely = || prop::bool::weighted(0.1);
-    (key(), value(), lease, any::<bool>(), rarely(), rarely()).prop_map(
-        |(key, value, lease, prev_kv, ignore_value, ignore_lease)| PutRequest {
+    (key(), value(), lease, any::<bool>(), rarely(), rarely())
+        .prop_map(|(key, value, lease, prev_kv, ignore_value, ignore_lease)| PutRequest {
             key,
             value: if ignore_value { Bytes::new() } else { value },
             lease: if ignore_lease { 0 } else { lease },
             prev_kv,
             ignore_value,
             ignore_lease,
-        },
-    )
+        })
+        .boxed()
 }
 
 fn delete_range() -> impl Strategy<Value = DeleteRangeRequest> {
@@ -81,6 +83,7 @@ pub(crate) fn range() -> impl Strategy<Value = RangeRequest> {
                 max_create_revision: filters[3],
             }
         })
+        .boxed()
 }
 
 fn compare() -> impl Strategy<Value = Compare> {
@@ -159,6 +162,7 @@ fn user_command() -> impl Strategy<Value = UserCommand> {
             UserCommand::RevokePermission { role, key, range_end }
         }),
     ]
+    .boxed()
 }
 
 fn caller() -> impl Strategy<Value = Caller> {
@@ -199,16 +203,18 @@ pub(crate) fn usual_command() -> impl Strategy<Value = Command> {
     let once = (1..3_i64, serial, plain()).prop_map(|(session, serial, command)| {
         Command::Sessions(SessionCommand { session, serial, command: Box::new(command) })
     });
-    prop_oneof![4 => plain(), 1 => once]
+    prop_oneof![4 => plain(), 1 => once].boxed()
 }
 
 /// Generates any command that is not about znodes, sometimes with a caller.
 pub(crate) fn command() -> impl Strategy<Value = Command> {
     let anybodys = prop_oneof![6 => usual_command(), 1 => user_command().prop_map(Command::Users)];
-    (option::weighted(0.3, caller()), anybodys).prop_map(|(caller, command)| match caller {
-        None => command,
-        Some(caller) => Command::AsUser(CallerCommand { caller, command: Box::new(command) }),
-    })
+    (option::weighted(0.3, caller()), anybodys)
+        .prop_map(|(caller, command)| match caller {
+            None => command,
+            Some(caller) => Command::AsUser(CallerCommand { caller, command: Box::new(command) }),
+        })
+        .boxed()
 }
 
 /// Generates commands that only a member with a bug could propose: with an empty key, or with a key

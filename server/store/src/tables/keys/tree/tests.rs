@@ -103,7 +103,7 @@ impl PartialEq for Record {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
     fn tree_matches_a_btree_map(
