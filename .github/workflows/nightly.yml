@@ -14,8 +14,19 @@ jobs:
       - uses: actions/checkout@v4
       - id: list
         run: echo "stages=$(.ci/nightly --list | jq --raw-input 'split(" ")[0]' | jq --slurp --compact-output)" >>"$GITHUB_OUTPUT"
+  build:
+    runs-on: ubuntu-24.04
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo build --release --locked
+      - uses: actions/upload-artifact@v4
+        with:
+          name: tenure
+          path: target/release/tenure
+          retention-days: 1
   stage:
-    needs: list
+    needs: [list, build]
     strategy:
       fail-fast: false
       matrix:
@@ -28,10 +39,17 @@ jobs:
     timeout-minutes: 350
     env:
       ADVISORIES: 1
+      PREBUILT: 1
     steps:
       - uses: actions/checkout@v4
         with:
           # The stage `upgrade` builds an earlier commit.
           fetch-depth: 0
       - uses: ./.github/actions/toolchains
+      - uses: actions/download-artifact@v4
+        with:
+          name: tenure
+          path: target/release
+      # An artifact does not keep its permissions.
+      - run: chmod +x target/release/tenure
       - run: .ci/nightly ${{ matrix.stage }}
