@@ -9,7 +9,7 @@ use super::history::Head;
 use super::view::{Restored, View};
 use super::{Backup, SHORT_RETENTION};
 use crate::coverage::Event;
-use crate::plan::{Feature, Mistake};
+use crate::plan::{Feature, Mistake, Step};
 
 /// The allowed error in the timestamp of a backed-up log entry, in microseconds. The timestamp is
 /// derived from two clocks, which are not read at the same instant.
@@ -103,12 +103,24 @@ impl Backup {
     /// Checks that a restored state has the keys that the client received in the response to the
     /// state's last write.
     fn check_pairs(&self, restored: &Restored) {
-        let known = restored.head.and_then(|head| self.history.get(head).result);
-        let is_equal = known.is_none_or(|known| known.pairs == restored.pairs);
-        self.cluster.report.require(is_equal, "restore-equals-history", || {
+        let Some(known) = restored.head.and_then(|head| self.history.get(head).result) else {
+            return;
+        };
+        // A write can be in a deposed leader's log, and be proposed again to the next leader. If a
+        // disaster loses the acknowledged entry and keeps the first, its revision differs.
+        let may_move = self.cluster.plan.steps.iter().any(|step| matches!(step, Step::Disaster(_)));
+        let mut expected = known.pairs.clone();
+        if may_move
+            && let Some(newest) = restored.pairs.iter().map(|&(.., revision)| revision).max()
+        {
+            for (.., revision) in expected.iter_mut().filter(|pair| pair.2 == known.revision) {
+                *revision = newest;
+            }
+        }
+        self.cluster.report.require(expected == restored.pairs, "restore-equals-history", || {
             format!(
-                "{} has other keys than the response to write {:?}",
-                restored.moment, restored.head
+                "{} has {:?}, but the response to write {:?} at {} had {:?}",
+                restored.moment, restored.pairs, restored.head, known.at, known.pairs
             )
         });
     }
