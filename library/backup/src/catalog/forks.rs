@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::{Branch, Range};
+use super::{Branch, Range, contiguous_runs};
 use crate::archive::Archive;
 use crate::error::ObjectError;
 use crate::listing::Listing;
@@ -118,10 +118,16 @@ impl Archive {
 impl Draft {
     /// Adds to this branch the log objects that lead up to `end`, an index and a log hash, by
     /// following their hashes backwards. `all` has the timeline's log objects, ordered by their
-    /// last index. With `is_duplicate`, they are recorded as duplicates of entries that the branch
-    /// already has.
-    fn add_chain(&mut self, all: &[LogName], end: State, is_duplicate: bool) {
-        let added = if is_duplicate { &mut self.duplicates } else { &mut self.log };
+    /// last index. With `is_known`, the branch already has the state `end`, and the objects whose
+    /// entries it has are recorded as duplicates. Earlier objects may still fill a gap.
+    fn add_chain(&mut self, all: &[LogName], end: State, is_known: bool) {
+        let mut known = if is_known { self.log.clone() } else { Vec::new() };
+        known.sort_unstable();
+        let runs = contiguous_runs(&known);
+        let is_duplicate = |log: &LogName| {
+            runs.iter()
+                .any(|(after, run)| *after <= log.after && log.last <= run[run.len() - 1].last)
+        };
         let mut pending = vec![end];
         while let Some((index, hash)) = pending.pop() {
             if !self.states.insert((index, hash)) {
@@ -131,6 +137,7 @@ impl Draft {
                 .iter()
                 .take_while(|log| log.last == index);
             for log in ending.filter(|log| log.log_hash == hash) {
+                let added = if is_duplicate(log) { &mut self.duplicates } else { &mut self.log };
                 added.push(*log);
                 pending.push((log.after, log.hash_before));
             }

@@ -11,7 +11,7 @@ use tenure_runtime::{Context, Member, StateMachine};
 use tokio::time::sleep;
 
 use crate::bucket::memory::Memory;
-use crate::names::{Name, Object};
+use crate::names::{LogName, Name, Object};
 use crate::{Archive, ArchiveError, Encryption, Settings, Target, Timestamp};
 
 /// A wait that is long enough for an election and several uploads.
@@ -307,6 +307,32 @@ async fn a_time_that_the_clock_of_an_idle_leader_has_skipped_is_ambiguous() {
     assert_eq!(count_at(&archive, Target::Point(earliest)).await, 50);
     assert_eq!(count_at(&archive, Target::Point(latest)).await, 100);
     assert_eq!(count_at(&archive, Target::Time(after_correction)).await, 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_time_is_found_in_a_gap_that_overlapping_uploads_have_filled() {
+    let (member, bucket, archive) = single_member().await;
+    let between_writes = Timestamp::from_unix(member.host().unix_time());
+    sleep(Duration::from_secs(1)).await;
+    count_to_fifty(&member).await;
+    count_to_fifty(&member).await;
+
+    // Replace one object by a longer one, which ends within its successor. The successor then
+    // continues no object, like the first upload after a gap.
+    let branch = archive.catalog().await.unwrap().branches()[0].clone();
+    let directory = branch.directory;
+    let next = *branch.log.iter().rfind(|log| log.last > log.after + 1).unwrap();
+    let replaced = *branch.log.iter().find(|log| log.last == next.after).unwrap();
+    let mut log = archive.get_log(directory, replaced).await.unwrap();
+    log.entries.push(archive.get_log(directory, next).await.unwrap().entries.remove(0));
+    let mut longer = LogName { last: replaced.last + 1, ..replaced };
+    longer.log_hash = log.hash_at(&longer, longer.last);
+    let name = Name(directory, Object::Log(longer)).to_string();
+    let sealed = archive.encryption.seal(&name, member.host().random_bytes(), &log.encode());
+    bucket.objects().remove(&Name(directory, Object::Log(replaced)).to_string());
+    bucket.objects().insert(name, sealed);
+
+    assert_eq!(count_at(&archive, Target::Time(between_writes)).await, 50);
 }
 
 #[tokio::test(start_paused = true)]
