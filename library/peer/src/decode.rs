@@ -144,16 +144,16 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         pb::frame::Body::Repair(repair) => {
             Frame::Message(PeerMessage::Repair(parse_repair(repair)?))
         }
-        pb::frame::Body::ExtendTimers(pb::ExtendTimers { boot, number, command }) => {
+        pb::frame::Body::ExtendTimers(pb::ExtendTimers { incarnation, number, command }) => {
             Frame::Message(PeerMessage::ExtendTimers(ExtendTimers {
-                boot,
+                incarnation,
                 number: RequestId(number),
                 command,
             }))
         }
         pb::frame::Body::ExtendTimersReply(reply) => {
             Frame::Message(PeerMessage::ExtendTimersReply(ExtendTimersReply {
-                boot: reply.boot,
+                incarnation: reply.incarnation,
                 number: RequestId(reply.number),
                 voted_term: Term(reply.voted_term),
                 led_term: Term(reply.led_term),
@@ -308,8 +308,8 @@ fn parse_acknowledged(acknowledged: pb::Acknowledged) -> Result<Acknowledged, De
 }
 
 fn parse_forward(forward: pb::Forward) -> Result<Forward, DecodeError> {
-    let pb::Forward { term: number, boot, oldest_attempt, commands } = forward;
-    Ok(Forward { term: term(number)?, boot, oldest_attempt, commands })
+    let pb::Forward { term: number, incarnation, oldest_attempt, commands } = forward;
+    Ok(Forward { term: term(number)?, incarnation, oldest_attempt, commands })
 }
 
 fn parse_forward_refused(refused: pb::ForwardRefused) -> Result<ForwardRefused, DecodeError> {
@@ -322,23 +322,28 @@ fn parse_forward_refused(refused: pb::ForwardRefused) -> Result<ForwardRefused, 
             return Err(DecodeError::Missing("the reason of a refusal"));
         }
     };
-    let pb::ForwardRefused { term: number, boot, attempts, reason: _ } = refused;
-    Ok(ForwardRefused { term: term(number)?, boot, attempts: parse_attempts(attempts)?, why })
+    let pb::ForwardRefused { term: number, incarnation, attempts, reason: _ } = refused;
+    Ok(ForwardRefused {
+        term: term(number)?,
+        incarnation,
+        attempts: parse_attempts(attempts)?,
+        why,
+    })
 }
 
 fn parse_forward_probe(probe: pb::ForwardProbe) -> Result<ForwardProbe, DecodeError> {
-    let pb::ForwardProbe { term: number, boot, oldest_attempt, attempts } = probe;
+    let pb::ForwardProbe { term: number, incarnation, oldest_attempt, attempts } = probe;
     Ok(ForwardProbe {
         term: term(number)?,
-        boot,
+        incarnation,
         oldest_attempt,
         attempts: parse_attempts(attempts)?,
     })
 }
 
 fn parse_forward_missing(missing: pb::ForwardMissing) -> Result<ForwardMissing, DecodeError> {
-    let pb::ForwardMissing { term: number, boot, attempts } = missing;
-    Ok(ForwardMissing { term: term(number)?, boot, attempts: parse_attempts(attempts)? })
+    let pb::ForwardMissing { term: number, incarnation, attempts } = missing;
+    Ok(ForwardMissing { term: term(number)?, incarnation, attempts: parse_attempts(attempts)? })
 }
 
 fn parse_attempts(attempts: Vec<u64>) -> Result<Vec<u64>, DecodeError> {

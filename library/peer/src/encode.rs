@@ -57,13 +57,13 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
         PeerMessage::Takeover(message) => takeover(*message),
         PeerMessage::Repair(message) => pb::frame::Body::Repair(repair(message)),
         PeerMessage::ExtendTimers(message) => pb::frame::Body::ExtendTimers(pb::ExtendTimers {
-            boot: message.boot,
+            incarnation: message.incarnation,
             number: message.number.0,
             command: message.command.clone(),
         }),
         PeerMessage::ExtendTimersReply(reply) => {
             pb::frame::Body::ExtendTimersReply(pb::ExtendTimersReply {
-                boot: reply.boot,
+                incarnation: reply.incarnation,
                 number: reply.number.0,
                 voted_term: reply.voted_term.0,
                 led_term: reply.led_term.0,
@@ -266,7 +266,7 @@ fn forward(forward: &Forward) -> pb::Forward {
     );
     pb::Forward {
         term: forward.term.0,
-        boot: forward.boot,
+        incarnation: forward.incarnation,
         oldest_attempt: forward.oldest_attempt,
         commands: forward.commands.clone(),
     }
@@ -297,7 +297,7 @@ fn forward_refused(refused: &ForwardRefused) -> pb::ForwardRefused {
     };
     pb::ForwardRefused {
         term: refused.term.0,
-        boot: refused.boot,
+        incarnation: refused.incarnation,
         attempts: refused.attempts.clone(),
         reason: reason.into(),
     }
@@ -310,7 +310,7 @@ fn forward_probe(probe: &ForwardProbe) -> pb::ForwardProbe {
     );
     pb::ForwardProbe {
         term: probe.term.0,
-        boot: probe.boot,
+        incarnation: probe.incarnation,
         oldest_attempt: probe.oldest_attempt,
         attempts: probe.attempts.clone(),
     }
@@ -319,7 +319,7 @@ fn forward_probe(probe: &ForwardProbe) -> pb::ForwardProbe {
 fn forward_missing(missing: &ForwardMissing) -> pb::ForwardMissing {
     pb::ForwardMissing {
         term: missing.term.0,
-        boot: missing.boot,
+        incarnation: missing.incarnation,
         attempts: missing.attempts.clone(),
     }
 }

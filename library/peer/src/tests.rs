@@ -236,7 +236,7 @@ fn promotion_with_zero_votes_is_rejected() {
     let change = Some(pb::change_members::Change::Promote(promote));
     let asked = pb::ChangeMembers {
         term: 1,
-        boot: 1,
+        incarnation: 1,
         number: 1,
         force: false,
         change,

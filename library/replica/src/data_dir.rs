@@ -15,8 +15,8 @@ pub const CHECKPOINT_DIR: &str = "snap";
 pub const IDENTITY_FILE: &str = "identity";
 
 /// The name prefix of a marker file in the log's directory, which records the last process that
-/// used the log. The rest of the name has the id of that process's data directory, and its boot
-/// number (count of starts).
+/// used the log. The rest of the name has the id of that process's data directory, and its
+/// incarnation number (count of starts).
 pub const LOG_OWNER_PREFIX: &str = "owner-";
 
 /// The suffix of a segment file, which holds a checkpoint's state or the changes since an earlier

@@ -64,8 +64,8 @@ pub enum PeerMessage {
 /// lease renewal: see [`Replica::extend_timers`](crate::Replica::extend_timers).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExtendTimers {
-    /// The sender's boot number, which counts its starts.
-    pub boot: u64,
+    /// The sender's incarnation number, which counts its starts.
+    pub incarnation: u64,
     /// The sender's id for the request.
     pub number: RequestId,
     /// The encoded command, with its header.
@@ -75,8 +75,8 @@ pub struct ExtendTimers {
 /// The response to [`ExtendTimers`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ExtendTimersReply {
-    /// The boot number (count of starts) of the member that sent the request.
-    pub boot: u64,
+    /// The incarnation number (count of starts) of the member that sent the request.
+    pub incarnation: u64,
     /// The id of the request, as assigned by the member that sent it.
     pub number: RequestId,
     /// An upper bound on the terms in which the responder has voted, and on the terms of its log
@@ -180,8 +180,8 @@ pub struct BackupProgress {
 pub struct Forward {
     /// The term whose leader may append the writes.
     pub term: Term,
-    /// The sender's boot number, which counts its starts.
-    pub boot: u64,
+    /// The sender's incarnation number, which counts its starts.
+    pub incarnation: u64,
     /// The lowest attempt number that the sender still waits for; each submission of a write to a
     /// leader gets the next number. The leader may forget all lower numbers, and ignores duplicates
     /// of them.
@@ -196,8 +196,8 @@ pub struct Forward {
 pub struct ForwardRefused {
     /// The term whose leader the rejected writes were addressed to.
     pub term: Term,
-    /// The boot number (count of starts) of the member that forwarded the writes.
-    pub boot: u64,
+    /// The incarnation number (count of starts) of the member that forwarded the writes.
+    pub incarnation: u64,
     /// The attempt numbers of the rejected writes, from their proposal ids.
     pub attempts: Vec<u64>,
     /// The reason for the rejection.
@@ -224,8 +224,8 @@ pub enum ForwardRefusal {
 pub struct ForwardProbe {
     /// The term whose leader the forwarded writes were addressed to.
     pub term: Term,
-    /// The sender's boot number, which counts its starts.
-    pub boot: u64,
+    /// The sender's incarnation number, which counts its starts.
+    pub incarnation: u64,
     /// The lowest attempt number that the sender still waits for; each submission of a write to a
     /// leader gets the next number.
     pub oldest_attempt: u64,
@@ -239,8 +239,8 @@ pub struct ForwardProbe {
 pub struct ForwardMissing {
     /// The term whose leader the forwarded writes were addressed to.
     pub term: Term,
-    /// The boot number (count of starts) of the member that sent the `ForwardProbe`.
-    pub boot: u64,
+    /// The incarnation number (count of starts) of the member that sent the `ForwardProbe`.
+    pub incarnation: u64,
     /// The attempt numbers of the forwarded writes that did not arrive, and must be resent.
     pub attempts: Vec<u64>,
 }
@@ -250,8 +250,8 @@ pub struct ForwardMissing {
 pub struct ChangeMembers {
     /// The term whose leader may carry out the change.
     pub term: Term,
-    /// The sender's boot number, which counts its starts.
-    pub boot: u64,
+    /// The sender's incarnation number, which counts its starts.
+    pub incarnation: u64,
     /// The sender's id for the request.
     pub number: RequestId,
     /// The requested change.
@@ -269,8 +269,8 @@ pub struct ChangeMembers {
 pub struct MembersChanged {
     /// The term of the leader that responds.
     pub term: Term,
-    /// The boot number (count of starts) of the member that sent the request.
-    pub boot: u64,
+    /// The incarnation number (count of starts) of the member that sent the request.
+    pub incarnation: u64,
     /// The id of the request, as assigned by the member that sent it.
     pub number: RequestId,
     /// The result of the change.

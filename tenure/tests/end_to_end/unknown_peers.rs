@@ -27,7 +27,7 @@ pub(crate) fn handshake(header: &ResponseHeader, from: NodeId, lane: Lane) -> Ha
         cluster_id: header.cluster_id,
         from,
         directory_id: 1,
-        incarnation: Incarnation { boot: 1, id: 1 },
+        incarnation: Incarnation { number: 1, id: 1 },
         state_machine: "tenure-kv".into(),
         initial_state: InitialState::Empty,
         history_id: None,
@@ -118,9 +118,10 @@ async fn an_unknown_peer_cannot_change_the_term_or_write() {
             })
         });
         let term = Term(header.raft_term);
-        let boot = 1;
+        let incarnation = 1;
         let commands = vec![put(unknown_peer, 1, "hello"), put(unknown_peer, 2, "")];
-        let forward = PeerMessage::Forward(Forward { term, boot, oldest_attempt: 1, commands });
+        let forward =
+            PeerMessage::Forward(Forward { term, incarnation, oldest_attempt: 1, commands });
         let mut bytes = BytesMut::new();
         for message in consensus.chain([forward]) {
             encode_frame(&message, &mut bytes).expect("it is short");

@@ -175,23 +175,23 @@ pub(crate) fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
             [forward.term.0, forward.oldest_attempt, forward.commands.len() as u64]
         }
         PeerMessage::ForwardRefused(refused) => {
-            [refused.term.0, refused.boot, refused.attempts.first().copied().unwrap_or(0)]
+            [refused.term.0, refused.incarnation, refused.attempts.first().copied().unwrap_or(0)]
         }
         PeerMessage::ForwardProbe(question) => {
             [question.term.0, question.oldest_attempt, question.attempts.len() as u64]
         }
         PeerMessage::ForwardMissing(lacked) => {
-            [lacked.term.0, lacked.boot, lacked.attempts.len() as u64]
+            [lacked.term.0, lacked.incarnation, lacked.attempts.len() as u64]
         }
         PeerMessage::ChangeMembers(asked) => {
-            [asked.boot, asked.number.0, asked.change.id().as_u64()]
+            [asked.incarnation, asked.number.0, asked.change.id().as_u64()]
         }
-        PeerMessage::MembersChanged(changed) => [changed.boot, changed.number.0, 0],
+        PeerMessage::MembersChanged(changed) => [changed.incarnation, changed.number.0, 0],
         PeerMessage::DiskSpace { is_short } => [u64::from(*is_short), 0, 0],
         PeerMessage::LogHash(report) => [report.term.0, report.applied.index.0, report.hash],
         PeerMessage::StateHash { index, hash } => [*index, *hash, 0],
         PeerMessage::ExtendTimers(message) => {
-            [message.boot, message.number.0, message.command.len() as u64]
+            [message.incarnation, message.number.0, message.command.len() as u64]
         }
         PeerMessage::ExtendTimersReply(reply) => {
             [reply.number.0, reply.voted_term.0, reply.led_term.0]

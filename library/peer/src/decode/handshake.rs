@@ -31,7 +31,7 @@ pub(super) fn parse_handshake_reply(
 }
 
 fn parse_hello(hello: pb::Hello) -> Result<Hello, DecodeError> {
-    let incarnation = |pb::Incarnation { boot, id }| Incarnation { boot, id };
+    let incarnation = |pb::Incarnation { number, id }| Incarnation { number, id };
     let pin = |pin: pb::Pin| -> Result<Pin, DecodeError> {
         let acknowledged = EntryId::new(index(pin.index)?, term(pin.term)?);
         Ok(Pin {

@@ -62,7 +62,7 @@ pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMem
     Ok(ChangeMembers {
         caller: Some(asked.caller.clone()).filter(|caller| !caller.is_empty()),
         term: term(asked.term)?,
-        boot: asked.boot,
+        incarnation: asked.incarnation,
         number: RequestId(asked.number),
         change,
         force: asked.force,
@@ -79,7 +79,7 @@ pub(crate) fn parse_members_changed(
     };
     Ok(MembersChanged {
         term: term(changed.term)?,
-        boot: changed.boot,
+        incarnation: changed.incarnation,
         number: RequestId(changed.number),
         response,
     })

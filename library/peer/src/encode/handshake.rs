@@ -42,7 +42,7 @@ pub fn encode_handshake_reply(reply: &HandshakeReply, out: &mut BytesMut) {
 }
 
 fn hello(hello: &Hello) -> pb::Hello {
-    let incarnation = |Incarnation { boot, id }| pb::Incarnation { boot, id };
+    let incarnation = |Incarnation { number, id }| pb::Incarnation { number, id };
     let pin = |pin: Pin| pb::Pin {
         directory_id: pin.directory_id,
         incarnation: pin.incarnation.map(incarnation),

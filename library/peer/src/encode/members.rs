@@ -42,11 +42,18 @@ pub(crate) fn change_members(asked: &ChangeMembers) -> pb::ChangeMembers {
             Change::Publish(pb::PublishMember { id: id.as_u64(), info: info.encode() })
         }
     };
-    let boot = asked.boot;
+    let incarnation = asked.incarnation;
     let number = asked.number.0;
     let force = asked.force;
     let caller = asked.caller.clone().unwrap_or_default();
-    pb::ChangeMembers { term: asked.term.0, boot, number, force, caller, change: Some(change) }
+    pb::ChangeMembers {
+        term: asked.term.0,
+        incarnation,
+        number,
+        force,
+        caller,
+        change: Some(change),
+    }
 }
 
 pub(crate) fn members_changed(changed: &MembersChanged) -> pb::MembersChanged {
@@ -57,7 +64,7 @@ pub(crate) fn members_changed(changed: &MembersChanged) -> pb::MembersChanged {
     };
     pb::MembersChanged {
         term: changed.term.0,
-        boot: changed.boot,
+        incarnation: changed.incarnation,
         number: changed.number.0,
         response: Some(response),
     }

@@ -105,7 +105,7 @@ pub struct Hello {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Incarnation {
     #[prost(uint64, tag = "1")]
-    pub boot: u64,
+    pub number: u64,
     /// A random id, which distinguishes starts from two copies of one data directory.
     #[prost(fixed64, tag = "2")]
     pub id: u64,
@@ -415,7 +415,7 @@ pub struct Forward {
     #[prost(uint64, tag = "1")]
     pub term: u64,
     #[prost(fixed64, tag = "2")]
-    pub boot: u64,
+    pub incarnation: u64,
     #[prost(uint64, tag = "3")]
     pub oldest_attempt: u64,
     #[prost(bytes = "bytes", repeated, tag = "4")]
@@ -426,7 +426,7 @@ pub struct ForwardRefused {
     #[prost(uint64, tag = "1")]
     pub term: u64,
     #[prost(fixed64, tag = "2")]
-    pub boot: u64,
+    pub incarnation: u64,
     /// The rejected attempts. Fixed-width, so that a short frame cannot decode to a long list.
     #[prost(fixed64, repeated, tag = "3")]
     pub attempts: ::prost::alloc::vec::Vec<u64>,
@@ -488,7 +488,7 @@ pub struct ForwardProbe {
     #[prost(uint64, tag = "1")]
     pub term: u64,
     #[prost(fixed64, tag = "2")]
-    pub boot: u64,
+    pub incarnation: u64,
     #[prost(uint64, tag = "3")]
     pub oldest_attempt: u64,
     #[prost(fixed64, repeated, tag = "4")]
@@ -500,7 +500,7 @@ pub struct ForwardMissing {
     #[prost(uint64, tag = "1")]
     pub term: u64,
     #[prost(fixed64, tag = "2")]
-    pub boot: u64,
+    pub incarnation: u64,
     #[prost(fixed64, repeated, tag = "3")]
     pub attempts: ::prost::alloc::vec::Vec<u64>,
 }
@@ -542,7 +542,7 @@ pub struct StateReport {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExtendTimers {
     #[prost(uint64, tag = "1")]
-    pub boot: u64,
+    pub incarnation: u64,
     #[prost(uint64, tag = "2")]
     pub number: u64,
     #[prost(bytes = "bytes", tag = "3")]
@@ -552,7 +552,7 @@ pub struct ExtendTimers {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExtendTimersReply {
     #[prost(uint64, tag = "1")]
-    pub boot: u64,
+    pub incarnation: u64,
     #[prost(uint64, tag = "2")]
     pub number: u64,
     #[prost(uint64, tag = "3")]
@@ -646,7 +646,7 @@ pub mod acknowledged {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeMembers {
     #[prost(fixed64, tag = "1")]
-    pub boot: u64,
+    pub incarnation: u64,
     /// The sender's number for the request.
     #[prost(uint64, tag = "2")]
     pub number: u64,
@@ -723,7 +723,7 @@ pub struct PublishMember {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersChanged {
     #[prost(fixed64, tag = "1")]
-    pub boot: u64,
+    pub incarnation: u64,
     #[prost(uint64, tag = "2")]
     pub number: u64,
     /// The term from the request.

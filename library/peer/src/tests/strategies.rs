@@ -151,8 +151,8 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
         |(from, to, term, message)| PeerMessage::Raft(Envelope { from, to, term, message }),
     );
     let forward = (any_term(), any::<u64>(), any::<u64>(), vec(any_bytes(100), 0..5)).prop_map(
-        |(term, boot, oldest_attempt, commands)| {
-            PeerMessage::Forward(Forward { term, boot, oldest_attempt, commands })
+        |(term, incarnation, oldest_attempt, commands)| {
+            PeerMessage::Forward(Forward { term, incarnation, oldest_attempt, commands })
         },
     );
     let why = prop_oneof![
@@ -162,8 +162,8 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
         Just(ForwardRefusal::Unsupported)
     ];
     let refused = (any_term(), any::<u64>(), vec(any::<u64>(), 0..5), why).prop_map(
-        |(term, boot, attempts, why)| {
-            PeerMessage::ForwardRefused(ForwardRefused { term, boot, attempts, why })
+        |(term, incarnation, attempts, why)| {
+            PeerMessage::ForwardRefused(ForwardRefused { term, incarnation, attempts, why })
         },
     );
     let space = any::<bool>().prop_map(|is_short| PeerMessage::DiskSpace { is_short });
@@ -215,24 +215,24 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
         any_index().prop_map(Repair::NeedsSnapshot),
         any_index().prop_map(Repair::NeedsEntry),
     ];
-    let extend = any::<(u64, u64, [u8; 3])>().prop_map(|(boot, number, command)| {
+    let extend = any::<(u64, u64, [u8; 3])>().prop_map(|(incarnation, number, command)| {
         PeerMessage::ExtendTimers(ExtendTimers {
-            boot,
+            incarnation,
             number: RequestId(number),
             command: command.to_vec().into(),
         })
     });
-    let extended = any::<[u64; 5]>().prop_map(|[boot, number, voted, led, time]| {
+    let extended = any::<[u64; 5]>().prop_map(|[incarnation, number, voted, led, time]| {
         let number = RequestId(number);
         let voted_term = Term(voted);
         let led_term = Term(led);
         PeerMessage::ExtendTimersReply(ExtendTimersReply {
-            boot,
+            incarnation,
             number,
             voted_term,
             led_term,
             applied_time: ClusterTime(time),
-            voters_hash: (boot ^ time) as u32,
+            voters_hash: (incarnation ^ time) as u32,
         })
     });
     let said = prop_oneof![
@@ -271,12 +271,12 @@ fn any_change_members() -> impl Strategy<Value = PeerMessage> {
             .prop_map(|(id, votes, replaces)| MemberChange::Promote { id, votes, replaces }),
     ];
     (any_term(), any::<(u64, u64, bool)>(), change).prop_map(
-        |(term, (boot, number, force), change)| {
+        |(term, (incarnation, number, force), change)| {
             let user = Bytes::from_static(b"ann");
             let caller = (number % 2 == 0).then_some(user);
             PeerMessage::ChangeMembers(ChangeMembers {
                 term,
-                boot,
+                incarnation,
                 number: RequestId(number),
                 change,
                 force,
@@ -307,14 +307,16 @@ fn any_members_changed() -> impl Strategy<Value = PeerMessage> {
         any_index().prop_map(ChangeResponse::Done),
         refusal.prop_map(ChangeResponse::Refused)
     ];
-    (any_term(), any::<(u64, u64)>(), response).prop_map(|(term, (boot, number), response)| {
-        PeerMessage::MembersChanged(MembersChanged {
-            term,
-            boot,
-            number: RequestId(number),
-            response,
-        })
-    })
+    (any_term(), any::<(u64, u64)>(), response).prop_map(
+        |(term, (incarnation, number), response)| {
+            PeerMessage::MembersChanged(MembersChanged {
+                term,
+                incarnation,
+                number: RequestId(number),
+                response,
+            })
+        },
+    )
 }
 
 pub(super) fn any_members() -> impl Strategy<Value = Members> {
@@ -329,7 +331,7 @@ pub(super) fn any_members() -> impl Strategy<Value = Members> {
 }
 
 fn any_hello() -> impl Strategy<Value = Hello> {
-    let incarnation = || any::<(u64, u64)>().prop_map(|(boot, id)| Incarnation { boot, id });
+    let incarnation = || any::<(u64, u64)>().prop_map(|(number, id)| Incarnation { number, id });
     let pin = (any::<u64>(), proptest::option::of(incarnation()), any_term(), any_index())
         .prop_map(|(directory_id, incarnation, term, index)| Pin {
             directory_id,

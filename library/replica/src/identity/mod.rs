@@ -28,18 +28,18 @@ pub struct Identity {
     pub member_id: NodeId,
     /// The random id that was drawn when the data directory was created.
     pub directory_id: u64,
-    /// The boot number, which counts the starts from this directory. It keeps messages of one start
-    /// from being mistaken for messages of another.
-    pub boot: u64,
+    /// The incarnation number, which counts the starts from this directory. It keeps messages of
+    /// one start from being mistaken for messages of another.
+    pub incarnation: u64,
 }
 
 /// The identity of one start of a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Incarnation {
     /// The number of this start among all starts from the data directory, counted from 1.
-    pub boot: u64,
-    /// A random id for the start. Two copies of a data directory use the same boot numbers, but
-    /// different ids.
+    pub number: u64,
+    /// A random id for the start. Two copies of a data directory use the same incarnation numbers,
+    /// but different ids.
     pub id: u64,
 }
 

@@ -4,11 +4,11 @@
 //! and lists begin with their length (4 bytes).
 //!
 //! ```text
-//! body    = cluster:8 member:8 directory:8 boot:8 start:8… initial_state:1+8 history:8 forced:1
-//!           fault state_machine token cluster peer_urls founders contact… pin…
+//! body    = cluster:8 member:8 directory:8 incarnation:8 start:8… initial_state:1+8 history:8
+//!           forced:1 fault state_machine token cluster peer_urls founders contact… pin…
 //! fault   = 0 | kind:1 peer:8 [text text]
 //! contact = id:8 info
-//! pin     = id:8 directory:8 boot:8 start:8 term:8 index:8
+//! pin     = id:8 directory:8 incarnation:8 start:8 term:8 index:8
 //! ```
 
 use std::collections::BTreeMap;
@@ -36,10 +36,10 @@ const MAX_STARTS: usize = 1024;
 /// checkpoints.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberRecord {
-    /// The ids of the cluster, the member and the data directory, and the boot number.
+    /// The ids of the cluster, the member and the data directory, and the incarnation number.
     pub identity: Identity,
-    /// The random ids of the member's latest starts, oldest first. The last belongs to the boot
-    /// number `identity.boot`.
+    /// The random ids of the member's latest starts, oldest first. The last belongs to the
+    /// incarnation number `identity.incarnation`.
     pub(crate) starts: Vec<u64>,
     /// The initial state of the member's cluster.
     pub initial_state: InitialState,
@@ -130,7 +130,7 @@ impl MemberRecord {
         founders: Configuration,
     ) -> MemberRecord {
         MemberRecord {
-            identity: Identity { cluster_id, member_id, directory_id, boot: 0 },
+            identity: Identity { cluster_id, member_id, directory_id, incarnation: 0 },
             starts: Vec::new(),
             initial_state: InitialState::Empty,
             history_id: None,
@@ -209,10 +209,10 @@ impl MemberRecord {
         saved.map_err(|source| IdentityError::Io { path: disk.path_of(IDENTITY_FILE), source })
     }
 
-    /// Increments the boot number, and records `id` as the random id of this start. The record must
-    /// be saved before the member runs.
+    /// Increments the incarnation number, and records `id` as the random id of this start. The
+    /// record must be saved before the member runs.
     pub fn count_start(&mut self, id: u64) {
-        self.identity.boot += 1;
+        self.identity.incarnation += 1;
         self.starts.push(id);
         self.starts.drain(..self.starts.len().saturating_sub(MAX_STARTS));
     }
@@ -220,7 +220,7 @@ impl MemberRecord {
     /// The number of the member's latest start, and the random id of that start.
     pub fn incarnation(&self) -> Incarnation {
         Incarnation {
-            boot: self.identity.boot,
+            number: self.identity.incarnation,
             id: self.starts.last().copied().unwrap_or_default(),
         }
     }
@@ -237,9 +237,9 @@ impl MemberRecord {
     }
 
     fn encode(&self) -> Vec<u8> {
-        let Identity { cluster_id, member_id, directory_id, boot } = self.identity;
+        let Identity { cluster_id, member_id, directory_id, incarnation } = self.identity;
         let mut out = Vec::new();
-        put_numbers(&mut out, [cluster_id, member_id.as_u64(), directory_id, boot]);
+        put_numbers(&mut out, [cluster_id, member_id.as_u64(), directory_id, incarnation]);
         out.put_u32_le(self.starts.len() as u32);
         put_numbers(&mut out, self.starts.iter().copied());
         let (kind, hash) = self.initial_state.to_parts();
@@ -260,10 +260,17 @@ impl MemberRecord {
         }
         out.put_u32_le(self.pins.len() as u32);
         for (id, &Pin { directory_id, incarnation, acknowledged }) in &self.pins {
-            let (boot, start) = incarnation.map_or((0, 0), |it| (it.boot, it.id));
+            let (number, start) = incarnation.map_or((0, 0), |it| (it.number, it.id));
             put_numbers(
                 &mut out,
-                [id.as_u64(), directory_id, boot, start, acknowledged.term.0, acknowledged.index.0],
+                [
+                    id.as_u64(),
+                    directory_id,
+                    number,
+                    start,
+                    acknowledged.term.0,
+                    acknowledged.index.0,
+                ],
             );
         }
         out
@@ -344,8 +351,8 @@ impl<'a> Reader<'a> {
     fn pin(&mut self) -> Option<(NodeId, Pin)> {
         let id = self.id()?;
         let directory_id = self.number()?;
-        let incarnation =
-            Some(Incarnation { boot: self.number()?, id: self.number()? }).filter(|it| it.boot > 0);
+        let incarnation = Some(Incarnation { number: self.number()?, id: self.number()? })
+            .filter(|it| it.number > 0);
         let acknowledged = EntryId { term: Term(self.number()?), index: Index(self.number()?) };
         Some((id, Pin { directory_id, incarnation, acknowledged }))
     }
@@ -358,7 +365,7 @@ fn decode(body: &[u8]) -> Option<MemberRecord> {
             cluster_id: it.number()?,
             member_id: it.id()?,
             directory_id: it.number()?,
-            boot: it.number()?,
+            incarnation: it.number()?,
         },
         starts: it.list(Reader::number)?,
         initial_state: InitialState::from_parts(it.byte()?, it.number()?)?,

@@ -330,12 +330,12 @@ impl OwnData<'_> {
     /// Whether this data directory was rolled back: the peer's record of this member (`pin`) names
     /// a start that the directory has not had, or acknowledged entries that it lacks.
     fn lacks(&self, current: Incarnation, pin: Pin) -> bool {
-        // Restarting an old copy repeatedly raises its boot number, but never gives it the start id
-        // that the peer has recorded.
+        // Restarting an old copy repeatedly raises its incarnation number, but never gives it the
+        // start id that the peer has recorded.
         let has_had = |seen: Incarnation| {
             let age = current
-                .boot
-                .checked_sub(seen.boot)
+                .number
+                .checked_sub(seen.number)
                 .map(|age| usize::try_from(age).unwrap_or(usize::MAX));
             age.is_some_and(|age| self.starts.iter().rev().nth(age).is_none_or(|&id| id == seen.id))
         };

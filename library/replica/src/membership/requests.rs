@@ -39,8 +39,8 @@ struct PendingChange {
     done_at: Option<Index>,
 }
 
-/// The key of a request at the leader: the requesting member, its boot number (count of starts),
-/// and its request id.
+/// The key of a request at the leader: the requesting member, its incarnation number (count of
+/// starts), and its request id.
 pub(crate) type Requester = (NodeId, u64, RequestId);
 
 /// A membership change with the options of its request, as sent to the leader.

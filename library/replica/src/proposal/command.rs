@@ -10,7 +10,7 @@
 //!      1     1  feature level needed to execute the command; 0 for a cluster command
 //!      2     2  length of the fields
 //!      4     8  proposal id: the member that received the request,
-//!     12     8  its boot number,
+//!     12     8  its incarnation number,
 //!     20     8  and the attempt, counted by that member
 //!     28     n  fields, ascending by kind; each is a kind (1), a length (1) and a value
 //!   28+n     …  the command
@@ -42,8 +42,8 @@ const FIXED_BYTES: usize = 28;
 pub struct ProposalId {
     /// The member that received the client's request.
     pub member: NodeId,
-    /// The member's boot number, which counts its starts.
-    pub boot: u64,
+    /// The member's incarnation number, which counts its starts.
+    pub incarnation: u64,
     /// A counter of the member's submissions of writes to a leader since its start; 0 for a command
     /// that no client waits for.
     pub attempt: u64,
@@ -216,7 +216,7 @@ pub(crate) fn with_id(command: Bytes, id: ProposalId) -> Bytes {
 
 fn put_id(mut out: impl BufMut, id: ProposalId) {
     out.put_u64_le(id.member.as_u64());
-    out.put_u64_le(id.boot);
+    out.put_u64_le(id.incarnation);
     out.put_u64_le(id.attempt);
 }
 
@@ -261,7 +261,7 @@ pub(crate) fn decode_header(
 pub(crate) fn decode_id(bytes: &Bytes) -> Option<ProposalId> {
     let mut input = bytes.get(ID_OFFSET..FIXED_BYTES)?;
     let member = NodeId::new(input.get_u64_le())?;
-    Some(ProposalId { member, boot: input.get_u64_le(), attempt: input.get_u64_le() })
+    Some(ProposalId { member, incarnation: input.get_u64_le(), attempt: input.get_u64_le() })
 }
 
 /// Returns the encoded state machine command in the payload of an entry, without the header.

@@ -33,7 +33,7 @@ pub(crate) enum ForwardStatus {
 /// that sender's latest start.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct Window {
-    boot: u64,
+    incarnation: u64,
     oldest_attempt: u64,
     taken: Runs,
     refused: BTreeMap<u64, ForwardRefusal>,
@@ -64,18 +64,18 @@ impl ForwardDedup {
         &mut self,
         term: Term,
         member: NodeId,
-        boot: u64,
+        incarnation: u64,
         oldest_attempt: u64,
     ) -> bool {
         if term != self.term {
             return false;
         }
         let window = self.windows.entry(member).or_default();
-        if boot < window.boot {
+        if incarnation < window.incarnation {
             return false;
         }
-        if boot > window.boot {
-            *window = Window { boot, ..Window::default() };
+        if incarnation > window.incarnation {
+            *window = Window { incarnation, ..Window::default() };
         }
         if oldest_attempt > window.oldest_attempt {
             window.oldest_attempt = oldest_attempt;

@@ -58,7 +58,7 @@ pub(crate) struct Attempt {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct PendingProposals {
     member: NodeId,
-    boot: u64,
+    incarnation: u64,
     next_attempt: u64,
     /// The pending writes in order of arrival, which is also the order of their deadlines.
     writes: BTreeMap<RequestId, Write>,
@@ -115,10 +115,10 @@ impl PendingProposals {
         );
     }
 
-    pub(crate) fn new(member: NodeId, boot: u64) -> PendingProposals {
+    pub(crate) fn new(member: NodeId, incarnation: u64) -> PendingProposals {
         PendingProposals {
             member,
-            boot,
+            incarnation,
             next_attempt: 1,
             writes: BTreeMap::new(),
             attempts: BTreeMap::new(),
@@ -236,13 +236,13 @@ impl PendingProposals {
 
     fn begin_attempt(&mut self, request: RequestId, term: Term) -> Attempt {
         let member = self.member;
-        let boot = self.boot;
+        let incarnation = self.incarnation;
         let number = self.next_attempt;
         self.next_attempt += 1;
         self.parked -= 1;
         let write = self.writes.get_mut(&request).expect("it is parked");
         let command = std::mem::take(&mut write.command);
-        write.command = with_id(command, ProposalId { member, boot, attempt: number });
+        write.command = with_id(command, ProposalId { member, incarnation, attempt: number });
         write.stage = Stage::Proposed { term, attempt: number, is_repeated: false };
         self.offered_bytes += write.command.len();
         self.attempts.insert(number, request);
@@ -347,7 +347,7 @@ impl PendingProposals {
     /// Whether a client of this member waits for the given proposal.
     pub(crate) fn awaits(&self, proposal: ProposalId) -> bool {
         proposal.member == self.member
-            && proposal.boot == self.boot
+            && proposal.incarnation == self.incarnation
             && self.request_of(proposal.attempt).is_some()
     }
 
@@ -363,8 +363,9 @@ impl PendingProposals {
             self.applied_term = term;
             self.park_overtaken(now, term);
         }
-        let proposal = proposal
-            .filter(|proposal| proposal.member == self.member && proposal.boot == self.boot)?;
+        let proposal = proposal.filter(|proposal| {
+            proposal.member == self.member && proposal.incarnation == self.incarnation
+        })?;
         let request = self.request_of(proposal.attempt)?;
         self.remove(request);
         (self.silent_since, self.retries) = (now, 0);

@@ -151,13 +151,13 @@ impl Membership {
 
     pub(super) fn send_change_requests<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
         let Some(leader_id) = shared.node.leader_id() else { return };
-        let Identity { member_id, boot, .. } = shared.identity;
+        let Identity { member_id, incarnation, .. } = shared.identity;
         let term = shared.node.current_term();
         let repeat_us = shared.options.forward_repeat_us;
         for (number, ChangeTask { change, force, caller }) in
             self.change_requests.take_due(shared.now, term, repeat_us)
         {
-            let asked = ChangeMembers { term, boot, number, change, force, caller };
+            let asked = ChangeMembers { term, incarnation, number, change, force, caller };
             if leader_id == member_id {
                 self.on_change_members(shared, member_id, asked);
             } else {
@@ -172,8 +172,8 @@ impl Membership {
         shared: &mut Shared<M>,
         changed: MembersChanged,
     ) {
-        let MembersChanged { term, boot, number, response } = changed;
-        if boot != shared.identity.boot {
+        let MembersChanged { term, incarnation, number, response } = changed;
+        if incarnation != shared.identity.incarnation {
             return;
         }
         if let Some(why) = self.change_requests.on_response(number, term, response) {
@@ -241,12 +241,12 @@ impl Membership {
         from: NodeId,
         asked: ChangeMembers,
     ) {
-        let ChangeMembers { term, boot, number, change, force, caller } = asked;
+        let ChangeMembers { term, incarnation, number, change, force, caller } = asked;
         let leads = shared.node.role() == RoleKind::Leader && shared.node.current_term() == term;
         if !leads || !shared.node.configuration().is_member(from) {
             return;
         }
-        let requester = (from, boot, number);
+        let requester = (from, incarnation, number);
         match self.change_requests.previous_response(term, requester) {
             Some(response) => self.respond_to_change(shared, requester, response),
             None => {
@@ -285,10 +285,11 @@ impl Membership {
     fn respond_to_change<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
-        (to, boot, number): Requester,
+        (to, incarnation, number): Requester,
         response: ChangeResponse,
     ) {
-        let changed = MembersChanged { term: shared.node.current_term(), boot, number, response };
+        let changed =
+            MembersChanged { term: shared.node.current_term(), incarnation, number, response };
         if to == shared.identity.member_id {
             self.on_members_changed(shared, changed);
         } else {

@@ -83,7 +83,11 @@ impl<M: StateMachine> Shared<M> {
     /// The proposal id for commands that no client waits for. Its attempt number is 0, which no
     /// client's write ever has.
     pub(super) fn own_proposal(&self) -> ProposalId {
-        ProposalId { member: self.identity.member_id, boot: self.identity.boot, attempt: 0 }
+        ProposalId {
+            member: self.identity.member_id,
+            incarnation: self.identity.incarnation,
+            attempt: 0,
+        }
     }
 
     /// As the leader, proposes a change to the cluster's metadata. Returns the id of its entry, or

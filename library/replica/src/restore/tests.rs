@@ -10,7 +10,7 @@ use crate::proposal::command::{ProposalId, encode_for_cluster};
 use crate::test_machine::Text;
 
 fn raise_level(level: u8) -> Entry {
-    let proposal = ProposalId { member: NodeId::new(1).unwrap(), boot: 1, attempt: 0 };
+    let proposal = ProposalId { member: NodeId::new(1).unwrap(), incarnation: 1, attempt: 0 };
     let command = ClusterCommand::RaiseLevel { level, history_id: 1, schema: Schema::default() };
     Entry {
         id: EntryId::new(Index(level.into()), Term(1)),

@@ -2,8 +2,8 @@
 //! can be replaced or rolled back without the other.
 //!
 //! The log directory contains an empty marker file, whose name consists of the directory id and the
-//! boot number of the last start. Renaming the marker needs no space, so a member still starts on a
-//! full disk.
+//! incarnation number of the last start. Renaming the marker needs no space, so a member still
+//! starts on a full disk.
 
 use std::io;
 
@@ -27,7 +27,7 @@ pub(super) fn check(
              after a restore, the one that it was restored with",
             names.log_dir
         ),
-        Some((_, boot)) if boot < identity.boot => format!(
+        Some((_, incarnation)) if incarnation < identity.incarnation => format!(
             "the log in {path} is an old copy: this member has run with another one since. Give \
              the {} of its last start",
             names.log_dir
@@ -41,8 +41,8 @@ pub(super) fn check(
 /// data directory's id and the number of this start. Must be called before the start is saved in
 /// the `MemberRecord`, or a crash between the two would make the log look like an old copy.
 pub(super) fn record(log: &impl Disk, identity: Identity) -> Result<(), StartError> {
-    let Identity { directory_id, boot, .. } = identity;
-    let name = format!("{LOG_OWNER_PREFIX}{directory_id:016x}-{boot}");
+    let Identity { directory_id, incarnation, .. } = identity;
+    let name = format!("{LOG_OWNER_PREFIX}{directory_id:016x}-{incarnation}");
     let recorded = find(log).and_then(|former| match former {
         Some(former) if former == name => Ok(()),
         Some(former) => log.rename(&former, &name),
@@ -56,8 +56,8 @@ fn find(log: &impl Disk) -> io::Result<Option<String>> {
 }
 
 fn parse(name: &str) -> Option<(u64, u64)> {
-    let (directory_id, boot) = name.strip_prefix(LOG_OWNER_PREFIX)?.split_once('-')?;
-    Some((u64::from_str_radix(directory_id, 16).ok()?, boot.parse().ok()?))
+    let (directory_id, incarnation) = name.strip_prefix(LOG_OWNER_PREFIX)?.split_once('-')?;
+    Some((u64::from_str_radix(directory_id, 16).ok()?, incarnation.parse().ok()?))
 }
 
 fn failed(log: &impl Disk) -> impl FnOnce(io::Error) -> StartError {

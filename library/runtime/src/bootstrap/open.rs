@@ -143,8 +143,8 @@ pub async fn prepare_restore<M: StateMachine>(
     // A failed restore may be repeated, so a record is no obstacle if the member has never run and
     // has no checkpoint.
     if options.is_bootstrapped() {
-        let has_run =
-            MemberRecord::load(&directories.member_disk()?)?.is_none_or(|it| it.identity.boot > 0);
+        let has_run = MemberRecord::load(&directories.member_disk()?)?
+            .is_none_or(|it| it.identity.incarnation > 0);
         if has_run
             || CheckpointWorker::has_checkpoint(&directories.checkpoint_disk()?)
                 .map_err(RecoveryError::from)?

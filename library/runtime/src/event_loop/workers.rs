@@ -335,8 +335,8 @@ fn check_sole_user(disk: &impl Disk, identity: Identity) -> Result<(), String> {
             "another process has been started on {} (start number {}, this is number {}): two must \
              never write to one log, so this one stops",
             disk.path_of("").display(),
-            found.identity.boot,
-            identity.boot
+            found.identity.incarnation,
+            identity.incarnation
         )),
         // A failed read is no evidence of another process.
         Ok(_) | Err(_) => Ok(()),

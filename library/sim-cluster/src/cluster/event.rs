@@ -28,7 +28,7 @@ pub(crate) enum Event<E> {
     /// A member crashes.
     Crash { member: usize, start: u64, crash: Crash },
     /// A member that is down starts.
-    Boot { member: usize, start: u64 },
+    Start { member: usize, start: u64 },
     /// A paused process continues.
     Resume { member: usize, start: u64 },
     /// A member's disks have free space again, unless they were filled again after this event was

@@ -91,7 +91,7 @@ impl<W: Workload> Cluster<W> {
         it.disks.disarm();
         it.faults.armed_crash = None;
         self.resume(member);
-        self.boot(member);
+        self.start_member(member);
     }
 
     /// Leaves the machines outside `healed` in a random bad state: down, partly or completely cut

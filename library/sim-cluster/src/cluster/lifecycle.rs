@@ -45,7 +45,12 @@ impl<W: Workload> Cluster<W> {
     /// Starts or restarts `member` from its disks, without faults. Fails if recovery fails.
     pub fn try_start(&mut self, member: usize) -> Result<(), MemberError> {
         self.stop(member);
-        self.members[member].boot(&self.plan, &mut self.workload, self.now_us, &mut self.random)?;
+        self.members[member].start(
+            &self.plan,
+            &mut self.workload,
+            self.now_us,
+            &mut self.random,
+        )?;
         self.wake_later(member);
         Ok(())
     }
@@ -77,12 +82,12 @@ impl<W: Workload> Cluster<W> {
             let troubles = &self.members[member].faults;
             let is_again = troubles.crashes_left > 0 || troubles.change_retries > 0;
             let down_us = if is_again { self.network.delay_us() } else { self.nemesis.down_us() };
-            self.add_in(down_us, Event::Boot { member, start });
+            self.add_in(down_us, Event::Start { member, start });
         }
     }
 
     /// Starts a member that is down.
-    pub(super) fn boot(&mut self, member: usize) {
+    pub(super) fn start_member(&mut self, member: usize) {
         if self.members[member].process.is_some() || self.members[member].is_lost {
             return;
         }
@@ -103,12 +108,12 @@ impl<W: Workload> Cluster<W> {
         // There is no reserve at the first start, and a start that was interrupted may have used it
         // up.
         let had_space = std::mem::replace(&mut it.has_kept_space, false);
-        match it.boot(&self.plan, &mut self.workload, self.now_us, &mut self.random) {
+        match it.start(&self.plan, &mut self.workload, self.now_us, &mut self.random) {
             Ok(is_torn) => {
                 if is_damaged {
                     it.disks.damage_values(false, &mut self.nemesis.random);
                 }
-                self.on_booted(member, is_torn);
+                self.on_started(member, is_torn);
             }
             Err(error) => {
                 let id = it.id;
@@ -126,12 +131,12 @@ impl<W: Workload> Cluster<W> {
                 emit!(self, why);
                 it.disks.crash(crash, &mut self.random);
                 let down_us = self.nemesis.down_us();
-                self.add_in(down_us, Event::Boot { member, start });
+                self.add_in(down_us, Event::Start { member, start });
             }
         }
     }
 
-    fn on_booted(&mut self, member: usize, is_torn: bool) {
+    fn on_started(&mut self, member: usize, is_torn: bool) {
         let it = &mut self.members[member];
         it.has_kept_space = it.disks.has_reserve();
         it.disks.disarm();
@@ -160,7 +165,7 @@ impl<W: Workload> Cluster<W> {
             is_torn,
         };
         emit!(self, started);
-        it.last_boot = process.replica.identity().boot;
+        it.last_incarnation = process.replica.identity().incarnation;
     }
 
     /// Schedules another crash soon after a start, if the member is in a crash loop. Messages meant
@@ -202,7 +207,7 @@ impl<W: Workload> Cluster<W> {
         emit!(self, rotted);
         let it = &mut self.members[member];
         it.start += 1;
-        let error = match it.boot(&self.plan, &mut self.workload, self.now_us, &mut self.random) {
+        let error = match it.start(&self.plan, &mut self.workload, self.now_us, &mut self.random) {
             Ok(_) if it.has_forgotten_its_starts() => {
                 // The member has lost all its data, or it would have detected the loss itself. Its
                 // peers would detect it (ADR 46).

@@ -26,7 +26,7 @@ pub struct Member<W: Workload> {
     /// Whether the member's disk is permanently lost, so that the member never starts again.
     pub is_lost: bool,
     /// The count of starts that the member stored on its disk at its last start.
-    pub(super) last_boot: u64,
+    pub(super) last_incarnation: u64,
     /// The configuration that the member used when it last ran.
     pub(super) last_in_force: Configuration,
     /// Whether the member was the leader when it last crashed.
@@ -87,7 +87,7 @@ impl<W: Workload<Replica: Clone, FrontEnd: Clone, Event: Clone>> Clone for Membe
             id: self.id,
             first: self.first.clone(),
             is_lost: self.is_lost,
-            last_boot: self.last_boot,
+            last_incarnation: self.last_incarnation,
             last_in_force: self.last_in_force.clone(),
             has_led: self.has_led,
             clock: self.clock,
@@ -119,7 +119,7 @@ impl<W: Workload> Member<W> {
             has_led: false,
             first,
             is_lost: false,
-            last_boot: 0,
+            last_incarnation: 0,
             disks: Disks::default(),
             clock,
             process: None,
@@ -140,7 +140,7 @@ impl<W: Workload> Member<W> {
         self.has_led = false;
         self.disks = Disks::default();
         self.is_lost = false;
-        self.last_boot = 0;
+        self.last_incarnation = 0;
         self.has_kept_space = false;
         self.faults.armed_crash = None;
         self.end_stalls();
@@ -168,7 +168,7 @@ impl<W: Workload> Member<W> {
     pub(super) fn has_forgotten_its_starts(&self) -> bool {
         self.process
             .as_ref()
-            .is_some_and(|process| process.replica.identity().boot <= self.last_boot)
+            .is_some_and(|process| process.replica.identity().incarnation <= self.last_incarnation)
     }
 
     /// The configuration that the member uses or, if it is down, used when it last ran.
@@ -183,7 +183,7 @@ impl<W: Workload> Member<W> {
 
     /// Recovers the member from its disks, and starts its process. Returns whether its log had a
     /// torn tail.
-    pub(super) fn boot(
+    pub(super) fn start(
         &mut self,
         plan: &ClusterPlan,
         workload: &mut W,

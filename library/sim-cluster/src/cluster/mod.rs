@@ -257,7 +257,7 @@ impl<W: Workload> Cluster<W> {
     /// Starts the members of the initial configuration.
     pub fn start_founders(&mut self) {
         for member in 0..self.plan.members {
-            self.boot(member);
+            self.start_member(member);
         }
     }
 
@@ -324,7 +324,7 @@ impl<W: Workload> Cluster<W> {
             Event::Fault(kind) => self.on_fault(kind),
             Event::TargetedFault { member, .. } => self.hit(member),
             Event::Crash { member, crash, .. } => self.crash(member, crash),
-            Event::Boot { member, .. } => self.boot(member),
+            Event::Start { member, .. } => self.start_member(member),
             Event::Resume { member, .. } => self.resume(member),
             Event::Emptied { member, fillings } => self.free_disk_space(member, fillings),
             Event::Mend(cut) => self.heal_cut(&cut),
@@ -343,7 +343,7 @@ impl<W: Workload> Cluster<W> {
             | Event::Fault(_)
             | Event::TargetedFault { .. }
             | Event::Crash { .. }
-            | Event::Boot { .. }
+            | Event::Start { .. }
             | Event::Resume { .. }
             | Event::Emptied { .. }
             | Event::Mend(_)
@@ -358,7 +358,7 @@ impl<W: Workload> Cluster<W> {
             Event::TargetedFault { member, start } | Event::Crash { member, start, .. } => {
                 self.nemesis.is_over || self.members[member].start != start
             }
-            Event::Boot { member, start } | Event::Resume { member, start } => {
+            Event::Start { member, start } | Event::Resume { member, start } => {
                 self.members[member].start != start
             }
             // `on_input` and `on_arrival` themselves check whether an input or a message is

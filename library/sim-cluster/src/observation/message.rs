@@ -22,29 +22,33 @@ impl fmt::Display for ShownMessage<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.message {
             PeerMessage::Raft(envelope) => fmt_envelope(envelope, f),
-            PeerMessage::Forward(Forward { term, boot, oldest_attempt, commands }) => write!(
-                f,
-                "{} → {} Forward for {term} boot {boot} from {oldest_attempt} +{}",
-                self.from,
-                self.to,
-                commands.len()
-            ),
-            PeerMessage::ForwardRefused(ForwardRefused { term, boot, attempts, why }) => write!(
-                f,
-                "{} → {} ForwardRefused for {term} boot {boot} {attempts:?}: {why:?}",
-                self.from, self.to
-            ),
-            PeerMessage::ForwardProbe(ForwardProbe { term, boot, attempts, .. }) => {
+            PeerMessage::Forward(Forward { term, incarnation, oldest_attempt, commands }) => {
                 write!(
                     f,
-                    "{} → {} ForwardProbe for {term} boot {boot} {attempts:?}",
+                    "{} → {} Forward for {term} boot {incarnation} from {oldest_attempt} +{}",
+                    self.from,
+                    self.to,
+                    commands.len()
+                )
+            }
+            PeerMessage::ForwardRefused(ForwardRefused { term, incarnation, attempts, why }) => {
+                write!(
+                    f,
+                    "{} → {} ForwardRefused for {term} boot {incarnation} {attempts:?}: {why:?}",
                     self.from, self.to
                 )
             }
-            PeerMessage::ForwardMissing(ForwardMissing { term, boot, attempts }) => {
+            PeerMessage::ForwardProbe(ForwardProbe { term, incarnation, attempts, .. }) => {
                 write!(
                     f,
-                    "{} → {} ForwardMissing for {term} boot {boot} {attempts:?}",
+                    "{} → {} ForwardProbe for {term} boot {incarnation} {attempts:?}",
+                    self.from, self.to
+                )
+            }
+            PeerMessage::ForwardMissing(ForwardMissing { term, incarnation, attempts }) => {
+                write!(
+                    f,
+                    "{} → {} ForwardMissing for {term} boot {incarnation} {attempts:?}",
                     self.from, self.to
                 )
             }

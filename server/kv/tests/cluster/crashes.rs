@@ -81,7 +81,7 @@ fn write_alone(cluster: &mut Cluster, writes: u64) -> u64 {
 fn come_back(disks: &Disks, acknowledged: u64) -> Cluster {
     let mut cluster = Cluster::stopped(1, options());
     cluster
-        .boot(1, disks.clone())
+        .start_member(1, disks.clone())
         .unwrap_or_else(|error| panic!("it starts after a crash: {error}"));
     cluster.await_leader();
     for number in 0..acknowledged {
@@ -109,7 +109,7 @@ fn cut_everywhere(which: fn(&Disks) -> &MemoryDisk, writes: u64, at_least: u64) 
         let disks = Disks::default();
         which(&disks).fail_power_after(changes);
         let mut cluster = Cluster::stopped(1, options());
-        let acknowledged = match cluster.boot(1, disks.clone()) {
+        let acknowledged = match cluster.start_member(1, disks.clone()) {
             Ok(()) => write_alone(&mut cluster, writes),
             Err(_) => 0,
         };
@@ -184,7 +184,7 @@ fn cut_install_everywhere(which: fn(&Disks) -> &MemoryDisk, at_least: u64) {
             cluster.stop(behind);
             crash(&disks, how);
             cluster
-                .boot(behind, disks)
+                .start_member(behind, disks)
                 .unwrap_or_else(|error| panic!("it starts after a crash: {error}"));
             cluster.assert_equal_states();
             for number in [0, 20, 39] {
@@ -217,7 +217,7 @@ fn survives_power_loss_while_the_log_is_reset_to_a_checkpoint() {
 fn used_disks() -> Disks {
     let disks = Disks::default();
     let mut cluster = Cluster::stopped(1, options());
-    cluster.boot(1, disks.clone()).unwrap();
+    cluster.start_member(1, disks.clone()).unwrap();
     assert_eq!(write_alone(&mut cluster, 2), 2);
     disks
 }
@@ -225,7 +225,7 @@ fn used_disks() -> Disks {
 /// Returns the message of the error with which a member refuses to start from `disks`.
 fn refusal(disks: Disks) -> String {
     let mut cluster = Cluster::stopped(1, options());
-    cluster.boot(1, disks).unwrap_err().to_string()
+    cluster.start_member(1, disks).unwrap_err().to_string()
 }
 
 #[test]
@@ -253,7 +253,7 @@ fn restart_tolerates_a_reset_monotonic_clock() {
     let disks = Disks::default();
     let mut cluster = Cluster::stopped(1, options());
     cluster.run_for(1 << 40);
-    cluster.boot(1, disks.clone()).unwrap();
+    cluster.start_member(1, disks.clone()).unwrap();
     assert_eq!(write_alone(&mut cluster, 5), 5);
     drop(cluster);
     come_back(&disks, 5);

@@ -27,7 +27,7 @@ fn a_member_that_does_not_understand_its_own_log_does_not_start() {
     let disks = cluster.disks(leader).fork();
     cluster.set_options(older());
     let refused =
-        cluster.boot(leader, disks).expect_err("its log is of a newer version").to_string();
+        cluster.start_member(leader, disks).expect_err("its log is of a newer version").to_string();
     let needed = FeatureLevel(Kv::FEATURE_LEVEL);
     let has = older().feature_level;
     let why = format!(
@@ -42,7 +42,7 @@ fn a_member_that_is_older_than_the_cluster_stops() {
     let mut cluster = Cluster::new(Options::default());
     let follower = 3;
     cluster.set_options(older());
-    cluster.boot(follower, Disks::default()).expect("its log is empty");
+    cluster.start_member(follower, Disks::default()).expect("its log is empty");
     cluster.cut_off(follower);
     let leader = cluster.await_leader();
     cluster.heal();

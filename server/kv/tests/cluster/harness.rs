@@ -118,7 +118,7 @@ impl Cluster {
         let mut cluster = Cluster::stopped(size, options);
         cluster.simulation.workload.machine = machine;
         for number in 1..=size {
-            cluster.boot(number, Disks::default()).unwrap();
+            cluster.start_member(number, Disks::default()).unwrap();
         }
         cluster
     }
@@ -148,7 +148,7 @@ impl Cluster {
     }
 
     /// Starts member `number` from `disks`, in place of any process that it has.
-    pub(crate) fn boot(&mut self, number: u64, disks: Disks) -> Result<(), MemberError> {
+    pub(crate) fn start_member(&mut self, number: u64, disks: Disks) -> Result<(), MemberError> {
         self.simulation.members[number as usize - 1].disks = disks;
         self.simulation.try_start(number as usize - 1)
     }

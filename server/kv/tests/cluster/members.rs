@@ -123,7 +123,7 @@ fn a_member_that_is_added_joins_and_votes_when_it_has_caught_up() {
     assert_eq!(cluster.info(at, 4).peer_urls, url(4));
     // The new member is not running yet. Writes succeed because it does not count for the quorum.
     put(&mut cluster, at, "during");
-    cluster.boot(4, Disks::default()).unwrap();
+    cluster.start_member(4, Disks::default()).unwrap();
     await_configuration(&mut cluster, "{n1 n2 n3 n4}");
     assert_eq!(cluster.get(4, "before").as_deref(), Some("value"));
     put(&mut cluster, 4, "after");
@@ -139,7 +139,7 @@ fn a_member_joins_by_a_snapshot_where_the_log_is_gone() {
         put(&mut cluster, leader, &format!("key {number}"));
     }
     assert_eq!(change(&mut cluster, leader, add(4, JOINS), false), Ok(()));
-    cluster.boot(4, Disks::default()).unwrap();
+    cluster.start_member(4, Disks::default()).unwrap();
     await_configuration(&mut cluster, "{n1 n2 n3 n4}");
     cluster.restart(4);
     cluster.await_leader();
@@ -164,7 +164,7 @@ fn a_learner_waits_to_be_promoted_and_is_refused_before_it_has_caught_up() {
         change(&mut cluster, at, promote(leader, None), false),
         Err(ChangeRefusal::NotALearner)
     );
-    cluster.boot(4, Disks::default()).unwrap();
+    cluster.start_member(4, Disks::default()).unwrap();
     cluster.run_until("the learner has caught up", |cluster| {
         cluster.replica(leader).node().is_caught_up(id(4))
     });
@@ -244,7 +244,7 @@ fn one_member_takes_the_place_of_another_in_one_step() {
     let at = follower_of(leader);
     let old = follower_of(follower_of(leader));
     assert_eq!(change(&mut cluster, at, add(4, Learner::Waits), false), Ok(()));
-    cluster.boot(4, Disks::default()).unwrap();
+    cluster.start_member(4, Disks::default()).unwrap();
     cluster.run_until("the learner has caught up", |cluster| {
         cluster.replica(leader).node().is_caught_up(id(4))
     });
@@ -274,7 +274,7 @@ fn a_membership_change_survives_a_leader_change() {
             "after {ticks_before}"
         );
         cluster.heal();
-        cluster.boot(4, Disks::default()).unwrap();
+        cluster.start_member(4, Disks::default()).unwrap();
         await_configuration(&mut cluster, "{n1 n2 n3 n4}");
         cluster.assert_equal_states();
     }
@@ -304,7 +304,7 @@ fn a_quorum_of_an_outdated_configuration_does_not_extend_timers() {
     cluster.cut_off(stale);
     for number in [4, 5] {
         assert_eq!(change(&mut cluster, leader, add(number, JOINS), true), Ok(()));
-        cluster.boot(number, Disks::default()).unwrap();
+        cluster.start_member(number, Disks::default()).unwrap();
         cluster.run_until("it votes", |it| {
             it.replica(leader).applied_configuration().is_voter(id(number))
         });

@@ -59,7 +59,7 @@ fn loss() -> (u64, Disks, Cluster) {
 
 /// Starts the survivor, and asserts that it is the only member and has all acknowledged writes.
 fn assert_alone(cluster: &mut Cluster, survivor: u64, disks: Disks) {
-    cluster.boot(survivor, disks).unwrap_or_else(|error| panic!("it starts: {error}"));
+    cluster.start_member(survivor, disks).unwrap_or_else(|error| panic!("it starts: {error}"));
     assert_eq!(
         cluster.replica(survivor).applied_configuration().to_string(),
         format!("{{n{survivor}}}")
@@ -81,7 +81,7 @@ fn assert_alone(cluster: &mut Cluster, survivor: u64, disks: Disks) {
 fn a_survivor_keeps_all_that_was_acknowledged_and_takes_in_new_members() {
     let (survivor, disks, mut cluster) = loss();
     let lost_term = {
-        cluster.boot(survivor, disks.clone()).unwrap();
+        cluster.start_member(survivor, disks.clone()).unwrap();
         let term = cluster.replica(survivor).node().current_term();
         cluster.stop_all();
         term
@@ -98,7 +98,7 @@ fn a_survivor_keeps_all_that_was_acknowledged_and_takes_in_new_members() {
         let add = MemberChange::Add { id: id(number), peer_urls: url(number), learner };
         let request = cluster.change_members(survivor, add, false);
         assert!(matches!(cluster.await_reply(survivor, request), Reply::Change(Ok(_))));
-        cluster.boot(number, Disks::default()).unwrap();
+        cluster.start_member(number, Disks::default()).unwrap();
         cluster.run_until("it votes", |cluster| {
             cluster.replica(survivor).applied_configuration().voters.contains(id(number))
         });
@@ -124,7 +124,7 @@ fn survives_power_loss_during_force_new_cluster() {
                 let disks = disks.fork();
                 crash(&disks, how);
                 cluster
-                    .boot(survivor, disks.clone())
+                    .start_member(survivor, disks.clone())
                     .unwrap_or_else(|error| panic!("it starts: {error}"));
                 let members = cluster.replica(survivor).applied_configuration().members().count();
                 cluster.stop_all();
@@ -148,7 +148,7 @@ fn survives_power_loss_during_force_new_cluster() {
 fn force_new_cluster_fails_on_a_server_that_has_not_joined() {
     let mut cluster = Cluster::new(options());
     let disks = Disks::default();
-    cluster.boot(4, disks.clone()).unwrap();
+    cluster.start_member(4, disks.clone()).unwrap();
     cluster.stop_all();
     let error = cluster.force_new_cluster(&disks).unwrap_err();
     assert!(matches!(error.downcast_ref(), Some(RecoveryError::NotAMember)), "{error}");

@@ -233,7 +233,7 @@ fn p2_a_crash_between_an_installed_checkpoint_and_the_log_does_no_harm() {
     cluster.assert_equal_states();
     // A member with the leader's checkpoints, and a log that does not contain their last entry.
     let checkpoints = cluster.disks(leader).checkpoints.clone();
-    cluster.boot(leader, Disks { checkpoints, ..Disks::default() }).unwrap();
+    cluster.start_member(leader, Disks { checkpoints, ..Disks::default() }).unwrap();
     let node = cluster.replica(leader).node();
     assert!(node.log().last_applied().0 >= 80, "it starts from the checkpoint");
     assert!(node.current_term() >= node.log().last().term);

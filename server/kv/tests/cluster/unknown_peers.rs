@@ -17,10 +17,10 @@ use crate::harness::{Cluster, id};
 const UNKNOWN_PEER: u64 = 9;
 
 /// Encodes `command` as the payload of a log entry. The entry claims to be proposal number
-/// `attempt` from the run of `member` that `boot` identifies.
-fn command_of(member: u64, boot: u64, attempt: u64, command: &Command) -> Bytes {
+/// `attempt` from the run of `member` that `incarnation` identifies.
+fn command_of(member: u64, incarnation: u64, attempt: u64, command: &Command) -> Bytes {
     let mut bytes = vec![1, 1, 0, 0];
-    for number in [member, boot, attempt] {
+    for number in [member, incarnation, attempt] {
         bytes.extend_from_slice(&number.to_le_bytes());
     }
     command.encode(&mut bytes);
@@ -75,22 +75,22 @@ fn lies(cluster: &Cluster, to: u64) -> Vec<PeerMessage> {
         .flat_map(|&term| consensus.iter().map(move |it| raft(to, term, it.clone())))
         .collect();
     let commands = vec![command_of(UNKNOWN_PEER, 1, 1, &put("lie"))];
-    lies.push(PeerMessage::Forward(Forward { term, boot: 1, oldest_attempt: 1, commands }));
+    lies.push(PeerMessage::Forward(Forward { term, incarnation: 1, oldest_attempt: 1, commands }));
     let change = MemberChange::Remove { id: id(to % 3 + 1) };
     lies.push(PeerMessage::ChangeMembers(ChangeMembers {
         caller: None,
         term,
-        boot: 1,
+        incarnation: 1,
         number: RequestId(1),
         change,
         force: true,
     }));
     for why in [ForwardRefusal::NotLeader, ForwardRefusal::Overloaded, ForwardRefusal::Unsupported]
     {
-        let boot = cluster.replica(to).identity().boot;
+        let incarnation = cluster.replica(to).identity().incarnation;
         lies.push(PeerMessage::ForwardRefused(ForwardRefused {
             term,
-            boot,
+            incarnation,
             attempts: vec![1, 2, 3, 4],
             why,
         }));
@@ -193,7 +193,7 @@ fn replace_forwards(cluster: &mut Cluster, with: impl Fn(NodeId, u64, u64) -> By
     for (from, to, mut forward) in captured.take() {
         for command in &mut forward.commands {
             let attempt = u64::from_le_bytes(command[20..28].try_into().unwrap());
-            *command = with(id(from), forward.boot, attempt);
+            *command = with(id(from), forward.incarnation, attempt);
         }
         cluster.deliver(from, to, PeerMessage::Forward(forward));
     }
@@ -206,18 +206,19 @@ fn a_forward_that_the_leader_cannot_execute_is_certainly_not_done() {
     let leader = cluster.await_leader();
     let follower = leader % 3 + 1;
     // An unknown command type, a newer encoding version, and an invalid command (an empty key).
-    let unknown = |member: NodeId, boot, attempt| {
-        let mut bytes = command_of(member.as_u64(), boot, attempt, &put("key")).to_vec();
+    let unknown = |member: NodeId, incarnation, attempt| {
+        let mut bytes = command_of(member.as_u64(), incarnation, attempt, &put("key")).to_vec();
         bytes[28] = 0xff;
         Bytes::from(bytes)
     };
-    let newer = |member: NodeId, boot, attempt| {
-        let mut bytes = command_of(member.as_u64(), boot, attempt, &put("key")).to_vec();
+    let newer = |member: NodeId, incarnation, attempt| {
+        let mut bytes = command_of(member.as_u64(), incarnation, attempt, &put("key")).to_vec();
         bytes[0] = 2;
         Bytes::from(bytes)
     };
-    let wrong =
-        |member: NodeId, boot, attempt| command_of(member.as_u64(), boot, attempt, &put(""));
+    let wrong = |member: NodeId, incarnation, attempt| {
+        command_of(member.as_u64(), incarnation, attempt, &put(""))
+    };
     let last = |cluster: &Cluster| cluster.replica(leader).node().log().last();
     for command in [&unknown as &dyn Fn(NodeId, u64, u64) -> Bytes, &newer, &wrong] {
         let request = cluster.put(follower, "key", "value");

@@ -151,9 +151,10 @@ fn forward_writes(
         attempts.extend(request.is_none().then_some(id.attempt));
         request.map(|request| requests.push(request)).is_some()
     });
-    let Forward { term, boot, .. } = forward;
+    let Forward { term, incarnation, .. } = forward;
     if !attempts.is_empty() {
-        let refused = ForwardRefused { term, boot, attempts, why: ForwardRefusal::Unsupported };
+        let refused =
+            ForwardRefused { term, incarnation, attempts, why: ForwardRefusal::Unsupported };
         replica.on_peer(now, leader, PeerMessage::ForwardRefused(refused));
     }
     if !requests.is_empty() && !transport(proposal(replica.node().id(), leader, term, requests)) {
@@ -173,7 +174,7 @@ fn change_members(
     request: ChangeMembers,
     transport: Transport<'_>,
 ) {
-    let ChangeMembers { term, boot, number, change, .. } = request;
+    let ChangeMembers { term, incarnation, number, change, .. } = request;
     let response = if let MemberChange::Publish { id, info } = change {
         let known = MemberInfo::from_configuration(replica.node().configuration(), id);
         if (&known.name, &known.client_urls) != (&info.name, &info.client_urls) {
@@ -188,6 +189,6 @@ fn change_members(
     replica.on_peer(
         now,
         leader,
-        PeerMessage::MembersChanged(MembersChanged { term, boot, number, response }),
+        PeerMessage::MembersChanged(MembersChanged { term, incarnation, number, response }),
     );
 }

@@ -97,7 +97,7 @@ pub struct Proposal {
     #[prost(uint64, tag = "1")]
     pub member: u64,
     #[prost(uint64, tag = "2")]
-    pub boot: u64,
+    pub incarnation: u64,
     #[prost(uint64, tag = "3")]
     pub attempt: u64,
 }

@@ -25,7 +25,7 @@ use crate::format::request::{Method, Request, V2Request};
 /// The placeholder proposal id for requests that an etcd member has proposed. Its `attempt` is 0,
 /// while Tenure members count from 1, so no Tenure member waits for this id.
 const ETCD_PROPOSAL_ID: ProposalId =
-    ProposalId { member: NodeId(std::num::NonZeroU64::MAX), boot: 0, attempt: 0 };
+    ProposalId { member: NodeId(std::num::NonZeroU64::MAX), incarnation: 0, attempt: 0 };
 
 /// The settings that determine the effect of an entry. In etcd they come from flags, which may
 /// differ between members.
@@ -177,7 +177,11 @@ fn request_meaning(data: &Bytes, rules: Rules) -> Result<Meaning, &'static str> 
     }
     let header = request.header.take().unwrap_or_default();
     let id = request.proposal.take().and_then(|id| {
-        Some(ProposalId { member: NodeId::new(id.member)?, boot: id.boot, attempt: id.attempt })
+        Some(ProposalId {
+            member: NodeId::new(id.member)?,
+            incarnation: id.incarnation,
+            attempt: id.attempt,
+        })
     });
     let Some(command) = command(request, rules)? else { return Ok(Meaning::Nothing) };
     let caller = Caller::Etcd { name: header.username, auth_revision: header.auth_revision };

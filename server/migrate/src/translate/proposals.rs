@@ -58,7 +58,11 @@ pub fn proposal(id: ProposalId, command: Command, users: &Users) -> Option<Bytes
     }
     let request = Request {
         header: Some(Header { username, auth_revision, ..header(id.member) }),
-        proposal: Some(Proposal { member: id.member.as_u64(), boot: id.boot, attempt: id.attempt }),
+        proposal: Some(Proposal {
+            member: id.member.as_u64(),
+            incarnation: id.incarnation,
+            attempt: id.attempt,
+        }),
         ..request(command)?
     };
     Some(request.encode_to_vec().into())

@@ -1,7 +1,7 @@
 //! Checks that the responses to requests for membership changes are true. A change that is reported
 //! as done was made, and the reason for a refusal held at some time since the request. "Certainly
-//! not made" is reported only if the request was never forwarded. A request from one boot of a
-//! member is not completed by the reply to a request from another boot.
+//! not made" is reported only if the request was never forwarded. A request from one incarnation of
+//! a member is not completed by the reply to a request from another incarnation.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +76,7 @@ impl Checker for ChangeResponses {
             } => {
                 let asked = self.asked.get_mut(&(member.id(), changed.number));
                 if let Some(asked) = asked
-                    && changed.boot == member.replica.identity().boot
+                    && changed.incarnation == member.replica.identity().incarnation
                 {
                     asked.is_answered = true;
                 }

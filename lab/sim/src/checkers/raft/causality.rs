@@ -5,7 +5,7 @@
 //! - A member serves a linearizable read only when it knows that a quorum has received a message
 //!   that it sent after the read began.
 //! - A reply has no effect if it was created before its sender had learned of the receiver's
-//!   current term (or current boot, for forwarded requests). It does not count as a vote, as
+//!   current term (or current incarnation, for forwarded requests). It does not count as a vote, as
 //!   activity for CheckQuorum, as a match index, as a snapshot offset or as the outcome of a write.
 //!
 //! Clients notice a violation only under a rare schedule. This checker detects it at once.
@@ -220,7 +220,7 @@ fn causes_jobs(member: &MemberView<'_>, from: NodeId, message: &PeerMessage) -> 
         copy.on_peer(member.clock, from, message);
         std::iter::from_fn(|| copy.poll_job()).count()
     };
-    let nothing = ForwardMissing { term: Term(0), boot: 0, attempts: Vec::new() };
+    let nothing = ForwardMissing { term: Term(0), incarnation: 0, attempts: Vec::new() };
     jobs_after(message.clone()) != jobs_after(PeerMessage::ForwardMissing(nothing))
 }
 

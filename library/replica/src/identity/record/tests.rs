@@ -26,7 +26,7 @@ fn full_record() -> MemberRecord {
         contacts: [(id(2), MemberInfo { name: "n2".into(), ..MemberInfo::default() })].into(),
         pins: [
             (id(2), seen),
-            (id(3), Pin { incarnation: Some(Incarnation { boot: 1, id: 0 }), ..seen }),
+            (id(3), Pin { incarnation: Some(Incarnation { number: 1, id: 0 }), ..seen }),
         ]
         .into(),
         ..record
@@ -88,6 +88,6 @@ fn the_oldest_starts_are_forgotten() {
     assert_eq!(record.starts.len(), MAX_STARTS);
     assert_eq!(
         record.incarnation(),
-        Incarnation { boot: 2 * MAX_STARTS as u64 + 1, id: 2 * MAX_STARTS as u64 - 1 }
+        Incarnation { number: 2 * MAX_STARTS as u64 + 1, id: 2 * MAX_STARTS as u64 - 1 }
     );
 }

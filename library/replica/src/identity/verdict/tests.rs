@@ -24,7 +24,7 @@ fn hello(from: u64, to: u64, history_id: Option<HistoryId>) -> Hello {
         cluster_id: 7,
         from: id(from),
         directory_id: 100 * from,
-        incarnation: Incarnation { boot: 5, id: 13 },
+        incarnation: Incarnation { number: 5, id: 13 },
         state_machine: "Text".into(),
         initial_state: InitialState::Empty,
         history_id,
@@ -65,10 +65,10 @@ fn peer_with_a_wrong_cluster_or_member_id_cannot_stop_a_member() {
 }
 
 #[test]
-fn rolled_back_directory_is_detected_regardless_of_its_boot_count() {
+fn rolled_back_directory_is_detected_regardless_of_its_incarnation_number() {
     let (own, peer) = pair(HistoryId::new(5), HistoryId::new(5));
-    let verdict = |boot, id, term, index| {
-        let incarnation = Some(Incarnation { boot, id });
+    let verdict = |number, id, term, index| {
+        let incarnation = Some(Incarnation { number, id });
         let acknowledged = EntryId::new(Index(index), Term(term));
         judge(
             &own,

@@ -8,8 +8,8 @@ use crate::test_machine::{Append, Text};
 
 const LEVEL: FeatureLevel = FeatureLevel(1);
 
-fn proposal(member: u64, boot: u64, attempt: u64) -> ProposalId {
-    ProposalId { member: NodeId::new(member).unwrap(), boot, attempt }
+fn proposal(member: u64, incarnation: u64, attempt: u64) -> ProposalId {
+    ProposalId { member: NodeId::new(member).unwrap(), incarnation, attempt }
 }
 
 fn put() -> Append {
@@ -31,13 +31,13 @@ proptest! {
     #[test]
     fn replacing_the_proposal_id_preserves_the_command(
         member in 1..=u64::MAX,
-        boot in any::<u64>(),
+        incarnation in any::<u64>(),
         attempt in any::<u64>(),
     ) {
         let first = encode(proposal(1, 1, 0), &put());
         // `with_id` is called first with shared bytes, and then with exclusive bytes.
         let shared = first.clone();
-        let next = proposal(member, boot, attempt);
+        let next = proposal(member, incarnation, attempt);
         let copied = with_id(first, next);
         prop_assert_eq!(decode(&copied, LEVEL), Ok((next, put())));
         prop_assert_eq!(

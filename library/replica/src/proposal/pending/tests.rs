@@ -18,7 +18,7 @@ fn command() -> Bytes {
 }
 
 fn proposal(attempt: u64) -> ProposalId {
-    ProposalId { member: id(1), boot: 3, attempt }
+    ProposalId { member: id(1), incarnation: 3, attempt }
 }
 
 fn one_write() -> PendingProposals {
@@ -41,7 +41,7 @@ fn m4_write_completes_only_when_its_own_attempt_is_applied() {
         None,
         Some(proposal(2)),
         Some(ProposalId { member: id(2), ..proposal(1) }),
-        Some(ProposalId { boot: 2, ..proposal(1) }),
+        Some(ProposalId { incarnation: 2, ..proposal(1) }),
     ] {
         assert_eq!(writes.on_applied(Time(2), Term(2), other), None, "{other:?}");
     }

@@ -48,7 +48,7 @@ impl RecordKeeper {
             self.record.pins.get(&peer.from).filter(|pin| pin.directory_id == peer.directory_id);
         if known
             .and_then(|pin| pin.incarnation)
-            .is_some_and(|seen| seen.boot >= peer.incarnation.boot)
+            .is_some_and(|seen| seen.number >= peer.incarnation.number)
         {
             return;
         }

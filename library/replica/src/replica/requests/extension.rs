@@ -82,7 +82,8 @@ impl Extensions {
         let deadline = shared.now.after(shared.options.raft.election_timeout_us / 2);
         self.pending = Some(Pending { request, deadline, replies: BTreeMap::new() });
         let own_id = shared.node.id();
-        let message = ExtendTimers { boot: shared.identity.boot, number: request, command };
+        let message =
+            ExtendTimers { incarnation: shared.identity.incarnation, number: request, command };
         for to in shared.other_voters() {
             shared.send(to, PeerMessage::ExtendTimers(message.clone()));
         }
@@ -111,7 +112,7 @@ impl Extensions {
         allowed_level: FeatureLevel,
         message: ExtendTimers,
     ) -> Option<ExtendTimersReply> {
-        let ExtendTimers { boot, number, command } = message;
+        let ExtendTimers { incarnation, number, command } = message;
         if shared.node.role() == RoleKind::Leader {
             let decoded = command::decode::<M>(&command, allowed_level);
             let is_valid = match decoded {
@@ -128,7 +129,14 @@ impl Extensions {
         let voted_term = voted_term.max(shared.node.log().last().term);
         let applied_time = shared.node.log().applied_time();
         let voters_hash = voters_hash(shared.node.configuration());
-        Some(ExtendTimersReply { boot, number, voted_term, led_term, applied_time, voters_hash })
+        Some(ExtendTimersReply {
+            incarnation,
+            number,
+            voted_term,
+            led_term,
+            applied_time,
+            voters_hash,
+        })
     }
 
     pub(super) fn on_extension_reply<M: StateMachine>(
@@ -138,7 +146,7 @@ impl Extensions {
         reply: ExtendTimersReply,
     ) {
         let is_awaited = |pending: &&mut Pending| {
-            (shared.identity.boot, pending.request) == (reply.boot, reply.number)
+            (shared.identity.incarnation, pending.request) == (reply.incarnation, reply.number)
         };
         let Some(Pending { request, replies, .. }) = self.pending.as_mut().filter(is_awaited)
         else {

@@ -32,18 +32,18 @@ impl ForwardedWrites {
         from: NodeId,
         forward: Forward,
     ) {
-        let Forward { term, boot, oldest_attempt, commands } = forward;
+        let Forward { term, incarnation, oldest_attempt, commands } = forward;
         let leads = shared.node.role() == RoleKind::Leader && shared.node.current_term() == term;
         if leads {
             self.dedup.lead(term);
         }
-        if !self.dedup.begin(term, from, boot, oldest_attempt) {
+        if !self.dedup.begin(term, from, incarnation, oldest_attempt) {
             return;
         }
         let mut refused = Vec::new();
         for command in commands {
             let Some(proposal) = command::decode_id(&command) else { continue };
-            if (proposal.member, proposal.boot) != (from, boot) {
+            if (proposal.member, proposal.incarnation) != (from, incarnation) {
                 continue;
             }
             if let Some(why) =
@@ -52,7 +52,7 @@ impl ForwardedWrites {
                 refused.push((proposal.attempt, why));
             }
         }
-        refuse_forwards(shared, from, term, boot, &refused);
+        refuse_forwards(shared, from, term, incarnation, &refused);
     }
 
     /// Appends a forwarded write to the log, unless it is a duplicate. Returns the reason if the
@@ -107,12 +107,12 @@ impl ForwardedWrites {
         from: NodeId,
         probe: ForwardProbe,
     ) {
-        let ForwardProbe { term, boot, oldest_attempt, attempts } = probe;
+        let ForwardProbe { term, incarnation, oldest_attempt, attempts } = probe;
         let leads = shared.node.role() == RoleKind::Leader && shared.node.current_term() == term;
         if leads {
             self.dedup.lead(term);
         }
-        if !self.dedup.begin(term, from, boot, oldest_attempt) {
+        if !self.dedup.begin(term, from, incarnation, oldest_attempt) {
             return;
         }
         let mut lacked = Vec::new();
@@ -130,10 +130,10 @@ impl ForwardedWrites {
                 ForwardStatus::New | ForwardStatus::Appended | ForwardStatus::Abandoned => {}
             }
         }
-        refuse_forwards(shared, from, term, boot, &refused);
+        refuse_forwards(shared, from, term, incarnation, &refused);
         if !lacked.is_empty() {
             let message =
-                PeerMessage::ForwardMissing(ForwardMissing { term, boot, attempts: lacked });
+                PeerMessage::ForwardMissing(ForwardMissing { term, incarnation, attempts: lacked });
             shared.send(from, message);
         }
     }
@@ -166,7 +166,7 @@ fn refuse_forwards<M: StateMachine>(
     shared: &mut Shared<M>,
     to: NodeId,
     term: Term,
-    boot: u64,
+    incarnation: u64,
     refused: &[(u64, ForwardRefusal)],
 ) {
     let reasons = [
@@ -179,7 +179,8 @@ fn refuse_forwards<M: StateMachine>(
         let of_kind = refused.iter().filter(|(_, other)| *other == why);
         let attempts: Vec<u64> = of_kind.map(|&(attempt, _)| attempt).collect();
         if !attempts.is_empty() {
-            let message = PeerMessage::ForwardRefused(ForwardRefused { term, boot, attempts, why });
+            let message =
+                PeerMessage::ForwardRefused(ForwardRefused { term, incarnation, attempts, why });
             shared.send(to, message);
         }
     }

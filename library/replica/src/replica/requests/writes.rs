@@ -38,7 +38,7 @@ pub(super) struct Writes {
 impl Writes {
     pub(super) fn new(identity: &Identity) -> Writes {
         Writes {
-            pending: PendingProposals::new(identity.member_id, identity.boot),
+            pending: PendingProposals::new(identity.member_id, identity.incarnation),
             early: VecDeque::new(),
             failure_reasons: BTreeMap::new(),
         }
@@ -212,9 +212,9 @@ impl Writes {
         self.forward(shared, leader_id, term, attempts);
         let attempts = self.pending.ask(shared.now, term, shared.options.forward_repeat_us);
         if !attempts.is_empty() {
-            let boot = shared.identity.boot;
+            let incarnation = shared.identity.incarnation;
             let oldest_attempt = self.pending.oldest_attempt();
-            let probe = ForwardProbe { term, boot, oldest_attempt, attempts };
+            let probe = ForwardProbe { term, incarnation, oldest_attempt, attempts };
             shared.send(leader_id, PeerMessage::ForwardProbe(probe));
         }
     }
@@ -244,7 +244,7 @@ impl Writes {
         attempts: Vec<Attempt>,
     ) {
         let oldest_attempt = self.pending.oldest_attempt();
-        let boot = shared.identity.boot;
+        let incarnation = shared.identity.incarnation;
         let mut commands = Vec::new();
         let mut bytes = 0;
         let mut messages = Vec::new();
@@ -260,7 +260,8 @@ impl Writes {
             messages.push(commands);
         }
         for commands in messages {
-            let message = PeerMessage::Forward(Forward { term, boot, oldest_attempt, commands });
+            let message =
+                PeerMessage::Forward(Forward { term, incarnation, oldest_attempt, commands });
             shared.send(leader_id, message);
         }
     }
@@ -272,7 +273,8 @@ impl Writes {
         from: NodeId,
         lacked: &ForwardMissing,
     ) {
-        if lacked.boot == shared.identity.boot && shared.is_leader(from, lacked.term) {
+        if lacked.incarnation == shared.identity.incarnation && shared.is_leader(from, lacked.term)
+        {
             let repeated = self.pending.repeat(lacked.term, &lacked.attempts);
             self.forward(shared, from, lacked.term, repeated);
         }
@@ -285,7 +287,7 @@ impl Writes {
         shared: &mut Shared<M>,
         refused: &ForwardRefused,
     ) {
-        if refused.boot != shared.identity.boot {
+        if refused.incarnation != shared.identity.incarnation {
             return;
         }
         for &attempt in &refused.attempts {

@@ -1,7 +1,7 @@
 //! Replays of old messages: now and then, any message that was ever sent is delivered again.
 //!
-//! An ordinary duplicate follows its original closely, so it never arrives in a later term or boot
-//! of its sender. A replayed message can.
+//! An ordinary duplicate follows its original closely, so it never arrives in a later term or
+//! incarnation of its sender. A replayed message can.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};

@@ -21,7 +21,7 @@ impl<W: Workload> Cluster<W> {
         if !self.operators.restartable.contains(&machine) {
             self.operators.restartable.push(machine);
         }
-        self.boot(machine);
+        self.start_member(machine);
     }
 
     /// Cuts links, each given as the sending and the receiving machine.

@@ -81,7 +81,7 @@ fn lie<W: Workload>(replica: &W::Replica, from: NodeId, random: &mut Random) -> 
     let to = node.id();
     let term = node.current_term();
     let last = node.log().last();
-    let boot = replica.identity().boot;
+    let incarnation = replica.identity().incarnation;
     match random.below(6) {
         0 => forward::<W>(from, term),
         1 => {
@@ -92,7 +92,7 @@ fn lie<W: Workload>(replica: &W::Replica, from: NodeId, random: &mut Random) -> 
             ]);
             PeerMessage::ForwardRefused(ForwardRefused {
                 term,
-                boot,
+                incarnation,
                 attempts: (1..NUMBERS).collect(),
                 why,
             })
@@ -102,7 +102,7 @@ fn lie<W: Workload>(replica: &W::Replica, from: NodeId, random: &mut Random) -> 
             PeerMessage::ChangeMembers(ChangeMembers {
                 caller: W::credentials(),
                 term,
-                boot: 1,
+                incarnation: 1,
                 number: RequestId(1),
                 change,
                 force: true,
@@ -111,7 +111,7 @@ fn lie<W: Workload>(replica: &W::Replica, from: NodeId, random: &mut Random) -> 
         3 => {
             let number = RequestId(random.below(NUMBERS));
             let response = ChangeResponse::Done(last.index);
-            PeerMessage::MembersChanged(MembersChanged { term, boot, number, response })
+            PeerMessage::MembersChanged(MembersChanged { term, incarnation, number, response })
         }
         _ => {
             let ahead = random.pick(&[0, 1, 2, 1 << 20, 1 << 32, 1 << 33, 1 << 62]);
@@ -168,7 +168,7 @@ fn consensus<W: Workload>(
 
 fn forward<W: Workload>(from: NodeId, term: Term) -> PeerMessage {
     let commands = vec![command::<W>(from, 1), command::<W>(from, 2)];
-    PeerMessage::Forward(Forward { term, boot: 1, oldest_attempt: 1, commands })
+    PeerMessage::Forward(Forward { term, incarnation: 1, oldest_attempt: 1, commands })
 }
 
 /// Builds a forged command, encoded as in the log.

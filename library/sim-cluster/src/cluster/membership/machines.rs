@@ -24,7 +24,7 @@ impl<W: Workload> Cluster<W> {
                 self.operators.restartable.push(member);
                 let start = it.start;
                 let in_us = self.nemesis.down_us();
-                self.add_in(in_us, Event::Boot { member, start });
+                self.add_in(in_us, Event::Start { member, start });
             }
         }
     }
