@@ -19,8 +19,13 @@ impl SettingError {
     }
 }
 
-/// The id of one history of a cluster. A restore, a forced new cluster and a rollback each start a
-/// new timeline. Formatted as 16 hexadecimal digits.
+/// The random id of a timeline: one directory of a backup, with successive states of a cluster.
+/// Formatted as 16 hexadecimal digits.
+///
+/// A timeline belongs to exactly one [history](tenure_replica::identity::HistoryId), but a history
+/// can have several timelines. A restore and a forced new cluster begin a new history, and so a new
+/// timeline. A leader that cannot prove that it continues a timeline, as after a rollback, begins a
+/// new timeline in the same history.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Timeline(pub u64);
 

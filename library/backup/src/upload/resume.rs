@@ -136,8 +136,8 @@ pub(super) fn new_timeline<M: StateMachine>(context: &Context<M>, mark: &Mark, w
     Start { directory, tail: None, uptime_ms: 0 }
 }
 
-/// Returns the directory name for a new timeline (a history of the cluster in the backup), with a
-/// random timeline id.
+/// Returns the directory name for a new timeline of the cluster's current history, with a random
+/// timeline id.
 ///
 /// Even a cluster's first timeline gets a random id: an empty listing may come from a file system
 /// that is not mounted yet, and hide an older timeline.

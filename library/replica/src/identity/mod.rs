@@ -96,6 +96,10 @@ pub(crate) fn is_first(id: EntryId) -> bool {
 /// The id of a cluster's history, that is, of one continuous log. It distinguishes clusters that
 /// have the same cluster id, and whose entries may have the same indexes and terms.
 ///
+/// A history is not a timeline of a backup (`tenure_backup::Timeline`). Each timeline belongs to
+/// exactly one history, but a history can have several timelines: a rollback of the whole cluster,
+/// for example, keeps the history id and begins a new timeline.
+///
 /// The id has three bit fields. The first leader commits a random *root*. A forced new cluster
 /// keeps the root, increments the *generation*, and draws a random *branch*.
 ///
