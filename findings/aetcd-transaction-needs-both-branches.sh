@@ -7,7 +7,7 @@
 # Seen: TypeError: 'NoneType' object is not iterable. With `failure=[]` the request gets as far as the connection, of which
 # there is none here.
 #
-# Needs python3 with venv. Everything is installed in a temporary folder.
+# Needs python3 with venv. Everything is installed in a temporary directory.
 set -euo pipefail
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

@@ -6,7 +6,7 @@
 #
 # Seen: of all flags in the help, these two get "flag provided but not defined".
 #
-# Needs go. Everything is installed in a temporary folder.
+# Needs go. Everything is installed in a temporary directory.
 set -euo pipefail
 work=$(mktemp -d)
 trap 'chmod -R u+w "$work"; rm -rf "$work"' EXIT

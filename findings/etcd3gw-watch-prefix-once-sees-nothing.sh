@@ -6,7 +6,7 @@
 #
 # Seen, for the prefix `watch/`, whose range ends at `watch0` (d2F0Y2gw in base64): the request has `"range_end": "ZDJGMFkyZ3c="`.
 #
-# Needs python3 with venv. Everything is installed in a temporary folder; a few lines of Python take the place of a server and
+# Needs python3 with venv. Everything is installed in a temporary directory; a few lines of Python take the place of a server and
 # print what arrives.
 set -euo pipefail
 work=$(mktemp -d)

@@ -9,7 +9,7 @@
 # Seen: one address: the server sees the authority 127.0.0.1:PORT. Two addresses: the server sees nothing, and the client gets
 # an error of the stream.
 #
-# Needs cargo and python3 with venv. Everything is installed in a temporary folder.
+# Needs cargo and python3 with venv. Everything is installed in a temporary directory.
 set -euo pipefail
 work=$(mktemp -d)
 trap 'kill $(jobs -p) 2>/dev/null || true; rm -rf "$work"' EXIT

@@ -8,7 +8,7 @@
 #
 # Seen: 8 s after close(), a key with a lease of 2 s is still there; after lease.release() it is gone.
 #
-# Needs go, node and npm. Everything is installed in a temporary folder.
+# Needs go, node and npm. Everything is installed in a temporary directory.
 set -euo pipefail
 work=$(mktemp -d)
 trap 'kill $(jobs -p) 2>/dev/null || true; wait; chmod -R u+w "$work"; rm -rf "$work"' EXIT

@@ -7,7 +7,7 @@
 # Seen: with the numbers below 200,000 as keys, the first pair of the range from 131,071 (the last of a branch of 65,536) takes more than
 # a hundred times as long as that of the range from 131,072 (the first of the next branch).
 #
-# Needs cargo. Everything is built in a temporary folder.
+# Needs cargo. Everything is built in a temporary directory.
 set -euo pipefail
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

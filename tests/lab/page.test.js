@@ -238,10 +238,10 @@ test('a curve shows which moment decided a failure', async (t) => {
   assert.ok((await moment(page)) < 135);
 });
 
-test('a folder shows all scenes without a server', async (t) => {
-  const folder = join(scratch, 'site');
-  execFileSync(BINARY, ['lab', '--export', folder]);
-  const page = await open(t, pathToFileURL(join(folder, 'index.html')).href);
+test('a directory shows all scenes without a server', async (t) => {
+  const directory = join(scratch, 'site');
+  execFileSync(BINARY, ['lab', '--export', directory]);
+  const page = await open(t, pathToFileURL(join(directory, 'index.html')).href);
   const scenes = await scenesOf(page);
   for (const [scene, title] of [scenes[1], scenes.at(-1)]) {
     await page.locator(`a[href="${scene}"]`).first().click();
@@ -256,10 +256,10 @@ test('a folder shows all scenes without a server', async (t) => {
 
 const NO_ENGINE = !process.env.ENGINE && 'ENGINE names no build of lab/lab/wasm';
 
-test('a folder with the engine can be intervened in, without a server', { skip: NO_ENGINE }, async (t) => {
-  const folder = join(scratch, 'engine');
-  execFileSync(BINARY, ['lab', '--export', folder, '--engine', process.env.ENGINE]);
-  const site = pathToFileURL(join(folder, 'index.html')).href;
+test('a directory with the engine can be intervened in, without a server', { skip: NO_ENGINE }, async (t) => {
+  const directory = join(scratch, 'engine');
+  execFileSync(BINARY, ['lab', '--export', directory, '--engine', process.env.ENGINE]);
+  const site = pathToFileURL(join(directory, 'index.html')).href;
   const page = await open(t, `${site}#scene=first-election&at=450`);
   await page.locator('.ring .leader').click();
   await page.getByRole('button', { name: 'Crash', exact: true }).click();

@@ -216,12 +216,12 @@ impl Bully {
     fn count(&mut self, io: &mut Io<Bully>) -> u64 {
         let now_us = io.now_us();
         let timeout_us = io.times().timeout_us;
-        let mut answered: Vec<u64> = self.followers.values().copied().collect();
-        answered.sort_unstable_by(|one, other| other.cmp(one));
+        let mut acknowledged: Vec<u64> = self.followers.values().copied().collect();
+        acknowledged.sort_unstable_by(|one, other| other.cmp(one));
         // A majority has acknowledged a heartbeat that was sent at this time or later. Each promise
         // lasts for one timeout from its receipt, so at least that long from the send time.
         let sure_until_us =
-            answered.get(io.servers() / 2).map_or(0, |sent_us| sent_us + timeout_us);
+            acknowledged.get(io.servers() / 2).map_or(0, |sent_us| sent_us + timeout_us);
         let has_majority = sure_until_us > now_us || io.makes(ANY_WINNER);
         if has_majority && self.state == State::Claims {
             self.state = State::Leads;

@@ -63,7 +63,7 @@ pub struct Machine {
     me: Id,
     role: Role,
     inputs: Vec<Logged>,
-    answered: usize,
+    acknowledged: usize,
     /// The time of the last message from the other replica.
     heard_us: u64,
     /// The replica that has won the test-and-set, and may continue alone. Only used on the server
@@ -87,7 +87,14 @@ impl Server for Machine {
         };
         io.write((true, flag));
         io.wait_us(io.times().heartbeat_us);
-        Machine { me: io.me(), role, inputs: Vec::new(), answered: 0, heard_us: io.now_us(), flag }
+        Machine {
+            me: io.me(),
+            role,
+            inputs: Vec::new(),
+            acknowledged: 0,
+            heard_us: io.now_us(),
+            flag,
+        }
     }
 
     fn on_timer(&mut self, io: &mut Io<Machine>) {
@@ -169,7 +176,7 @@ impl Server for Machine {
             term: epoch + 1,
             epoch,
             log: entries(&self.inputs),
-            settled: self.answered,
+            settled: self.acknowledged,
             ..View::default()
         }
     }
@@ -211,10 +218,10 @@ impl Machine {
     /// A backup that takes over cannot know which responses the primary has sent, so it sends all
     /// of them; clients discard duplicates.
     fn respond(&mut self, count: usize, io: &mut Io<Machine>) {
-        for at in self.answered..count {
+        for at in self.acknowledged..count {
             let request = self.inputs[at].request;
             io.respond(request, respond_after(&self.inputs[..at], request));
         }
-        self.answered = self.answered.max(count);
+        self.acknowledged = self.acknowledged.max(count);
     }
 }

@@ -107,7 +107,7 @@ enum Event<S: Server> {
         disk: Option<Kept<S::Disk>>,
         done: Effects<S>,
     },
-    Answered {
+    Responded {
         by: Id,
         request: Request,
         response: ClientResponse,
@@ -244,7 +244,7 @@ impl<S: Server> Network<S> {
                 self.let_out(of, done);
             }
             Event::Written { .. } => {}
-            Event::Answered { by, request, response } => self.on_answered(by, request, response),
+            Event::Responded { by, request, response } => self.on_response(by, request, response),
         }
     }
 
@@ -392,8 +392,8 @@ impl<S: Server> Network<S> {
             self.send(id, to, message);
         }
         for (request, response) in done.responses {
-            self.trace.asked[request.number as usize].answered_us = self.now_us;
-            self.plan(self.now_us + CLIENT_US, Event::Answered { by: id, request, response });
+            self.trace.asked[request.number as usize].responded_us = self.now_us;
+            self.plan(self.now_us + CLIENT_US, Event::Responded { by: id, request, response });
         }
     }
 
@@ -420,7 +420,7 @@ impl<S: Server> Network<S> {
         self.plan(self.now_us + CLIENT_US, Event::Asks { to, request });
     }
 
-    fn on_answered(&mut self, by: Id, request: Request, response: ClientResponse) {
+    fn on_response(&mut self, by: Id, request: Request, response: ClientResponse) {
         let asked = &mut self.trace.asked[request.number as usize];
         if asked.known_us > 0 {
             return;

@@ -60,7 +60,7 @@ pub struct RequestRecord {
     /// The time at which the server received the request.
     pub received_us: u64,
     /// The time at which a server last sent a response.
-    pub answered_us: u64,
+    pub responded_us: u64,
     /// The time at which the client received the first response.
     pub known_us: u64,
     /// The first response as text, such as `done` or `a=1`; empty if none arrived.
@@ -75,7 +75,7 @@ impl RequestRecord {
             to,
             asked_us,
             received_us: 0,
-            answered_us: 0,
+            responded_us: 0,
             known_us: 0,
             response,
         }

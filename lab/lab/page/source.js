@@ -79,7 +79,7 @@ const withEngine = playing(exported.scenes, async (question, fields) => {
 /** The JSON of the run that `--record` has embedded in the page, or undefined. */
 export const recorded = document.getElementById('recorded')?.textContent;
 
-const folder = document.querySelector('meta[name=exported]')?.getAttribute('content');
-export const source = folder === 'engine' ? withEngine : folder ? exported : served;
+const directory = document.querySelector('meta[name=exported]')?.getAttribute('content');
+export const source = directory === 'engine' ? withEngine : directory ? exported : served;
 /** Whether the user can add interventions. */
 export const plays = source.plays && !recorded;

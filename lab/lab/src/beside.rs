@@ -94,7 +94,7 @@ fn recording_of(trace: Trace, plan: &Plan) -> Recording {
         machine: asked.to.0,
         asked_us: asked.asked_us,
         received_us: asked.received_us,
-        answered_us: asked.answered_us,
+        responded_us: asked.responded_us,
         known_us: asked.known_us,
         response: asked.response,
     };

@@ -309,7 +309,7 @@ impl Recorder {
             Observation::Workload(Activity::Accepted { operation, .. }) => {
                 self.change_request(operation, |request| request.received_us = at_us);
             }
-            Observation::Workload(Activity::Answered { operation, action, response, .. }) => {
+            Observation::Workload(Activity::Responded { operation, action, response, .. }) => {
                 let seen = match (action, response) {
                     (Action::GetAll, Response::Read { result: Ok(range), .. }) => {
                         self.names.pairs(range)
@@ -317,7 +317,7 @@ impl Recorder {
                     _ => String::new(),
                 };
                 self.change_request(operation, |request| {
-                    (request.answered_us, request.response) = (at_us, seen);
+                    (request.responded_us, request.response) = (at_us, seen);
                     // A read of the member's local state is served as soon as it is received.
                     if request.received_us == 0 {
                         request.received_us = at_us;
@@ -354,7 +354,7 @@ impl Recorder {
                 };
                 let text = labels::lease_response(action, reply);
                 let request = &mut self.recording.requests[at];
-                (request.answered_us, request.known_us) = (at_us, at_us);
+                (request.responded_us, request.known_us) = (at_us, at_us);
                 request.response.clone_from(&text);
                 if self.tells_all {
                     self.tell(
@@ -401,7 +401,7 @@ impl Recorder {
                 else {
                     return;
                 };
-                (request.answered_us, request.known_us, request.response) =
+                (request.responded_us, request.known_us, request.response) =
                     (at_us, at_us, znodes::response(output));
                 format!("{} → {}", request.text, request.response)
             }

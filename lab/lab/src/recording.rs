@@ -79,7 +79,8 @@ pub struct Request {
     /// The time at which the member received the request.
     pub received_us: u64,
     /// The time at which the member sent the response.
-    pub answered_us: u64,
+    #[serde(rename = "answered_us")]
+    pub responded_us: u64,
     /// The time at which the client received the response, or gave up waiting.
     pub known_us: u64,
     /// The outcome as the client saw it, such as `done`, `a=1` or `unknown`.

@@ -352,12 +352,14 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
 
 fn mark_of_activity(activity: &Activity<'_>) -> Option<Mark> {
     Some(match activity {
-        Activity::Answered { response: Response::Read { .. }, action, .. }
+        Activity::Responded { response: Response::Read { .. }, action, .. }
             if action.is_linearizable() =>
         {
             Mark::ReadCompleted
         }
-        Activity::Answered { response: Response::Failed(Failure::NoSpace), .. } => Mark::PutRefused,
+        Activity::Responded { response: Response::Failed(Failure::NoSpace), .. } => {
+            Mark::PutRefused
+        }
         Activity::Completed { response: ClientResponse::Refused, .. } => Mark::PermissionDenied,
         Activity::Committed { caller: Some(_), content: Content::Operation(..), .. } => {
             Mark::PermissionUsed

@@ -51,7 +51,7 @@ pub struct Report {
     /// The number of operations that clients began.
     pub operations: u64,
     /// The number of operations whose clients received a result.
-    pub answered: u64,
+    pub completed: u64,
     /// The number of committed entries.
     pub committed: u64,
     /// The total number of bytes that members have written when taking checkpoints, not counting
@@ -125,7 +125,7 @@ enum Phase {
     /// All leases that are not renewed have to expire, and all watchers have to catch up.
     Waiting,
     /// Every member has to serve a write and a read from a new client, and then become idle.
-    Answering,
+    Probing,
     /// All messages in flight have to arrive.
     Quiet,
     /// All members have to follow one leader.
@@ -266,7 +266,7 @@ impl Run {
             simulated_us: self.now_us(),
             events: self.world.events(),
             operations: clients.operations.count() as u64,
-            answered: clients.answered,
+            completed: clients.completed,
             committed: self.world.history.committed.last_index().0,
             checkpoint_bytes: self.world.checkpoint_bytes(),
             trace_hash: observers.hash(),
@@ -332,7 +332,7 @@ impl Run {
             Phase::Progress => quiescence::has_responded_to_any(world, &self.probes),
             Phase::Settling => world.is_settled(),
             Phase::Waiting => waiting::has_nobody_waiting(world),
-            Phase::Answering => {
+            Phase::Probing => {
                 quiescence::has_responded_to_all(world, &self.probes)
                     && quiescence::is_at_rest(world)
             }
@@ -369,9 +369,9 @@ impl Run {
             Phase::Waiting => {
                 let members = self.world.committed_members();
                 self.probes = healing::send_probes(&mut self.world, &members);
-                self.await_that(Phase::Answering, limit_us, machines);
+                self.await_that(Phase::Probing, limit_us, machines);
             }
-            Phase::Answering => self.await_that(Phase::Quiet, limit_us, machines),
+            Phase::Probing => self.await_that(Phase::Quiet, limit_us, machines),
             Phase::Quiet => self.await_that(Phase::Led, limit_us, machines),
             Phase::Led => {
                 let before = self.world.changes_made();

@@ -129,7 +129,7 @@ pub(crate) enum Outcome {
     Unknown,
     /// The server rejected the operation, which was not executed and never will be.
     Refused,
-    Answered {
+    Completed {
         response: ClientResponse,
         at_us: u64,
     },
@@ -182,7 +182,7 @@ impl Operation {
     pub(crate) fn response(&self) -> Option<&ClientResponse> {
         match &self.outcome {
             Outcome::Unknown | Outcome::Refused => None,
-            Outcome::Answered { response, .. } => Some(response),
+            Outcome::Completed { response, .. } => Some(response),
         }
     }
 }
@@ -197,7 +197,7 @@ impl fmt::Display for Operation {
         match &self.outcome {
             Outcome::Unknown => write!(f, "unknown"),
             Outcome::Refused => write!(f, "refused"),
-            Outcome::Answered { response: ClientResponse { revision, wrote, seen }, at_us } => {
+            Outcome::Completed { response: ClientResponse { revision, wrote, seen }, at_us } => {
                 write!(f, "answered {at_us} us @{revision} wrote {wrote}")?;
                 for Seen { key, pair } in seen {
                     let pair = pair.map_or("absent".to_owned(), |pair| pair.to_string());
@@ -219,7 +219,7 @@ pub struct Recorder {
     /// is later.
     last_write_us: AtomicU64,
     /// The latest time at which an acknowledged write was sent.
-    last_answered_call_us: AtomicU64,
+    last_completed_call_us: AtomicU64,
     /// The longest time between two acknowledged writes since `begin_gaps` was last called.
     longest_gap_us: AtomicU64,
 }
@@ -232,7 +232,7 @@ impl Recorder {
             operations: Mutex::default(),
             floor: AtomicI64::new(0),
             last_write_us: AtomicU64::new(0),
-            last_answered_call_us: AtomicU64::new(0),
+            last_completed_call_us: AtomicU64::new(0),
             longest_gap_us: AtomicU64::new(0),
         }
     }
@@ -279,9 +279,9 @@ impl Recorder {
         if operation.request.is_write() {
             let before_us = self.last_write_us.swap(at_us, Ordering::SeqCst);
             self.longest_gap_us.fetch_max(at_us.saturating_sub(before_us), Ordering::SeqCst);
-            self.last_answered_call_us.fetch_max(operation.called_us, Ordering::SeqCst);
+            self.last_completed_call_us.fetch_max(operation.called_us, Ordering::SeqCst);
         }
-        operation.outcome = Outcome::Answered { response, at_us };
+        operation.outcome = Outcome::Completed { response, at_us };
     }
 
     /// Records that the operation `id` was rejected, and certainly not executed.
@@ -310,7 +310,7 @@ impl Recorder {
 
     /// Whether any write that was sent at or after `at_us` has been acknowledged.
     pub fn has_written_since(&self, at_us: u64) -> bool {
-        self.last_answered_call_us.load(Ordering::SeqCst) >= at_us
+        self.last_completed_call_us.load(Ordering::SeqCst) >= at_us
     }
 
     /// Returns a copy of the operations so far. `is_wanted` selects them by the number of the

@@ -94,22 +94,22 @@ impl StatusPoller {
 
 /// Combines the responses; the leader is taken from the member with the highest term.
 fn summarize(names: &[&'static str], responses: &[Option<StatusResponse>]) -> ClusterStatus {
-    let answered = || {
+    let responded = || {
         names.iter().zip(responses).filter_map(|(name, response)| Some((*name, response.as_ref()?)))
     };
     let header = |response: &StatusResponse| response.header.unwrap_or_default();
-    let raft_term = answered().map(|(_, response)| response.raft_term).max().unwrap_or(0);
-    let leader_id = answered()
+    let raft_term = responded().map(|(_, response)| response.raft_term).max().unwrap_or(0);
+    let leader_id = responded()
         .filter(|(_, response)| response.raft_term == raft_term && response.leader != 0)
         .map(|(_, response)| response.leader)
         .next();
-    let leader = answered().find(|(_, response)| Some(header(response).member_id) == leader_id);
+    let leader = responded().find(|(_, response)| Some(header(response).member_id) == leader_id);
     let silent = names.iter().zip(responses).filter(|(_, response)| response.is_none());
     ClusterStatus {
         leader: leader.map(|(name, _)| name),
         raft_term,
-        commit_index: answered().map(|(_, response)| response.raft_index).max().unwrap_or(0),
-        revision: answered().map(|(_, response)| header(response).revision).max().unwrap_or(0),
+        commit_index: responded().map(|(_, response)| response.raft_index).max().unwrap_or(0),
+        revision: responded().map(|(_, response)| header(response).revision).max().unwrap_or(0),
         writes_per_second: 0.0,
         silent: silent.map(|(name, _)| *name).collect(),
     }

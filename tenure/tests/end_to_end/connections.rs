@@ -45,8 +45,8 @@ async fn endless_headers_are_refused_early() {
     let headers = [b"GET /version HTTP/1.1\r\nX: ", &vec![b'x'; 64 << 10][..]].concat();
     let _ = connection.write_all(&headers).await;
     let mut response = [0; 12];
-    let answered = timeout(Duration::from_secs(10), connection.read_exact(&mut response)).await;
-    answered.expect("soon").expect("a response");
+    let received = timeout(Duration::from_secs(10), connection.read_exact(&mut response)).await;
+    received.expect("soon").expect("a response");
     assert_eq!(&response, b"HTTP/1.1 431");
 }
 

@@ -137,7 +137,7 @@ async fn a_counter_under_a_lock_loses_nothing_while_leaders_are_killed() {
 }
 
 #[tokio::test]
-async fn a_lock_is_answered_as_by_etcd_or_sooner() {
+async fn a_lock_call_completes_as_in_etcd_or_sooner() {
     let cluster = Cluster::start_three().await;
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
     let client = cluster.members[0].client();

@@ -111,7 +111,7 @@ async fn the_leader_is_removed_under_load_and_stops() {
 }
 
 #[tokio::test]
-async fn a_follower_that_is_asked_to_remove_itself_answers_and_stops() {
+async fn a_follower_that_is_asked_to_remove_itself_responds_and_stops() {
     let mut cluster = Cluster::with_flags(5, &[]).await;
     let leader = cluster.leader().await;
     let load = Load::start(&[cluster.members[leader].client()]);

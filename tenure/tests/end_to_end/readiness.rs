@@ -104,7 +104,7 @@ async fn a_learner_reports_ready_when_it_has_caught_up_and_fails_readyz_until_it
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn probes_are_answered_as_by_etcd() {
+async fn probes_get_the_same_responses_as_from_etcd() {
     let mut cluster = Cluster::with_default_timeout().await;
     let leader = cluster.leader().await;
     let port = cluster.members[leader].client_port;

@@ -221,7 +221,7 @@ async fn our_client_authenticates_automatically() {
 /// Sends an empty message without a token to every method. Only the methods in `OPEN` may get past
 /// authentication.
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn no_call_is_answered_without_a_token() {
+async fn no_call_is_served_without_a_token() {
     const OPEN: [&str; 2] = ["/etcdserverpb.Auth/AuthStatus", "/etcdserverpb.Auth/Authenticate"];
     /// The streaming methods, which this test skips: a call without a token is rejected only once a
     /// request is sent on the stream.

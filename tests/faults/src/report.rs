@@ -60,8 +60,8 @@ impl fmt::Display for Tally {
             self.full_disks_met
         )?;
         writeln!(f, "{:<36} {:>8} {:>8} {:>8}", "operation", "answered", "refused", "unknown")?;
-        for (name, [answered, refused, unknown]) in &self.operations {
-            writeln!(f, "{name:<36} {answered:>8} {refused:>8} {unknown:>8}")?;
+        for (name, [completed, refused, unknown]) in &self.operations {
+            writeln!(f, "{name:<36} {completed:>8} {refused:>8} {unknown:>8}")?;
         }
         Ok(())
     }

@@ -105,7 +105,7 @@ fn hash_activity<H: Hasher>(activity: &Activity<'_>, state: &mut H) {
             put(&[client as u64, u64::from(operation.0), member.as_u64()]);
         }
         Activity::Accepted { member, operation, .. }
-        | Activity::Answered { member, operation, .. } => {
+        | Activity::Responded { member, operation, .. } => {
             put(&[member.as_u64(), u64::from(operation.0)]);
         }
         Activity::WatchBegun { watcher, member, next, .. } => {

@@ -73,7 +73,7 @@ pub enum Activity<'a> {
         operation: OperationId,
     },
     /// A member responds to a client.
-    Answered {
+    Responded {
         /// The responding member.
         member: NodeId,
         /// The operation's id.
@@ -239,7 +239,7 @@ impl Detail {
             | Observation::Workload(
                 Activity::Accepted { .. }
                 | Activity::Rejected { .. }
-                | Activity::Answered { .. }
+                | Activity::Responded { .. }
                 | Activity::FaultsEnded { .. }
                 | Activity::AtRest { .. },
             )
@@ -282,7 +282,7 @@ impl fmt::Display for Activity<'_> {
                 write!(f, "{member} takes {operation}")
             }
             Activity::Rejected { operation } => write!(f, "{operation} finds nobody"),
-            Activity::Answered { member, operation, .. } => {
+            Activity::Responded { member, operation, .. } => {
                 write!(f, "{member} answers {operation}")
             }
             Activity::FaultsEnded { .. } => write!(f, "the time of faults is over"),

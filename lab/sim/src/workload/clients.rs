@@ -57,7 +57,7 @@ pub(crate) enum Purpose {
     ProbeRead,
     /// The client is a probe that has finished testing its member: its write and its read have
     /// completed.
-    Answered,
+    Completed,
     /// The client is a probe (a test of one member) that was cancelled, because its result is not
     /// needed any more.
     GivenUp,
@@ -123,7 +123,7 @@ pub(crate) struct Clients {
     /// Whether the random load has stopped. Scripted clients, and those that test members after the
     /// faults, still make requests.
     pub(crate) closed: bool,
-    pub(crate) answered: u64,
+    pub(crate) completed: u64,
 }
 
 impl Clients {
@@ -154,7 +154,7 @@ impl Clients {
             has_quota,
             reachable,
             closed: false,
-            answered: 0,
+            completed: 0,
         }
     }
 
@@ -272,7 +272,7 @@ impl Clients {
                 let session = self.each[client].session;
                 return session.is_none_or(|session| session.is_granted).then_some(action);
             }
-            Purpose::Answered | Purpose::GivenUp => return None,
+            Purpose::Completed | Purpose::GivenUp => return None,
             Purpose::Load => {}
         }
         if self.closed {
@@ -360,7 +360,7 @@ impl Clients {
         it.waiting = Waiting::Idle;
         match response {
             ClientResponse::Done { revision, pair } => {
-                self.answered += 1;
+                self.completed += 1;
                 it.seen_revision = it.seen_revision.max(revision);
                 if let Some(key) = action.key() {
                     it.seen[usize::from(key)] = pair;
@@ -369,11 +369,11 @@ impl Clients {
                     Purpose::ProbeDelete => Purpose::ProbeCompact,
                     Purpose::ProbeCompact => Purpose::ProbeWrite,
                     Purpose::ProbeWrite => Purpose::ProbeRead,
-                    Purpose::ProbeRead => Purpose::Answered,
+                    Purpose::ProbeRead => Purpose::Completed,
                     other => other,
                 };
                 match it.purpose {
-                    Purpose::Answered => return None,
+                    Purpose::Completed => return None,
                     Purpose::Load | Purpose::GivenUp => {}
                     _ => return Some(0),
                 }
@@ -400,7 +400,7 @@ impl Clients {
         // A probe only tests whether a member responds: it does not wait long.
         let is_load = matches!(
             self.each[client].purpose,
-            Purpose::Load | Purpose::GivenUp | Purpose::Answered
+            Purpose::Load | Purpose::GivenUp | Purpose::Completed
         );
         Some(if is_load { think_us } else { think_us.min(PROBE_AGAIN_US) })
     }

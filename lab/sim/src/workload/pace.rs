@@ -11,20 +11,20 @@ const MAX_DOUBLINGS: u32 = 5;
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Backoff {
     /// The number of requests since the last one that had an effect.
-    unanswered: u32,
+    without_response: u32,
 }
 
 impl Backoff {
     /// Counts a request, and draws the delay until the next one, in microseconds. `mean_us` is the
     /// mean delay without backoff.
     pub(crate) fn next_in_us(&mut self, mean_us: u64, random: &mut Random) -> u64 {
-        let pause_us = random.exponential(mean_us) << self.unanswered.min(MAX_DOUBLINGS);
-        self.unanswered += 1;
+        let pause_us = random.exponential(mean_us) << self.without_response.min(MAX_DOUBLINGS);
+        self.without_response += 1;
         pause_us
     }
 
     /// Resets the backoff after a request has had an effect.
     pub(crate) fn on_effect(&mut self) {
-        self.unanswered = 0;
+        self.without_response = 0;
     }
 }

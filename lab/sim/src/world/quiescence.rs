@@ -38,7 +38,7 @@ pub(crate) fn long_message_us(world: &World) -> u64 {
 /// Whether any of the clients numbered `probes`, each of which tests one member, has completed
 /// its write and its read.
 pub(crate) fn has_responded_to_any(world: &World, probes: &[usize]) -> bool {
-    probes.iter().any(|&probe| world.workload.clients.each[probe].purpose == Purpose::Answered)
+    probes.iter().any(|&probe| world.workload.clients.each[probe].purpose == Purpose::Completed)
 }
 
 /// Whether all clients numbered `probes`, each of which tests one member, have completed their
@@ -49,7 +49,7 @@ pub(crate) fn has_responded_to_all(world: &World, probes: &[usize]) -> bool {
     probes
         .iter()
         .map(|&probe| &world.workload.clients.each[probe])
-        .all(|probe| probe.purpose == Purpose::Answered || !members.contains(&probe.member))
+        .all(|probe| probe.purpose == Purpose::Completed || !members.contains(&probe.member))
 }
 
 /// Whether all members have applied all committed entries and have no pending work, and no

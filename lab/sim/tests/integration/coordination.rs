@@ -32,7 +32,7 @@ fn play(seeds: Vec<u64>, marks: &[Mark], change: impl Fn(&mut Plan)) -> Vec<Repo
 
 /// All clients have a session, and may retry a write with an unknown outcome at any member.
 #[test]
-fn l2_write_retried_until_answered_is_executed_once() {
+fn l2_write_retried_until_acknowledged_is_executed_once() {
     let marks = [Mark::Unknown, Mark::ProcessCrashed, Mark::Partitioned];
     play(seeds(&[31_003], 31_000..31_015), &marks, |plan| {
         plan.sessions = 100;

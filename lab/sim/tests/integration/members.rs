@@ -61,8 +61,8 @@ fn c5_cluster_stays_available_during_membership_changes() {
         plan.cluster.faults =
             tenure_sim::FaultPlan { member_change_us, ..tenure_sim::FaultPlan::default() };
     });
-    let answered: u64 = reports.iter().map(|report| report.answered).sum();
-    assert!(answered > 33 * reports.len() as u64, "only {answered} operations were answered");
+    let completed: u64 = reports.iter().map(|report| report.completed).sum();
+    assert!(completed > 33 * reports.len() as u64, "only {completed} operations were answered");
 }
 
 #[test]

@@ -119,8 +119,8 @@ fn l1_operations_on_any_member_are_linearizable() {
         plan.clients.think_us = 20_000;
         plan.clients.loyalty_ppm = 0;
     });
-    let answered: u64 = reports.iter().map(|report| report.answered).sum();
-    assert!(answered > 500 * reports.len() as u64, "only {answered} operations were answered");
+    let completed: u64 = reports.iter().map(|report| report.completed).sum();
+    assert!(completed > 500 * reports.len() as u64, "only {completed} operations were answered");
 }
 
 /// Reads stay linearizable when they reach leaders that were deposed without knowing it, or that

@@ -56,7 +56,7 @@ impl<'h> Changes<'h> {
     /// Records the changes that an operation's response reveals. Fails if they contradict earlier
     /// responses.
     fn learn(&mut self, operation: &'h Operation) -> Result<(), String> {
-        let Outcome::Answered { response, at_us } = &operation.outcome else { return Ok(()) };
+        let Outcome::Completed { response, at_us } = &operation.outcome else { return Ok(()) };
         if response.wrote {
             self.learn_writer(response.revision, operation.id)?;
             for seen in &response.seen {

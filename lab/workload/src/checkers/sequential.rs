@@ -188,7 +188,7 @@ fn history(operations: &[Operation]) -> History<Input, ClientResponse> {
             Outcome::Unknown => {
                 history.invoke(asker.client, input, called_us);
             }
-            Outcome::Answered { response, at_us } => {
+            Outcome::Completed { response, at_us } => {
                 let entry = history.invoke(asker.client, input, called_us);
                 history.complete(entry, response.clone(), *at_us);
             }

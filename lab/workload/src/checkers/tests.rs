@@ -55,7 +55,7 @@ impl HistoryBuilder {
             self.floor = self.floor.max(revision);
         }
         let response = ClientResponse { revision, wrote, seen };
-        operation.outcome = Outcome::Answered { response, at_us: self.now_us };
+        operation.outcome = Outcome::Completed { response, at_us: self.now_us };
     }
 
     fn put(&mut self, key: u8, before: Option<KeyState>, revision: i64) -> u64 {

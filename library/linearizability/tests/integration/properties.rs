@@ -21,9 +21,9 @@ fn try_all(
     operations: &[&Operation<Input, Output>],
     order: &mut Vec<usize>,
 ) -> bool {
-    let all_answered =
+    let all_completed =
         (0..operations.len()).all(|at| order.contains(&at) || operations[at].response.is_none());
-    if all_answered && is_allowed(model, operations, order) {
+    if all_completed && is_allowed(model, operations, order) {
         return true;
     }
     (0..operations.len()).any(|next| {
@@ -202,7 +202,7 @@ proptest! {
         spoiled in any::<proptest::sample::Index>(),
     ) {
         let model = Numbers { partitioned: true };
-        let history = history_of(&answered_by_a_register(&model, &sketches, &moments));
+        let history = history_of(&completed_by_a_register(&model, &sketches, &moments));
         prop_assert!(verdict_of(&model, &history).is_linearizable());
 
         let mut spoiled_history = history.clone();
@@ -217,7 +217,7 @@ proptest! {
 /// Returns the generated operations `sketches` with the outputs that a correct register would give,
 /// in which each operation takes effect at a moment between its call and its response. About half
 /// of the operations without a response take effect, at some time after their call.
-fn answered_by_a_register(model: &Numbers, sketches: &[Sketch], moments: &[u64]) -> Vec<Sketch> {
+fn completed_by_a_register(model: &Numbers, sketches: &[Sketch], moments: &[u64]) -> Vec<Sketch> {
     let mut sketches = sketches.to_vec();
     let plain = history_of(&sketches);
     let mut effects: Vec<(u64, usize)> = Vec::new();

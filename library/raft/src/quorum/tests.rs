@@ -115,8 +115,8 @@ fn vote_result_matches_the_reference() {
                 "{configuration}"
             );
             for silent in subsets(4).filter(|silent| silent.is_disjoint(&granted)) {
-                let answered = (1..=4).map(n).filter(|id| !silent.contains(id));
-                let votes = answered.map(|id| (id, granted.contains(&id))).collect();
+                let responded = (1..=4).map(n).filter(|id| !silent.contains(id));
+                let votes = responded.map(|id| (id, granted.contains(&id))).collect();
                 let best = granted.union(&silent).copied().collect();
                 let expected =
                     match (is_quorum(&configuration, &granted), is_quorum(&configuration, &best)) {

@@ -128,10 +128,10 @@ impl Leading<'_> {
         }
         let round = self.leader.reads.confirming()?;
         let configuration = self.log.configuration();
-        let answered = self
-            .leader
-            .reached_by_quorum(configuration, self.id, round, |follower| follower.acked_round);
-        if answered >= round { self.leader.reads.take_confirmed() } else { None }
+        let acknowledged =
+            self.leader
+                .reached_by_quorum(configuration, self.id, round, |follower| follower.acked_round);
+        if acknowledged >= round { self.leader.reads.take_confirmed() } else { None }
     }
 }
 

@@ -211,16 +211,16 @@ impl Replication<'_> {
         // If the leader has the hinted entry too, both logs match up to it (the Log Matching
         // Property, paper §5.3).
         let has_hint = shared == Some(hint) && hint.index >= self.progress.match_index;
-        let answers_last = prev.index == self.progress.next_index.previous();
+        let responds_to_last = prev.index == self.progress.next_index.previous();
         match &self.progress.state {
             // The rejected append is the latest one: a probe, or an empty append after the last
             // entry sent. All earlier appends have either arrived or been lost.
             ProgressState::Probe { .. } | ProgressState::Replicate { .. }
-                if answers_last && has_hint =>
+                if responds_to_last && has_hint =>
             {
                 self.progress.resume_after(self.now, hint.index);
             }
-            ProgressState::Probe { .. } | ProgressState::Replicate { .. } if answers_last => {
+            ProgressState::Probe { .. } | ProgressState::Replicate { .. } if responds_to_last => {
                 let next_index = shared.map_or(hint.index, |shared| shared.index.next());
                 // Go back at least one entry, but never below the match index.
                 self.progress.next_index =

@@ -229,7 +229,7 @@ impl Progress {
             ProgressState::Replicate { inflights, .. } => {
                 if let Some((bytes, newest)) = inflights.free_through(index) {
                     self.flow.delivered(now, bytes, newest);
-                    self.answered(now);
+                    self.on_response(now);
                 }
             }
             ProgressState::Snapshot(stream) if index >= stream.snapshot.last_included.index => {
@@ -243,7 +243,7 @@ impl Progress {
     }
 
     /// Restarts the retransmission timeout and resets its backoff.
-    fn answered(&mut self, now: Time) {
+    fn on_response(&mut self, now: Time) {
         self.responded_at = now;
         self.retries = 0;
     }
@@ -264,7 +264,7 @@ impl Progress {
     fn become_replicate(&mut self, now: Time) {
         let (inflights, read_ahead) = Default::default();
         self.state = ProgressState::Replicate { inflights, gap: None, asked_at: now, read_ahead };
-        self.answered(now);
+        self.on_response(now);
     }
 
     /// Records that the transport dropped the appends after `index` because its queue was full, and
@@ -292,7 +292,7 @@ impl Progress {
     /// Switches to the `Snapshot` state, to send `snapshot` to the follower.
     pub(crate) fn become_snapshot(&mut self, now: Time, snapshot: Snapshot) {
         self.state = ProgressState::Snapshot(SnapshotStream::new(snapshot));
-        self.answered(now);
+        self.on_response(now);
     }
 
     /// The snapshot transfer to the follower, if one is in progress.
@@ -336,7 +336,7 @@ impl Progress {
         if let Some((bytes, newest)) = stream.received(offset, above) {
             self.flow.delivered(now, bytes, newest);
         }
-        self.answered(now);
+        self.on_response(now);
     }
 
     /// Records that the follower lacks the snapshot data from byte `offset` on, and rewinds the
@@ -346,7 +346,7 @@ impl Progress {
         self.is_held = false;
         let ProgressState::Snapshot(stream) = &mut self.state else { return };
         if stream.missing(now, offset, above, timeout_us) {
-            self.answered(now);
+            self.on_response(now);
         }
     }
 

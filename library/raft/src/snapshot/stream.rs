@@ -144,16 +144,16 @@ impl SnapshotStream {
             return None;
         }
         self.acked_offset = self.acked_offset.max(offset);
-        let mut answered: Option<(usize, Sample)> = None;
+        let mut acknowledged: Option<(usize, Sample)> = None;
         while let Some(chunk) = self.chunks.pop_front_if(|chunk| chunk.end <= offset) {
             self.bytes -= chunk.bytes;
-            let bytes = answered.map_or(0, |(bytes, _)| bytes);
-            answered = Some((bytes + chunk.bytes, chunk.sample));
+            let bytes = acknowledged.map_or(0, |(bytes, _)| bytes);
+            acknowledged = Some((bytes + chunk.bytes, chunk.sample));
             self.max_chunks = self.max_chunks.saturating_add(1);
         }
         // After a rewind, the follower may turn out to have data beyond `next_offset`.
         self.next_offset = self.next_offset.max(offset);
-        answered
+        acknowledged
     }
 
     /// Rewinds the stream to `offset`, from which the follower lacks data. Does nothing and returns

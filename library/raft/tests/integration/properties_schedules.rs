@@ -172,7 +172,7 @@ impl Schedule {
             self.cluster.operations.iter().filter(|operation| operation.command.starts_with("put"))
         {
             let command = &operation.command;
-            match operation.answered.as_ref().map(|(_, response)| response) {
+            match operation.completion.as_ref().map(|(_, response)| response) {
                 Some(ClientResponse::Done(_)) => {
                     assert!(is_applied(command), "{command} was acknowledged and is lost");
                 }

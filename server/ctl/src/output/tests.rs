@@ -329,7 +329,7 @@ fn hash() {
 }
 
 #[test]
-fn hash_when_nobody_answered() {
+fn hash_when_nobody_responded() {
     let printed = |format| text(endpoint_printer(format).hash(&[]));
     assert_eq!(printed(Format::Simple), "");
     assert_eq!(printed(Format::Json), "null\n");

@@ -272,7 +272,7 @@ fn an_unsent_forward_is_retried_promptly() {
 }
 
 #[test]
-fn an_unanswered_write_is_unknown_but_a_rejected_one_is_not() {
+fn a_write_without_a_response_is_unknown_but_a_rejected_one_is_not() {
     let mut cluster = Cluster::new(Options::default());
     let leader = cluster.await_leader();
     let follower = leader % 3 + 1;

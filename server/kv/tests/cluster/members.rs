@@ -212,7 +212,7 @@ fn a_member_that_was_removed_and_added_again_is_a_member() {
 }
 
 #[test]
-fn c4_a_leader_that_is_asked_to_remove_itself_answers_and_another_one_leads() {
+fn c4_a_leader_that_is_asked_to_remove_itself_responds_and_another_one_leads() {
     for ask_the_leader in [true, false] {
         let (mut cluster, leader) = cluster();
         let at = if ask_the_leader { leader } else { follower_of(leader) };
@@ -359,7 +359,7 @@ fn a_lost_membership_request_is_retried() {
 }
 
 #[test]
-fn a_late_copy_of_a_request_that_was_answered_changes_nothing() {
+fn a_late_copy_of_a_request_that_has_completed_changes_nothing() {
     let (mut cluster, mut leader) = cluster();
     let at = follower_of(leader);
     let (sender, copies) = std::sync::mpsc::channel();
@@ -500,7 +500,7 @@ fn deposed_leader_does_not_confirm_a_change_from_stale_state() {
 /// entry that it receives, although the leader has applied later entries by the time it reports
 /// that the change is done.
 #[test]
-fn a_follower_that_is_asked_to_remove_itself_answers_under_load() {
+fn a_follower_that_is_asked_to_remove_itself_responds_under_load() {
     let (mut cluster, leader) = cluster();
     let gone = follower_of(leader);
     put(&mut cluster, leader, "all are equal");

@@ -90,10 +90,10 @@ impl Bridge {
             },
             Message::NewerTerm => of(kind::APPEND_RESPONSE),
             Message::HeartbeatReply { round } => {
-                let answered = self.contexts.partition_point(|(other, _)| *other <= round);
+                let acknowledged = self.contexts.partition_point(|(other, _)| *other <= round);
                 let (_, context) = self
                     .contexts
-                    .drain(..answered)
+                    .drain(..acknowledged)
                     .next_back()
                     .filter(|(other, _)| *other == round)?;
                 raftpb::Message { context, ..of(kind::HEARTBEAT_RESPONSE) }

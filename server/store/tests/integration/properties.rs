@@ -21,7 +21,7 @@ fn apply_to_both(store: &mut Store, model: &mut Model, command: &Command) {
     let changes_before = model.changes.len();
     let checked = check(command, &Limits::NONE);
     let (expected, revision) = match checked {
-        Ok(()) => (model.apply(command), model.answered_revision),
+        Ok(()) => (model.apply(command), model.response_revision),
         Err(why) => (Err(why), model.revision),
     };
     if let Err(Rejection::ResponseNotKept { revision }) = applied.result {

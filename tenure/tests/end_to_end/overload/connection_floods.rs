@@ -110,8 +110,8 @@ async fn one_host_cannot_monopolize_connections() {
             .await
             .expect("it is served");
         let mut response = [0; 12];
-        let answered = timeout(Duration::from_secs(10), other.read_exact(&mut response)).await;
-        answered.expect("soon").expect("a response");
+        let received = timeout(Duration::from_secs(10), other.read_exact(&mut response)).await;
+        received.expect("soon").expect("a response");
         assert_eq!(&response, b"HTTP/1.1 200");
     }
     first.put("k", "v").await.expect("who was there first stays");

@@ -297,11 +297,11 @@ fn keep_alive(mut client: Client, lease: i64) -> JoinHandle<()> {
     spawn_local(async move {
         loop {
             let renewed: Result<(), Error> = async {
-                let (mut keeper, mut answers) = client.lease_keep_alive(lease).await?;
+                let (mut keeper, mut responses) = client.lease_keep_alive(lease).await?;
                 loop {
                     // If the stream is broken, reading the response reports the cause.
                     let _ = keeper.keep_alive().await;
-                    let response = answers
+                    let response = responses
                         .message()
                         .await?
                         .expect("a stream of renewals does not end without an error");

@@ -75,7 +75,7 @@ impl Checker for Calm {
                 self.has_snapshot = true;
             }
             Observation::Raft { event: Event::TransferStarted { .. }, .. } => self.transfers += 1,
-            Observation::Workload(Activity::Answered {
+            Observation::Workload(Activity::Responded {
                 response: Response::Read { .. },
                 action,
                 ..

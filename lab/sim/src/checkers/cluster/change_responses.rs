@@ -20,7 +20,7 @@ use crate::observation::{MemberView, Observation};
 
 const PASSED_ON: &str = "change-forwarded-verbatim";
 const NOT_DONE: &str = "definite-failure-is-definite";
-const ANSWERED: &str = "no-cross-incarnation-reply";
+const REPLY: &str = "no-cross-incarnation-reply";
 const IN_VAIN: &str = "no-stale-change";
 const DONE: &str = "done-change-was-made";
 const REFUSAL: &str = "refusal-is-true";
@@ -39,7 +39,7 @@ struct Asked {
     /// Whether a leader's decision on this request can have reached the member: a reply addressed
     /// to the member's current process has arrived, or the member has itself been the leader since
     /// the request.
-    is_answered: bool,
+    has_response: bool,
     /// Whether the committed configuration already had the requested result at the time of the
     /// request.
     is_stale_noop: bool,
@@ -54,7 +54,7 @@ pub(crate) struct ChangeResponses {
 }
 
 impl Checker for ChangeResponses {
-    const RULES: &'static [&'static str] = &[PASSED_ON, NOT_DONE, ANSWERED, IN_VAIN, DONE, REFUSAL];
+    const RULES: &'static [&'static str] = &[PASSED_ON, NOT_DONE, REPLY, IN_VAIN, DONE, REFUSAL];
 
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
@@ -78,12 +78,12 @@ impl Checker for ChangeResponses {
                 if let Some(asked) = asked
                     && changed.incarnation == member.replica.identity().incarnation
                 {
-                    asked.is_answered = true;
+                    asked.has_response = true;
                 }
             }
             Observation::Raft { member, event: Event::BecameLeader { .. } } => {
                 let its = self.asked.iter_mut().filter(|((id, _), _)| *id == member.id());
-                its.for_each(|(_, asked)| asked.is_answered = true);
+                its.for_each(|(_, asked)| asked.has_response = true);
             }
             Observation::Started { member, .. } => {
                 self.asked.retain(|(id, _), _| *id != member.id());
@@ -112,7 +112,7 @@ impl Asked {
             change: change.clone(),
             force,
             is_sent: false,
-            is_answered: member.node().role() == RoleKind::Leader,
+            has_response: member.node().role() == RoleKind::Leader,
             is_stale_noop,
             committed: history.committed.last_index(),
         }
@@ -133,11 +133,11 @@ impl Asked {
     fn check_outcome(&self, id: NodeId, outcome: &Outcome) -> Verdict {
         // A member may refuse a request that it has not forwarded, based on its own state.
         let is_explained = match outcome {
-            Ok(_) => self.is_answered,
-            Err(ChangeFailure::Refused(_)) => self.is_answered || !self.is_sent,
+            Ok(_) => self.has_response,
+            Err(ChangeFailure::Refused(_)) => self.has_response || !self.is_sent,
             Err(ChangeFailure::Failed(_)) => true,
         };
-        require(ANSWERED, is_explained, || {
+        require(REPLY, is_explained, || {
             format!(
                 "{id} says what became of {:?}, and no leader has told it: {outcome:?}",
                 self.change

@@ -104,7 +104,7 @@ impl Checker for Operations {
             Observation::Workload(Activity::Committed { entry, time, caller, content, .. }) => {
                 self.on_committed(entry.index.0, time.0, *caller, content)
             }
-            Observation::Workload(Activity::Answered { operation, response, .. }) => {
+            Observation::Workload(Activity::Responded { operation, response, .. }) => {
                 match *response {
                     Response::Written { result: Err(Rejection::User(_)), .. } => {
                         self.on_not_done(*operation, &"a lack of permissions")

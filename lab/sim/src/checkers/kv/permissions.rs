@@ -42,7 +42,7 @@ impl Checker for Permissions {
             Observation::Workload(Activity::Committed { entry, caller, content, .. }) => {
                 self.on_committed(entry.index.0, *caller, content);
             }
-            Observation::Workload(Activity::Answered {
+            Observation::Workload(Activity::Responded {
                 operation,
                 action,
                 caller,

@@ -79,7 +79,7 @@ impl Checker for Quota {
                     known.taken.insert(*operation);
                 }
             }
-            Observation::Workload(Activity::Answered { member, operation, .. }) => {
+            Observation::Workload(Activity::Responded { member, operation, .. }) => {
                 if let Some(known) = self.members.get_mut(member) {
                     known.taken.remove(operation);
                 }

@@ -102,7 +102,7 @@ impl Checker for Causality {
             {
                 self.reads.insert(*operation, self.step);
             }
-            Observation::Workload(Activity::Answered { member, operation, response, .. }) => {
+            Observation::Workload(Activity::Responded { member, operation, response, .. }) => {
                 if let (Some(began), Response::Read { .. }) =
                     (self.reads.remove(operation), response)
                 {

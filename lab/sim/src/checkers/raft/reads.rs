@@ -46,11 +46,11 @@ impl Checker for Reads {
             {
                 self.accepted.insert(*operation, committed);
             }
-            Observation::Workload(Activity::Answered { member, operation, response, .. }) => {
+            Observation::Workload(Activity::Responded { member, operation, response, .. }) => {
                 if let (Some(asked), Response::Read { state, .. }) =
                     (self.accepted.remove(operation), response)
                 {
-                    return check_answered(*member, asked, Index(state.applied_index()));
+                    return check_response(*member, asked, Index(state.applied_index()));
                 }
             }
             Observation::Started { member, .. } => self.on_started(member.id()),
@@ -100,7 +100,7 @@ impl Reads {
 
 /// Checks that a read is served at an applied index of at least `committed`, the cluster's commit
 /// index when the read was received.
-fn check_answered(member: NodeId, committed: Index, applied: Index) -> Verdict {
+fn check_response(member: NodeId, committed: Index, applied: Index) -> Verdict {
     require(CHECKER, applied >= committed, || {
         format!(
             "{member} answers a read at {applied}, and {committed} was committed when it was asked"
@@ -126,7 +126,7 @@ mod tests {
         send(follower, leader, Message::ReadIndex { read: ReadId(7) }, 5).unwrap();
         send(leader, follower, response(5), 9).unwrap();
         assert_eq!(send(leader, follower, response(4), 9).unwrap_err().checker, CHECKER);
-        assert!(check_answered(follower, Index(5), Index(4)).is_err());
+        assert!(check_response(follower, Index(5), Index(4)).is_err());
     }
 
     #[test]

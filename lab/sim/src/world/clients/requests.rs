@@ -195,8 +195,8 @@ fn respond(
 ) {
     let member = world.members[member].id;
     let caller = world.workload.clients.operations.caller(operation);
-    let answered = Activity::Answered { member, operation, action, caller, response };
-    world.workload.observers.report(world.now_us, &world.history, answered);
+    let responded = Activity::Responded { member, operation, action, caller, response };
+    world.workload.observers.report(world.now_us, &world.history, responded);
     send_response(
         world,
         client,

@@ -82,8 +82,8 @@ pub(crate) fn on_lease_completed(
     waiter: LeaseWaiter,
     reply: &Reply,
 ) -> Option<usize> {
-    let answered = Activity::LeaseCompleted { member: world.members[member].id, request, reply };
-    report(world, answered);
+    let completed = Activity::LeaseCompleted { member: world.members[member].id, request, reply };
+    report(world, completed);
     let is_success =
         matches!(reply, Reply::Write(Ok(_)) | Reply::Read(Ok(_)) | Reply::KeepAlive(Ok(_)));
     if let LeaseWaiter::LeaseClient(lease_client, _) = waiter

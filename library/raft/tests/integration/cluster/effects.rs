@@ -334,7 +334,7 @@ impl Cluster {
     /// stepped down. The operations may still commit.
     fn tell_waiting_clients(&mut self, id: NodeId) {
         let waits =
-            |operation: &&mut Operation| operation.server == id && operation.answered.is_none();
+            |operation: &&mut Operation| operation.server == id && operation.completion.is_none();
         for operation in self.operations.iter_mut().filter(waits) {
             operation.leadership_lost = true;
         }

@@ -27,7 +27,7 @@ fn history(operations: &[Operation]) -> HistoryOf<Register> {
     let mut history = History::new();
     for (client, operation) in (0..).zip(operations) {
         let id = history.invoke(client, Request::parse(&operation.command), operation.called);
-        match &operation.answered {
+        match &operation.completion {
             Some((at, ClientResponse::Done(value))) => {
                 history.complete(id, value.clone(), *at);
             }

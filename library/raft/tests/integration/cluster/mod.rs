@@ -208,7 +208,7 @@ impl Cluster {
     /// Runs until an operation has its response, and returns the response.
     pub(crate) fn await_response(&mut self, operation: OperationId) -> ClientResponse {
         self.await_that(5_000, "an operation is answered", |cluster| {
-            cluster.operations[operation].answered.is_some()
+            cluster.operations[operation].completion.is_some()
         });
         self.operations[operation].response()
     }
@@ -341,7 +341,7 @@ impl Cluster {
             server,
             command: command.to_owned(),
             called,
-            answered: None,
+            completion: None,
             leadership_lost: false,
         });
         self.operations.len() - 1
@@ -350,8 +350,8 @@ impl Cluster {
     fn respond(&mut self, operation: OperationId, response: ClientResponse) {
         let moment = self.moment();
         let operation = &mut self.operations[operation];
-        assert!(operation.answered.is_none(), "{} is answered once", operation.command);
-        operation.answered = Some((moment, response));
+        assert!(operation.completion.is_none(), "{} is answered once", operation.command);
+        operation.completion = Some((moment, response));
     }
 
     /// Crashes a server as in a power failure: its writes in flight are lost.

@@ -32,7 +32,7 @@ pub(crate) struct Operation {
     pub(crate) server: NodeId,
     pub(crate) command: String,
     pub(crate) called: Moment,
-    pub(crate) answered: Option<(Moment, ClientResponse)>,
+    pub(crate) completion: Option<(Moment, ClientResponse)>,
     /// Whether the server stepped down as leader while this operation was unanswered (behaviour
     /// M4).
     pub(crate) leadership_lost: bool,
@@ -41,7 +41,7 @@ pub(crate) struct Operation {
 impl Operation {
     /// Returns the operation's response. Panics if there is none yet.
     pub(crate) fn response(&self) -> ClientResponse {
-        self.answered
+        self.completion
             .clone()
             .map_or_else(|| panic!("{} has no response", self.command), |(_, response)| response)
     }

@@ -33,7 +33,7 @@ fn l1_what_clients_see_is_linearizable() {
         let mut puts = 0;
         let mut gets = 0;
         for operation in &cluster.operations {
-            if matches!(operation.answered, Some((_, ClientResponse::Done(_)))) {
+            if matches!(operation.completion, Some((_, ClientResponse::Done(_)))) {
                 if operation.command.starts_with("put") { puts += 1 } else { gets += 1 }
             }
         }
@@ -58,8 +58,8 @@ fn two_writes_and_a_read() -> [Operation; 3] {
 
 /// Returns `operation` with another response, which arrives at the same time.
 fn with_response(operation: Operation, response: ClientResponse) -> Operation {
-    let (at, _) = operation.answered.expect("answered");
-    Operation { answered: Some((at, response)), ..operation }
+    let (at, _) = operation.completion.expect("answered");
+    Operation { completion: Some((at, response)), ..operation }
 }
 
 /// L1: the linearizability check of these tests detects a stale read.
@@ -94,7 +94,7 @@ fn l1_a_read_of_a_failed_write_is_noticed() {
 /// L3, §8: a read need not enter the log, but the leader must exchange heartbeats with a majority
 /// before it responds. A deposed leader's state is stale, and its reads fail.
 #[test]
-fn l3_a_leader_that_was_replaced_answers_no_read() {
+fn l3_a_leader_that_was_replaced_serves_no_read() {
     let mut cluster = Cluster::new(5, 1);
     let old = cluster.await_leader();
     let put = cluster.propose(old, "put x old");
@@ -147,7 +147,7 @@ fn l3_replies_to_earlier_heartbeats_confirm_nothing() {
     for envelope in stale {
         cluster.deliver(envelope);
     }
-    assert_eq!(cluster.operations[read].answered, None, "they were sent before the read came");
+    assert_eq!(cluster.operations[read].completion, None, "they were sent before the read came");
     cluster.network.stop_catching();
     let fresh = std::mem::take(&mut cluster.network.caught);
     let took_us = cluster.now;
@@ -201,7 +201,7 @@ fn l3_no_read_before_the_no_op_entry_of_the_term() {
     );
     let read = cluster.read(new, "x").expect("it leads");
     cluster.run_for_ms(500);
-    assert_eq!(cluster.operations[read].answered, None, "nothing would be wrong: x is 1");
+    assert_eq!(cluster.operations[read].completion, None, "nothing would be wrong: x is 1");
     cluster.network.stop_catching();
     assert_eq!(cluster.await_response(read), ClientResponse::Done("1".to_owned()));
 }

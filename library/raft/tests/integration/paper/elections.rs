@@ -239,7 +239,7 @@ fn e8_an_old_leader_in_the_minority_steps_down() {
     let new = cluster.await_leader_among(&majority);
     let kept = cluster.propose_all(new, &["put x 4", "put y 5", "put z 6"]);
     assert_eq!(cluster.await_response(kept[0]), ClientResponse::Done("4".to_owned()));
-    assert!(lost.iter().all(|&operation| cluster.operations[operation].answered.is_none()));
+    assert!(lost.iter().all(|&operation| cluster.operations[operation].completion.is_none()));
     cluster.network.heal();
     cluster.await_equal();
     for id in [old, companion] {

@@ -68,7 +68,7 @@ fn m2_any_replica_can_take_over() {
 /// the entry will have if it commits. The state machine receives the committed entries in order,
 /// and only then does the client get its response. A follower's rejection names the leader.
 #[test]
-fn m3_a_proposal_returns_at_once_and_is_answered_when_committed() {
+fn m3_a_proposal_returns_at_once_and_completes_when_committed() {
     let mut server = Single::new(3, &[]);
     let not_yet = server.input(|node, now| node.propose(now, "put x 1".into()));
     assert_eq!(not_yet, Err(ProposeError::NotLeader { leader_id: None }));
@@ -88,7 +88,7 @@ fn m3_a_proposal_returns_at_once_and_is_answered_when_committed() {
     let mut cluster = Cluster::new(3, 1);
     let leader = cluster.await_leader();
     let put = cluster.propose(leader, "put x 1");
-    assert_eq!(cluster.operations[put].answered, None, "the entry may yet be lost");
+    assert_eq!(cluster.operations[put].completion, None, "the entry may yet be lost");
     assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
     let refused = cluster.try_propose(cluster.others(&[leader])[0], "put x 2");
     assert_eq!(refused, Err(ProposeError::NotLeader { leader_id: Some(leader) }));
@@ -106,7 +106,7 @@ fn m4_no_client_gets_the_result_of_another_entry() {
     cluster.await_that(5_000, "the client is told", |cluster| {
         cluster.operations[lost].leadership_lost
     });
-    assert_eq!(cluster.operations[lost].answered, None, "which proves nothing about the entry");
+    assert_eq!(cluster.operations[lost].completion, None, "which proves nothing about the entry");
     let new = cluster.await_leader_among(&cluster.others(&[old]));
     let put = cluster.propose(new, "put x new");
     assert_eq!(cluster.await_response(put), ClientResponse::Done("new".to_owned()));

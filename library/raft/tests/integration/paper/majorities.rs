@@ -28,7 +28,12 @@ fn q1_of_2f_plus_1_servers_f_may_fail_and_no_more() {
         cluster.crash(victims[f as usize]);
         let put = cluster.propose(leader, "put x 2");
         cluster.run_for_ms(20_000);
-        assert_eq!(cluster.operations[put].answered, None, "{f} of {} are no majority", 2 * f + 1);
+        assert_eq!(
+            cluster.operations[put].completion,
+            None,
+            "{f} of {} are no majority",
+            2 * f + 1
+        );
         assert_eq!(cluster.machine(leader).get("x"), "1");
     }
 }
@@ -84,7 +89,7 @@ fn q3_only_the_majority_side_makes_progress() {
     for id in minority {
         assert_eq!(cluster.node(id).log().commit_index(), commit, "{id} made progress alone");
     }
-    assert_eq!(cluster.operations[lost].answered, None);
+    assert_eq!(cluster.operations[lost].completion, None);
 }
 
 /// Q4: when more than half of the servers are down, the rest keep trying to elect a leader and
@@ -149,7 +154,7 @@ fn f1_never_a_wrong_result_under_any_fault() {
     let done = cluster
         .operations
         .iter()
-        .filter(|operation| matches!(operation.answered, Some((_, ClientResponse::Done(_)))));
+        .filter(|operation| matches!(operation.completion, Some((_, ClientResponse::Done(_)))));
     assert!(done.count() > 50, "the run did something");
     let states: BTreeSet<String> = cluster.up().map(|id| cluster.machine(id).get("x")).collect();
     assert_eq!(states.len(), 1, "all have executed the same");

@@ -15,7 +15,7 @@ fn task(number: u64) -> ChangeTask {
 }
 
 #[test]
-fn request_is_retried_until_it_is_answered_or_expires() {
+fn request_is_retried_until_it_completes_or_expires() {
     const REPEAT_US: u64 = 500;
     let number = RequestId(7);
     let term = Term(2);

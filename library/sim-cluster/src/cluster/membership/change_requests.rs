@@ -69,8 +69,8 @@ impl<W: Workload> Cluster<W> {
             self.operators.changes_made += 1;
         }
         let Some(view) = self.members[member].view(self.now_us) else { return };
-        let answered = Observation::ChangeCompleted { member: view, request, change, outcome };
-        emit!(self, answered);
+        let completed = Observation::ChangeCompleted { member: view, request, change, outcome };
+        emit!(self, completed);
     }
 
     fn draw_change(&mut self) -> Option<MemberChange> {

@@ -25,7 +25,7 @@ pub(crate) struct Model {
     pub(crate) responses: Vec<(i64, u64, i64, Result<Response, Rejection>)>,
     /// The revision that the last command reports. If it retried an exactly-once write, this is the
     /// revision of the first execution.
-    pub(crate) answered_revision: i64,
+    pub(crate) response_revision: i64,
     /// The time at which the next command is applied, in seconds.
     pub(crate) now_s: i64,
 }
@@ -38,7 +38,7 @@ impl Model {
             compact_revision: -1,
             leases: Vec::new(),
             responses: Vec::new(),
-            answered_revision: 1,
+            response_revision: 1,
             now_s: 0,
         }
     }
@@ -72,7 +72,7 @@ impl Model {
         if let Command::Sessions(once) = command {
             return self.apply_once(once);
         }
-        self.answered_revision = self.revision;
+        self.response_revision = self.revision;
         let mut next = self.clone();
         let response = match command {
             Command::Keys(KeyCommand::Put(request)) => {
@@ -108,21 +108,21 @@ impl Model {
             }
         };
         next.revision = next.latest();
-        next.answered_revision = next.revision;
+        next.response_revision = next.revision;
         *self = next;
         Ok(response)
     }
 
     fn apply_once(&mut self, once: &SessionCommand) -> Result<Response, Rejection> {
         let SessionCommand { session, serial, command } = once;
-        self.answered_revision = self.revision;
+        self.response_revision = self.revision;
         if self.leases.iter().all(|lease| lease.0 != *session) {
             return Err(Rejection::SessionNotFound);
         }
         let its = |response: &&(i64, u64, i64, _)| response.0 == *session;
         if let Some(kept) = self.responses.iter().filter(its).find(|response| response.1 == *serial)
         {
-            self.answered_revision = kept.2;
+            self.response_revision = kept.2;
             return kept.3.clone();
         }
         if self
