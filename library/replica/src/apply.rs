@@ -64,8 +64,9 @@ pub(crate) fn decode<M: StateMachine>(
     command::decode::<M>(bytes, level).map(Some).map_err(|why| NotUnderstood { id: entry.id, why })
 }
 
-/// Whether the replica must check its state before this entry is applied, so that a worker has to
-/// stop at the entry. See [`settlement`](crate::settlement).
+/// Whether the entry belongs to a migration from etcd, and may make this member reject the state
+/// that it has imported. The apply worker stops before such an entry, so that the replica can check
+/// it first. See [`settlement`](crate::settlement).
 fn needs_admission(entry: &Entry) -> bool {
     let Payload::Command(bytes) = &entry.payload else { return false };
     matches!(
@@ -192,8 +193,9 @@ impl<M: StateMachine> State<M> {
         })
     }
 
-    /// Applies a state machine command if its conditions hold, and returns the output or the
-    /// failure. Returns `None` if the machine's own storage already contains the entry.
+    /// Applies a state machine command if its preconditions on the term and the client session
+    /// hold, and returns the output or the failure. Returns `None` if the machine's own persistent
+    /// storage already contains the entry.
     fn execute<E>(
         &mut self,
         context: &mut Context<'_>,
@@ -399,8 +401,9 @@ pub struct ApplyJob<M> {
     pub(crate) entries: VecDeque<Committed>,
     pub(crate) level: FeatureLevel,
     pub(crate) compare_entries: u64,
-    /// The job stops early once the state machine has this many [unsaved
-    /// bytes](crate::capability::Files::unsaved_bytes), because even a small entry may add many.
+    /// The job stops early once the state machine holds this many bytes in memory that a checkpoint
+    /// would move to files ([unsaved bytes](crate::capability::Files::unsaved_bytes)). Even a small
+    /// entry may add many.
     pub(crate) max_unsaved_bytes: u64,
 }
 

@@ -25,9 +25,9 @@ pub(crate) struct DiskSpace {
     /// The space reserved for the next checkpoint, in bytes. `None` if the amount is unknown or may
     /// have changed.
     reserved_bytes: Option<u64>,
-    /// Whether the checkpoint worker reserved less disk space than it was last asked to. Without
-    /// that, a reservation that is too small does not prove a lack of space: the state may have
-    /// grown while the worker was busy.
+    /// Whether the checkpoint worker reserved less disk space than it was last asked to. A
+    /// reservation that is too small proves a lack of space only if this flag is set. Otherwise the
+    /// state may simply have grown since the request.
     is_refused: bool,
     /// The earliest time to try again to reserve disk space for the next checkpoint, after a
     /// failure.

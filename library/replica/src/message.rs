@@ -47,7 +47,7 @@ pub enum PeerMessage {
         /// The hash of the state.
         hash: u64,
     },
-    /// A message for the settlement of an inherited state.
+    /// A message for comparing the members' states in a migration from etcd.
     #[doc(hidden)]
     Takeover(TakeoverMessage),
     /// A request or response for repairing damaged files, or replacing obsolete files.
@@ -90,25 +90,26 @@ pub struct ExtendTimersReply {
     pub voters_hash: u32,
 }
 
-/// A message for the settlement of an inherited state.
+/// A message for comparing the states that the members have imported from etcd in a migration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TakeoverMessage {
-    /// A member's report to the leader of its inherited state. `None` is the response to a query if
-    /// the member has no such state to compare.
+    /// A member's report to the leader, with the hashes of the state that it has imported from
+    /// etcd. `None` is the response to a `StateQuery` if the member has no such state to compare.
     StateReport(Option<StateReport>),
     /// The leader's request for a `StateReport`, before it sends the member a snapshot.
     StateQuery(StateQuery),
 }
 
-/// The leader's request for the report of a member whose inherited state it has not compared yet.
+/// The leader's request for the hashes of the state that a member has imported from etcd. The
+/// leader compares them before it overwrites that state with a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StateQuery {
     /// The leader's term.
     pub term: Term,
-    /// The last entry that the cluster inherited from the predecessor.
+    /// The last entry that etcd wrote to the log before the migration.
     pub last: EntryId,
-    /// The [data hash](crate::takeover::Digest::data_hash) of the chosen state after the entry
-    /// `last`.
+    /// The [data hash](crate::takeover::Digest::data_hash) of the state that the cluster chose to
+    /// continue with after the migration from etcd, as of the entry `last`.
     pub data_hash: u64,
 }
 
@@ -127,8 +128,9 @@ pub enum Repair {
     /// A request to the leader for a snapshot that covers this index, whose entry the sender cannot
     /// apply.
     NeedsSnapshot(Index),
-    /// A request to the leader to append an entry after this index. The sender needs another
-    /// checkpoint, but its newest checkpoint already covers this index, its last applied entry.
+    /// A request to the leader to append an entry after this index, the sender's last applied
+    /// index. The sender needs another checkpoint, but already has one at this index, and cannot
+    /// take two at the same index.
     NeedsEntry(Index),
 }
 

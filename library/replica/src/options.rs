@@ -64,8 +64,9 @@ pub struct Options {
     /// is reached first. An entry counts with its size or the growth of the state, whichever is
     /// larger.
     pub checkpoint_bytes: u64,
-    /// The number of [unsaved bytes](crate::capability::Files::unsaved_bytes) at which a checkpoint
-    /// is taken without delay. At three times this number, apply waits for the checkpoint.
+    /// A checkpoint is taken without delay when it would free this many bytes of the state
+    /// machine's memory ([unsaved bytes](crate::capability::Files::unsaved_bytes)). At three times
+    /// this number, apply waits for the checkpoint.
     pub max_unsaved_bytes: u64,
     /// The time between two passes of the scrub, which verifies the checksums of the newest
     /// checkpoint's files; 0 disables the scrub. The first pass begins soon after the start.

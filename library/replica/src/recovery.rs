@@ -146,16 +146,17 @@ impl<M: StateMachine, D: Disk> Started<M, D> {
 }
 
 /// Creates the log of a new member, or checks that the log of an existing member is present. Call
-/// it before a new record is saved, with `has_record` set if the directory already has a record.
+/// it before the identity file (`MemberRecord`) is first saved. `has_record` is whether that file
+/// already exists.
 ///
-/// Because the log is created before the record, a record without a log means that the log was
-/// lost. Such a member has forgotten its vote and the entries that it acknowledged, and must not
-/// start.
+/// The log is created first, so an identity file without a log means that the log was lost. Such a
+/// member has forgotten its vote and the entries that it acknowledged, and must not start.
 ///
 /// # Errors
 ///
-/// Returns [`RecoveryError::LogMissing`] for a record without a log, [`RecoveryError::Mismatch`]
-/// for a used log without a record, and [`RecoveryError::Log`] if the log cannot be opened.
+/// Returns [`RecoveryError::LogMissing`] for an identity file without a log,
+/// [`RecoveryError::Mismatch`] for a used log without an identity file, and [`RecoveryError::Log`]
+/// if the log cannot be opened.
 pub fn prepare_log<D: Disk>(
     has_record: bool,
     log_disk: D,

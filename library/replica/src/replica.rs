@@ -102,7 +102,8 @@ pub struct Replica<M: StateMachine> {
     takeover: Takeover,
     /// The reason why this member must stop, once there is one.
     halt: Option<Halt>,
-    /// Makes the derived `Clone` and `Debug` require the same of the outputs in the queued jobs.
+    /// Makes the derived `Clone` and `Debug` require those traits of `M::Output`, which the queued
+    /// jobs contain.
     outputs: PhantomData<M::Output>,
 }
 

@@ -103,7 +103,7 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
         self.snapshot.last_included
     }
 
-    /// The state machine's position in its history of changes, such as a revision: see
+    /// The current version of the state, such as a revision: see
     /// [`Position::cursor`](crate::Position::cursor).
     pub fn cursor(&self) -> u128 {
         (M::CAPABILITIES.cursor)(&self.state.machine)

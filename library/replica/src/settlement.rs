@@ -1,10 +1,10 @@
 //! Chooses the state that a cluster continues with after it has [inherited](crate::takeover) its
-//! log.
+//! log from etcd. This choice is called the *settlement*.
 //!
-//! Each member has imported its own database, and has re-executed some of the predecessor's
-//! entries, so the states may differ. Before any command follows the inherited entries, each voter
-//! reports a [`Digest`] of its state, and the leader picks one state with `choose`. A member with a
-//! different state replaces it with a snapshot.
+//! Each member has imported its own etcd database, and has re-executed some of etcd's entries, so
+//! the states may differ. Before any command follows the inherited entries, each voter reports a
+//! [`Digest`] of its state, and the leader picks one state with `choose`. A member with a different
+//! state replaces it with a snapshot.
 //!
 //! A snapshot copies a state with all its errors. Each state therefore names its *origin*, the
 //! member whose database it descends from, and all states of one origin count as one *witness*.
@@ -15,27 +15,31 @@ use tenure_raft::{Configuration, NodeId};
 
 use crate::machine::Digest;
 
-/// A member's report of its state after all inherited entries.
+/// A member's report to the leader in a migration from etcd. It describes the member's state after
+/// applying all of etcd's log entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StateReport {
-    /// The member whose database the state descends from.
+    /// The member from whose etcd database the reported state derives.
     pub origin: NodeId,
-    /// The digest of the state.
+    /// The hashes of the reporting member's state.
     pub digest: Digest,
 }
 
-/// The inherited state that the leader has chosen for the cluster.
+/// The leader's choice of the state that the cluster continues with, among those that the members
+/// have imported from etcd.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Choice {
-    /// A member that has the chosen state: the leader, if possible.
+    /// A member that has the state which the cluster will continue with: the leader, if possible.
     pub(crate) source: NodeId,
-    /// Whether enough witnesses agree on the chosen data to overrule a member with different data.
-    /// If not, such a member is evidence that the choice may be wrong.
+    /// Whether the chosen data overrules a member with different data. True if it derives from the
+    /// etcd databases of a majority, or all voters have it. Otherwise a member with different data
+    /// is evidence that the choice may be wrong.
     pub(crate) is_confirmed: bool,
 }
 
-/// Chooses a state from the reports received so far, which include the leader's own. Returns `None`
-/// if more reports are needed. `has_waited` is whether all running voters have had time to report.
+/// Chooses which of the states imported from etcd the cluster continues with. `reports` has the
+/// members' reports so far, including the leader's own. Returns `None` if more are needed.
+/// `has_waited` is whether all running voters have had time to report.
 pub(crate) fn choose(
     reports: &BTreeMap<NodeId, StateReport>,
     configuration: &Configuration,
@@ -82,11 +86,12 @@ mod tests {
         NodeId::new(number).expect("not 0")
     }
 
-    /// Returns the source that member 1 chooses as the leader of the voters 1 to 3, and whether the
-    /// choice is confirmed. Member 4 is not a voter.
+    /// Runs `choose` with member 1 as the leader of the voters 1 to 3. Returns the member whose
+    /// state is chosen, and `Choice::is_confirmed`. Member 4 is not a voter.
     ///
-    /// `reports` has one tuple for each member from 1 on: the origin, the data, and the rest of the
-    /// state, which also serves as the rank.
+    /// `reports` has one tuple for each member from 1 on: the member whose etcd database the state
+    /// derives from, the data hash, and a number for the rest of the state, which also serves as
+    /// `Digest::rank`.
     fn chosen(reports: &[(u64, u64, u64)], has_waited: bool) -> Option<(u64, bool)> {
         let report = |&(origin, data_hash, rest): &(u64, u64, u64)| StateReport {
             origin: id(origin),

@@ -21,8 +21,8 @@ pub struct State<M> {
     pub(crate) is_fork: bool,
 }
 
-/// The position of a state in the history of its cluster. It is the same on all members after the
-/// same entry.
+/// The applied index of a state, with the ids and hashes that identify the state. It is the same on
+/// all members after the same entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Position {
     /// The id that distinguishes this cluster's log from that of any other cluster with the same
@@ -33,8 +33,9 @@ pub struct Position {
     /// A hash of all log entries since the cluster got its `history_id`, up to and including
     /// `index`.
     pub log_hash: u64,
-    /// The state machine's [cursor](crate::capability::Incremental::cursor); 0 for a machine
-    /// without incremental snapshots.
+    /// The version of the state, such as a revision: the state machine's
+    /// [cursor](crate::capability::Incremental::cursor). 0 for a machine without incremental
+    /// snapshots.
     pub cursor: u128,
     /// The state machine's [hash](StateMachine::state_hash). `None` if the machine has no hash, or
     /// it may differ between members, as during an upgrade.
@@ -76,8 +77,8 @@ impl<M: StateMachine> State<M> {
         &self.machine
     }
 
-    /// Whether the state was inherited from a predecessor, and has not been compared with the other
-    /// members' states yet.
+    /// Whether the state was imported from etcd, and has not been compared with the other members'
+    /// states yet.
     pub(crate) fn is_unsettled(&self) -> bool {
         matches!(self.cluster.inheritance, Inheritance::Unsettled { .. })
     }
@@ -100,7 +101,7 @@ impl<M: StateMachine> State<M> {
     }
 
     /// Writes the state machine's snapshot to `out`, as for a checkpoint: the whole state, or only
-    /// the changes after the cursor `since`.
+    /// the changes after the version `since`, a value of `Incremental::cursor`.
     pub fn save_machine(&self, since: Option<u128>, out: &mut dyn Write) -> io::Result<()> {
         let mut out = SnapshotWriter::new(out, self.feature_level());
         out.older = self.cluster.older_state::<M>();

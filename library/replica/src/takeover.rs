@@ -1,11 +1,11 @@
-//! Taking over a running cluster from another Raft implementation, the *predecessor* (see
-//! [`tenure_raft::takeover`]): writes the files of a member that continues the predecessor's log,
-//! and controls the [settlement](Settlement) of its state.
+//! Taking over a running cluster from another Raft implementation, the *predecessor*, which in
+//! practice is etcd (see [`tenure_raft::takeover`]). This module writes the files of a member that
+//! continues etcd's log, and controls how the members [agree on one state](Settlement).
 //!
 //! This module is for the Tenure server. Semantic versioning does not cover it.
 //!
 //! Each function that writes replaces the files of an earlier attempt, and is not atomic. The
-//! caller must keep the predecessor's data until the function has returned.
+//! caller must keep etcd's data until the function has returned.
 
 use bytes::Bytes;
 use tenure_disk::Disk;
@@ -35,20 +35,21 @@ pub use crate::settlement::StateReport;
 /// larger.
 const BATCH_BYTES: usize = 256 << 10;
 
-/// The predecessor's applied state, converted to a state machine.
+/// The applied state of the etcd member that is being migrated, converted to a state machine.
 pub struct InheritedState<M> {
-    /// The state machine, which holds the predecessor's data.
+    /// The state machine, which holds the data imported from etcd.
     pub machine: M,
     /// The last applied entry, and the configuration in force at that entry.
     pub snapshot: Snapshot,
-    /// The members that had been removed from the cluster by that point.
+    /// The members that had been removed from the cluster as of the last applied entry.
     pub removed: Vec<NodeId>,
-    /// The member whose database the state descends from: this member, or the leader that sent it
-    /// as a snapshot.
+    /// The member from whose etcd database the state derives: this member, or the leader that sent
+    /// the database as a snapshot.
     pub origin: NodeId,
 }
 
-/// The tail of the predecessor's log. Entries after the inherited state may be uncommitted.
+/// The tail of the log of the etcd member that is being migrated. Entries that etcd had not applied
+/// may be uncommitted.
 #[derive(Clone, Debug)]
 pub struct InheritedLog {
     /// The member's current term and vote.
@@ -57,7 +58,8 @@ pub struct InheritedLog {
     pub entries: Vec<Entry>,
 }
 
-/// Writes an inherited state as the only checkpoint in the directory, and removes all others.
+/// Writes a state imported from etcd as the only checkpoint in the directory, and removes all
+/// others.
 ///
 /// # Errors
 ///
@@ -125,14 +127,15 @@ pub fn encode_command<M: StateMachine>(id: ProposalId, command: &M::Command) -> 
     command::encode::<M>(id, command, Conditions::default())
 }
 
-/// Returns the payload of a placeholder for an entry that only the predecessor can execute. A
-/// member that reaches the placeholder [rejects](Rejection::UnknownEntry) its own state.
+/// Returns the payload of a placeholder for a log entry that only etcd can execute. A member that
+/// reaches the placeholder [rejects](Rejection::UnknownEntry) its own state, and waits for a
+/// snapshot.
 pub fn encode_unknown(id: ProposalId) -> Bytes {
     command::encode_for_cluster(id, ClusterCommand::Unknown)
 }
 
-/// Whether `state` was inherited from the predecessor, and has not been compared with the other
-/// members' states yet.
+/// Whether `state` was imported from etcd, and has not been compared with the other members' states
+/// yet.
 pub fn is_unsettled<M: StateMachine>(state: &State<M>) -> bool {
     state.is_unsettled()
 }

@@ -37,8 +37,8 @@ pub(crate) struct ListedFile {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct DataFile {
     pub(crate) id: FileId,
-    /// The position in the state machine's history of changes beyond which the file has no data:
-    /// see [`SnapshotFiles::create`](crate::SnapshotFiles::create).
+    /// The version of the state (such as a revision) beyond which the file has no data: see
+    /// [`SnapshotFiles::create`](crate::SnapshotFiles::create).
     pub(crate) cursor: u128,
     pub(crate) len_bytes: u64,
     pub(crate) crc: u32,

@@ -19,8 +19,8 @@ pub enum CheckpointJob<M> {
         sent: Vec<EntryId>,
         /// Data files that the application could not read.
         damaged: Vec<FileId>,
-        /// Whether the checkpoint is sent to followers without those of the state machine's data
-        /// files that are damaged.
+        /// Whether damaged data files of the state machine are left out when the checkpoint is sent
+        /// to followers.
         withholds_damaged: bool,
     },
     /// Read a chunk of a checkpoint for a follower.
@@ -89,9 +89,9 @@ pub enum CheckpointDone {
     Taken {
         /// The checkpoint's metadata: its last entry, time and configuration.
         snapshot: Snapshot,
-        /// The state machine's position in its history of changes (`Incremental::cursor`) at the
-        /// end of the checkpoint's first segment file. Later incremental checkpoints contain only
-        /// changes after this position.
+        /// The version of the state (`Incremental::cursor`, such as a revision) that the
+        /// checkpoint's first segment file contains. Later incremental checkpoints contain only
+        /// changes after this version.
         base_cursor: u128,
         /// The number of segment files in the checkpoint, each with a whole state or with later
         /// changes. All but the last are shared with earlier checkpoints.
@@ -163,9 +163,9 @@ pub enum CheckpointDone {
         /// The last entry of the received checkpoint.
         last_included: EntryId,
     },
-    /// The received checkpoint contains only the changes since this member's own checkpoint, and
-    /// cannot be appended to that checkpoint, which has too many segment files, is damaged, or ends
-    /// too early.
+    /// The received checkpoint is incremental, and cannot be added on top of this member's own
+    /// checkpoint. The member's checkpoint has too many segment files, is damaged, or ends before
+    /// the received changes begin.
     CannotFollow {
         /// The last entry of the received checkpoint.
         last_included: EntryId,

@@ -32,8 +32,8 @@ const MAX_PAYLOAD_BYTES: usize = 256 << 10;
 pub(crate) struct Header {
     pub(crate) applied_index: Index,
     pub(crate) cursor: u128,
-    /// The position in the state machine's history of changes (`Incremental::cursor`) after which
-    /// the saved changes begin; `None` if a whole state was saved.
+    /// The version of the state (`Incremental::cursor`, such as a revision) after which the saved
+    /// changes begin; `None` if a whole state was saved.
     pub(crate) since: Option<u128>,
     /// The value of [`OwnStorage::applied_index`](crate::capability::OwnStorage::applied_index)
     /// when the state was saved; equal to `applied_index` for a machine without its own storage.

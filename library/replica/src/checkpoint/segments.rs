@@ -18,9 +18,9 @@ use tenure_raft::EntryId;
 use crate::checkpoint::files::{FileName, ListedFile};
 use crate::machine::{Capabilities, StateMachine};
 
-/// The maximum number of segment files in a checkpoint. Segments are merged by writing their
-/// changes again from memory, so the limit is reached only if the state machine has forgotten the
-/// deletions that a merged segment would need.
+/// The maximum number of segment files in a checkpoint. Merging normally keeps the number lower.
+/// But a merged segment is written from memory, which is impossible once the state machine no
+/// longer remembers the deletions in those segments.
 pub(crate) const MAX_SEGMENTS: usize = 32;
 /// The size from which a checkpoint's segment files are merged [`FAN_OUT`] at a time instead of two
 /// at a time, which about halves the total bytes written.
@@ -37,7 +37,8 @@ pub(crate) struct Segment {
     /// The last entry of the checkpoint that the segment was written for. The file is named after
     /// it.
     pub(crate) last_included: EntryId,
-    /// The state machine's [cursor](crate::capability::Incremental::cursor) at `last_included`.
+    /// The version of the state at `last_included`, such as a revision: the state machine's
+    /// [cursor](crate::capability::Incremental::cursor).
     pub(crate) cursor: u128,
     pub(crate) len_bytes: u64,
     pub(crate) crc: u32,

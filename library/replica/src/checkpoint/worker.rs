@@ -92,7 +92,8 @@ impl<F> Output<F> {
 }
 
 impl<D: ForkedDisk> CheckpointWorker<D> {
-    /// Returns a copy of the worker that uses `disk`, which must be a fork of the worker's disk.
+    /// Returns a copy of the worker that uses `disk`, which must be a copy of the worker's disk
+    /// with all its files.
     #[must_use]
     pub fn fork_onto(&self, disk: D) -> Self {
         CheckpointWorker {

@@ -152,8 +152,8 @@ impl HistoryId {
 pub struct Pin {
     /// The id of the peer's data directory.
     pub directory_id: u64,
-    /// The latest start of the peer that this member has connected to. `None` if the peer is known
-    /// only from the log.
+    /// The peer's latest process start (incarnation) that this member has connected to. `None` if
+    /// the peer is known only from the log.
     pub incarnation: Option<Incarnation>,
     /// The latest term in which the peer is known to have acknowledged entries, and the last index
     /// that it acknowledged in that term.
@@ -181,8 +181,9 @@ pub struct Hello {
     pub history_id: Option<HistoryId>,
     /// The member that the sender expects at the other end. `pin` and `is_removed` refer to it.
     pub to: NodeId,
-    /// The data directory, latest start and acknowledged index that the sender has recorded for the
-    /// receiver (`to`), if any.
+    /// The data directory id, latest process start and acknowledged log index that the sender has
+    /// recorded for the receiver (`to`), if any. The receiver uses them to detect that its own data
+    /// was wiped or rolled back.
     pub pin: Option<Pin>,
     /// Whether the sender has applied the removal of the member `to`.
     pub is_removed: bool,

@@ -49,7 +49,8 @@ pub struct MemberRecord {
     pub history_id: Option<HistoryId>,
     /// Whether the latest start had the option to force a new cluster.
     pub was_forced: bool,
-    /// The fault that permanently prevents the member from starting, if any.
+    /// The reason why this data directory must never be used again, if any: for example, it was
+    /// rolled back, or the member was removed. The member then refuses to start.
     pub fault: Option<IdentityFault>,
     /// The [name](crate::StateMachine::name) of the member's state machine.
     pub state_machine: String,
@@ -192,8 +193,8 @@ impl MemberRecord {
         }
     }
 
-    /// Saves the record of a running member. On a full disk, [`save`](Self::save) uses space that
-    /// was reserved for this file. This method does so only to record a fault, because the next
+    /// Replaces the identity file while the member is running. Unlike [`save`](Self::save), it uses
+    /// the space that is reserved for a full disk only if `fault` is set, because the member's next
     /// start needs that space.
     pub fn update<D: Disk>(&self, disk: &D) -> Result<(), IdentityError> {
         if self.fault.is_some() { self.save(disk) } else { self.replace(disk) }

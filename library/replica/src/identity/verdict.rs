@@ -58,8 +58,8 @@ pub enum Mismatch {
     },
     /// The names of the state machines differ.
     StateMachine(String, String),
-    /// The two members have different history ids, so they belong to two clusters with one cluster
-    /// id, and neither cluster is known to be the wrong one.
+    /// The two members belong to separate clusters that have the same cluster id (their
+    /// `HistoryId`s differ), and neither cluster is known to be the wrong one.
     History,
     /// The clusters of the two members began with different initial states.
     InitialState,
@@ -111,8 +111,8 @@ impl Mismatch {
 pub enum IdentityFault {
     /// The member has previously run with a different data directory.
     Wiped(NodeId),
-    /// The data directory is an older copy: a peer has seen a start of this member, or acknowledged
-    /// entries, that the directory has no record of.
+    /// The data directory is an older copy: it lacks a start of this member that a peer has seen,
+    /// or entries that this member had acknowledged.
     RolledBack(NodeId),
     /// The member has applied entries that the leader does not have.
     OtherLog(NodeId),
@@ -327,8 +327,9 @@ fn knows_other_directory(witness: &Hello, subject: &Hello) -> bool {
 }
 
 impl OwnData<'_> {
-    /// Whether this data directory was rolled back: the peer's record of this member (`pin`) names
-    /// a start that the directory has not had, or acknowledged entries that it lacks.
+    /// Whether this data directory was rolled back, according to what a peer remembers about this
+    /// member (`pin`): a process start that the directory has no record of, or acknowledged entries
+    /// that its log lacks.
     fn lacks(&self, current: Incarnation, pin: Pin) -> bool {
         // Restarting an old copy repeatedly raises its incarnation number, but never gives it the
         // start id that the peer has recorded.

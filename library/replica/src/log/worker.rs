@@ -46,7 +46,8 @@ pub struct StartedJob {
 }
 
 impl<D: ForkedDisk> LogWorker<D> {
-    /// Returns a copy of the worker that uses `disk`, which must be a fork of the worker's disk.
+    /// Returns a copy of the worker that uses `disk`, which must be a copy of the worker's disk
+    /// with all its files.
     #[must_use]
     pub fn fork_onto(&self, disk: D) -> LogWorker<D> {
         let LogWorker { wal, waiting, pending_compaction } = self;

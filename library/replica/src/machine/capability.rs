@@ -78,17 +78,18 @@ pub trait OwnStorage: StateMachine + listed::OwnStorage {
 /// The capability to write incremental snapshots, which contain only the changes since an earlier
 /// snapshot. It suits a large state that changes little.
 pub trait Incremental: StateMachine + listed::Incremental {
-    /// The current position in the history of changes, such as a revision or the index of the last
-    /// command. The cursor must never decrease, and must be the same on all members after the same
-    /// entry. Its 128 bits have room for two counters.
+    /// The current version of the state, such as a revision or the index of the last command. This
+    /// cursor must never decrease, and must be the same on all members after the same entry. Its
+    /// 128 bits have room for two counters.
     fn cursor(&self) -> u128;
 
-    /// Writes the changes after the cursor `since`. An error stops the member.
+    /// Writes the changes made after the version `since`, an earlier value of `cursor`. An error
+    /// stops the member.
     fn save_changes(&self, since: u128, out: &mut SnapshotWriter<'_>) -> io::Result<()>;
 
-    /// Applies the changes that [`save_changes`](Self::save_changes) wrote. The state is at the
-    /// cursor `since` or later, so it may already contain some of the changes. An error stops the
-    /// member.
+    /// Applies the changes that [`save_changes`](Self::save_changes) wrote. The state is at that
+    /// call's version `since` or later, so it may already contain some of the changes. An error
+    /// stops the member.
     fn load_changes(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()>;
 
     /// Whether the changes after `since` are known, including deletions. If not, the whole state is
@@ -103,8 +104,8 @@ pub trait Incremental: StateMachine + listed::Incremental {
         0
     }
 
-    /// Lets the machine discard its record of the changes up to the cursor `through`, which will
-    /// not be requested again. This must not affect outputs or the state hash.
+    /// Lets the machine stop tracking the changes up to the version `through`, a value of `cursor`.
+    /// They will not be requested again. This must not affect outputs or the state hash.
     fn forget_changes(&mut self, through: u128) {}
 }
 
@@ -120,9 +121,9 @@ pub trait Files: StateMachine + listed::Files {
     /// become durable, and before a snapshot is loaded. An error stops the member.
     fn open_files(&mut self, files: &dyn SnapshotFiles) -> io::Result<()>;
 
-    /// Takes over the files of a new snapshot from `saved`, the `fork` of this machine that wrote
-    /// the snapshot and opened them. This machine may have applied more commands since it was
-    /// forked.
+    /// Switches this machine to the files of a new snapshot. `saved` is the copy of this machine
+    /// (from `fork`) that has written the snapshot and opened its files. This machine may have
+    /// applied more commands since the copy was made.
     fn adopt_files(&mut self, saved: &Self) {}
 
     /// The memory that the next snapshot would free by moving data to files, in bytes. A snapshot
@@ -206,7 +207,8 @@ pub trait ClusterHooks: StateMachine + listed::ClusterHooks {
     /// Whether a leader accepts a command that another member has forwarded.
     fn is_valid(command: &Self::Command) -> bool;
 
-    /// Returns the digest that members compare after inheriting their states from another system.
+    /// Returns the hashes of the state that the members compare in a migration from etcd, to choose
+    /// the state that the cluster continues with.
     fn digest(&self) -> Digest;
 
     /// Returns a command that records the leader's quota in the state, if one is needed. A leader

@@ -26,8 +26,8 @@ pub trait Codec: Sized {
         Self::decode(bytes)
     }
 
-    /// Decodes an output that a session has stored, possibly under another release. An output does
-    /// not affect the state, so unknown fields may be ignored.
+    /// Decodes a command's output that a client session has stored for retries, possibly under
+    /// another release. An output does not affect the state, so unknown fields may be ignored.
     #[doc(hidden)]
     fn decode_output(bytes: &Bytes) -> io::Result<Self> {
         Self::decode(bytes)

@@ -27,8 +27,8 @@ impl fmt::Display for FileId {
 pub struct FileInfo {
     /// The file's id on this member.
     pub id: FileId,
-    /// The position in the state machine's history of changes beyond which the file has no data, as
-    /// passed to [`SnapshotFiles::create`].
+    /// The version of the state (such as a revision) beyond which the file has no data, as passed
+    /// to [`SnapshotFiles::create`].
     pub cursor: u128,
     /// The file's length in bytes.
     pub len_bytes: u64,

@@ -76,9 +76,8 @@ pub(crate) struct Sessions {
     /// The session ids by the index of their last command, for evicting the least recently used
     /// session.
     by_use: BTreeMap<u64, SessionId>,
-    /// A log index above that in the id of every expired session; an id contains the index at which
-    /// its session was opened. A session that is not in the table, and was opened below this index,
-    /// counts as expired.
+    /// A log index such that every expired session was opened below it. A session that is not in
+    /// the table counts as expired if its id shows that it was opened below this index.
     expired_below: u64,
 }
 

@@ -263,8 +263,9 @@ impl<M: StateMachine> Capabilities<M> {
     }
 }
 
-/// A summary of an inherited state, which members compare to choose one state. Applying an entry
-/// without a command must not change the digest.
+/// The hashes of a state that was imported from etcd in a migration. The members compare their
+/// digests to choose the state that all continue with. Applying an entry without a command must not
+/// change the digest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Digest {
     /// The hash of the whole state.
@@ -273,7 +274,7 @@ pub struct Digest {
     /// on different data. Members that agree on the data copy the rest of the state from one of
     /// them.
     pub data_hash: u64,
-    /// The tie-breaker among states with the same data: if they have equally many witnesses, the
-    /// state with the higher rank is chosen.
+    /// The tie-breaker among states with the same `data_hash`: if equally many members' etcd
+    /// databases have led to each state, the state with the higher rank is chosen.
     pub rank: u64,
 }

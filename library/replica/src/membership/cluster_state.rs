@@ -56,17 +56,19 @@ pub(crate) struct ClusterState {
     diverged: Vec<NodeId>,
 }
 
-/// The progress of the [`settlement`](crate::settlement) of a state that was inherited from a
-/// predecessor. In each variant, `last` is the last applied entry of the predecessor.
+/// The progress of choosing one state for all members, after each has imported its own from etcd
+/// (the [`settlement`](crate::settlement)). In each variant, `last` is the last applied entry of
+/// etcd's log.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum Inheritance {
-    /// No state has been chosen yet. This member's state descends from the database of the member
-    /// `origin`, so the value differs between members.
+    /// The cluster has not yet chosen one of the states that its members imported from etcd. This
+    /// member's state derives from the etcd database of the member `origin`, so the value differs
+    /// between members.
     Unsettled { origin: NodeId, last: EntryId },
-    /// A state with the data hash `data_hash` was chosen, but by too few independent witnesses. A
-    /// member with different data may have the correct state.
+    /// The cluster has chosen the imported state with this `data_hash`, but too few members' etcd
+    /// databases confirm it. A member with different data may have the correct state.
     Unconfirmed { data_hash: u64, last: EntryId },
-    /// A quorum has confirmed the state, or nothing was inherited.
+    /// A quorum has confirmed the state imported from etcd, or the cluster was not migrated.
     #[default]
     Settled,
 }
@@ -91,17 +93,18 @@ pub(crate) enum ClusterCommand {
     },
     Diverged(NodeId),
     Disagreement,
-    /// Names the inherited state that the cluster continues with. Only the first such command has
-    /// an effect.
+    /// Announces, by its hashes, which of the states imported from etcd the cluster continues with.
+    /// Only the first such command has an effect.
     Settle {
         hash: u64,
         data_hash: u64,
         is_confirmed: bool,
     },
-    /// Confirms the chosen inherited state, because all voters have reported the same state hash.
+    /// Confirms the state that was chosen in a migration from etcd, because all voters have since
+    /// reported the same state hash.
     Confirm,
-    /// A placeholder for an entry that only the predecessor can execute. A member needs a snapshot
-    /// to get past it.
+    /// A placeholder for an entry of a migrated cluster's log that only etcd can execute. A member
+    /// needs a snapshot to get past it.
     Unknown,
 }
 
@@ -130,8 +133,8 @@ impl ClusterState {
         self.lineage.on_applied(entry.id, before, hash);
     }
 
-    /// Whether this state, which is at the index `applied`, contains entries that are not in the
-    /// log that `other` comes from.
+    /// Whether the two states come from diverging logs of the same cluster: this state, at the
+    /// index `applied`, includes entries that the log of `other` does not have.
     pub(crate) fn has_forked_from(&self, applied: Index, other: &ClusterState) -> bool {
         self.history_id == other.history_id && self.lineage.contradicts(applied, &other.lineage)
     }

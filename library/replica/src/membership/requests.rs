@@ -190,8 +190,8 @@ impl ChangeRequests {
 
 /// The methods for the leader.
 impl ChangeRequests {
-    /// Adds a task for a request that this member has received as the leader of `term`. The request
-    /// is ignored if it is a duplicate, or too many tasks are pending.
+    /// Queues a membership change that this member has received as the leader of `term`. The
+    /// request is ignored if it is a duplicate, or too many changes are pending.
     pub(crate) fn add_task(&mut self, term: Term, requester: Requester, task: ChangeTask) {
         if self.term != term {
             self.tasks.clear();

@@ -71,7 +71,7 @@ mod tests {
         NodeId::new(0xab).expect("not zero")
     }
 
-    /// The halts whose messages advise to force a new cluster.
+    /// Returns the fatal errors whose messages advise the operator to force a new cluster.
     fn halts() -> [Halt; 5] {
         [
             Halt::Identity(IdentityFault::Wiped(peer())),

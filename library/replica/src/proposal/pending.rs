@@ -73,9 +73,9 @@ pub(crate) struct PendingProposals {
     /// The total size of the commands that are submitted to a leader and not finished yet, in
     /// bytes.
     offered_bytes: usize,
-    /// The start of the timeout after which the leader is asked about lost writes (a probe). It
-    /// restarts when one of these writes is applied, a probe is sent, or a write is submitted while
-    /// none is in flight.
+    /// The start of the timeout after which this member asks the leader whether forwarded writes
+    /// were lost. The timeout restarts when a pending write is applied, the leader is asked, or a
+    /// write is submitted while none is in flight.
     silent_since: Time,
     /// The number of consecutive queries to the leader about lost writes, with none of the writes
     /// applied in between. It determines the backoff of those queries.
@@ -352,7 +352,8 @@ impl PendingProposals {
     }
 
     /// Handles an applied entry: removes and returns the request that waited for it, if any. The
-    /// request is matched by proposal id, so that no client gets another client's response (M4).
+    /// request is matched by proposal id, so that no client gets another client's response
+    /// (invariant M4).
     pub(crate) fn on_applied(
         &mut self,
         now: Time,
@@ -372,8 +373,9 @@ impl PendingProposals {
         Some(request)
     }
 
-    /// Makes all writes that were submitted in a term before `term` wait for a new submission. An
-    /// entry of `term` has been applied, so the earlier submissions never will be.
+    /// Queues for resubmission all writes that were submitted in a term before `term`. An entry of
+    /// `term` has been applied, and terms in the log never decrease, so the earlier submissions can
+    /// no longer be applied.
     fn park_overtaken(&mut self, now: Time, term: Term) {
         for write in self.writes.values_mut() {
             if let Stage::Proposed { term: proposed, attempt, .. } = write.stage

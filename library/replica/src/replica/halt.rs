@@ -52,8 +52,9 @@ impl<M: StateMachine> Replica<M> {
         self.halt.clone()
     }
 
-    /// Halts this member if the cluster state has an incompatible feature level, or records a
-    /// divergence.
+    /// Halts this member if the cluster's metadata has a feature level that this release is
+    /// incompatible with, or records that this member's state has diverged or that no quorum agrees
+    /// on a state.
     pub(super) fn check_cluster_state(&mut self) {
         self.check_level();
         self.check_consistency();

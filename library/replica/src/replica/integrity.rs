@@ -140,7 +140,8 @@ impl Integrity {
 
     // ---- Comparing states -----------------------------------------------------------------------
 
-    /// Records this member's state hash after the entry at `index`, and has it compared.
+    /// Records this member's state hash after the entry at `index`, and reports it to the leader
+    /// for comparison with the other members' hashes.
     pub(super) fn note_state_hash<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,

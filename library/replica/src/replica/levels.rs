@@ -43,8 +43,9 @@ impl Levels {
         }
     }
 
-    /// Whether the cluster's feature level is known well enough to re-encode commands for it. After
-    /// a start, the entry that raised the level may not be applied until the member has caught up.
+    /// Whether this member knows the cluster's feature level, and so can encode commands that older
+    /// members understand. A member that is still catching up after its start may not have applied
+    /// the entry that raised the level yet.
     pub(super) fn knows_level<M: StateMachine>(
         &self,
         cluster: &ClusterState,

@@ -1,10 +1,11 @@
-//! This member's relation to its peers: the handshake, the pins that it stores in the member's
+//! This member's relation to its peers: the handshake, the peers' identities that it stores in its
 //! [record](MemberRecord), whose messages are accepted, and whether the leader is suspected.
 //!
-//! A peer is pinned when this member connects *to* it, not when the peer connects here. Messages
-//! flow only from the side that opened a connection, so a process can vote or acknowledge only
-//! after it was pinned. A copy of a member that runs at another address is never pinned, so it
-//! cannot displace the original.
+//! To *pin* a peer is to store its data directory id and its current incarnation. A peer is pinned
+//! when this member connects *to* it, not when the peer connects here. Messages flow only from the
+//! side that opened a connection, so a process can vote or acknowledge only after it was pinned. A
+//! copy of a member that runs at another address is never pinned, so it cannot displace the
+//! original.
 
 mod acknowledged;
 mod record;
@@ -221,8 +222,8 @@ impl Peers {
         self.keeper.on_saved();
     }
 
-    /// Saves a fault in the member's persistent metadata, so that this member never starts again.
-    /// Returns the reason with which the member must halt.
+    /// Saves the reason why the data directory is invalid in the member's persistent metadata, so
+    /// that this member never starts again. Returns the reason with which the member must halt.
     #[must_use]
     pub(super) fn store_fault<M: StateMachine>(
         &mut self,

@@ -21,7 +21,8 @@ pub(super) struct ProposalRules {
     pub(super) has_schema: bool,
     /// Whether commands that need space are rejected, because no quorum has space.
     pub(super) lacks_space: bool,
-    /// Whether commands must wait for the settlement of an inherited state.
+    /// Whether commands must wait because of a migration from etcd: the members have not yet agreed
+    /// on one imported state, or this member's state is unusable.
     pub(super) is_settling: bool,
 }
 

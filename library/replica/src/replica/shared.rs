@@ -29,7 +29,8 @@ pub(super) struct Shared<M: StateMachine> {
     pub(super) now: Time,
     /// The outbox: the jobs that the caller has not polled yet, oldest first.
     jobs: VecDeque<Job<M>>,
-    /// Makes the derived `Clone` and `Debug` require the same of the outputs in `jobs`.
+    /// Makes the derived `Clone` and `Debug` require those traits of `M::Output`, which `jobs`
+    /// contains.
     outputs: PhantomData<M::Output>,
 }
 

@@ -236,8 +236,8 @@ impl<M: StateMachine> Replica<M> {
         self.peers.hello(&self.shared, self.slot.cluster(), to)
     }
 
-    /// Whether the record of the peer's start that this member last connected to is durable, so
-    /// that messages may be sent to the peer.
+    /// Whether messages may be sent to `peer`. They must wait while the data directory id and
+    /// incarnation (process start) from the peer's handshake are still to be saved to disk.
     pub fn is_pinned(&self, peer: NodeId) -> bool {
         self.peers.is_pinned(peer)
     }

@@ -92,7 +92,8 @@ impl<M: StateMachine> Storage<M> {
         self.log.push(write);
     }
 
-    /// Completes the write in flight. Returns the messages that waited for it.
+    /// Completes the log write in flight. Returns the Raft messages that waited for it to be
+    /// durable.
     pub(super) fn on_written(&mut self, token: WriteToken) -> Vec<Envelope> {
         self.log.complete(token)
     }
@@ -251,8 +252,8 @@ impl<M: StateMachine> Storage<M> {
 
     // ---- Sending snapshots ----------------------------------------------------------------------
 
-    /// Runs `job`, which reads a chunk for the follower `to`, once no other read for that follower
-    /// is in flight.
+    /// Runs `job`, which reads a snapshot chunk for the follower `to`, once no other read for that
+    /// follower is in flight.
     pub(super) fn read_chunk(&mut self, shared: &mut Shared<M>, to: NodeId, job: CheckpointJob<M>) {
         shared.push_all(self.chunk_reads.begin(to, job).map(Job::Checkpoint));
     }

@@ -27,74 +27,84 @@ use crate::message::{PeerMessage, StateQuery, TakeoverMessage};
 use crate::settlement::{Choice, StateReport, choose};
 use crate::state::Slot;
 
-/// The time that a new leader waits for more reports than it strictly needs, in election timeouts.
+/// The time that a new leader waits for the remaining voters to report the states that they
+/// imported from etcd, if the reports so far give no clear choice. In election timeouts.
 const WAIT_TIMEOUTS: u64 = 2;
 
-/// The status of the state that this member has inherited from a predecessor.
+/// The status of the state that this member has imported from etcd in a migration. The members
+/// compare their imported states, and choose one for the whole cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Settlement {
-    /// The members have not compared their states yet.
+    /// The members have not yet compared the states that they imported from etcd.
     Pending,
-    /// This member's state is wrong. The member serves no requests, and waits for a snapshot.
+    /// The state that this member imported from etcd is wrong. The member serves no requests, and
+    /// waits for a snapshot.
     Rejected(Rejection),
-    /// A snapshot has replaced this member's inherited state, so its data may have gone back in
-    /// time. The member serves no requests until it is restarted.
+    /// A snapshot has replaced the state that this member imported from etcd, so its data may have
+    /// gone back in time. The member serves no requests until it is restarted.
     Replaced,
-    /// This member's data differs from the chosen state, and no quorum confirms either version. The
-    /// member keeps its own data.
+    /// The data that this member imported from etcd differs from the data that the leader chose for
+    /// the cluster, and no quorum confirms either version. The member keeps its own data.
     Disputed,
-    /// This member has the cluster's state, or nothing was inherited.
+    /// This member has the state that the cluster chose in its migration from etcd, or there was no
+    /// migration.
     #[default]
     Settled,
 }
 
-/// The reason why a member rejects its own inherited state.
+/// The reason why a member rejects the state that it has imported from etcd.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rejection {
-    /// The log has an entry, at this index, that only the predecessor can execute.
+    /// The log taken over from etcd has an entry, at this index, that only etcd can execute.
     UnknownEntry(Index),
-    /// The caller has found that the state differs from the predecessor's: see
+    /// The replica's caller has found that this member's state differs from etcd's: see
     /// [`reject_state`](crate::takeover::reject_state).
     DiffersFromPredecessor,
-    /// The state's [data](crate::takeover::Digest::data_hash) differs from the data that a quorum
-    /// agrees on.
+    /// The [essential data](crate::takeover::Digest::data_hash) of the state imported from etcd
+    /// differs from the data that a quorum agrees on.
     DataDiffers,
-    /// The state has the same data as the chosen state, but differs in the rest.
+    /// The state imported from etcd has the same essential data (`Digest::data_hash`) as the state
+    /// that the cluster has chosen, but the hashes of the whole states differ.
     RestDiffers,
 }
 
-/// A member's local state for the take-over of an inherited state, in addition to the replicated
-/// [`Inheritance`].
+/// The component of a replica that compares the states which the members have imported from etcd.
+/// It holds this member's local progress; the replicated progress is in [`Inheritance`].
 #[derive(Clone, Default, Debug)]
 pub(super) struct Takeover {
     status: Settlement,
-    /// Whether a peer has requested a pre-vote for a term above the fence.
+    /// Whether a peer has begun to campaign to take the cluster over from etcd: it has requested a
+    /// pre-vote for a term of at least `TERM_FENCE`.
     has_candidate: bool,
     late_reports: LateReports,
     /// The term and the leader that the other fields apply to. All fields but `status` are reset
     /// when either changes.
     round: (Term, Option<NodeId>),
-    /// The time at which the leader stops waiting for more reports than it strictly needs.
+    /// The time at which the leader stops waiting for the remaining voters to report the states
+    /// that they imported from etcd, if a quorum has reported.
     wait_until: Time,
-    /// The next time at which this member reports its state or, as the leader, tries to choose one.
+    /// The next time at which this member reports the hashes of the state that it imported from
+    /// etcd or, as the leader, tries to choose one of the reported states.
     next_at: Option<Time>,
     reports: BTreeMap<NodeId, StateReport>,
     is_proposed: bool,
 }
 
-/// The result of checking this member's state against a cluster command that is about to be
-/// applied.
+/// The result of checking the state that this member imported from etcd against a `ClusterCommand`
+/// that is about to be applied.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Admission {
-    /// Whether the command may be applied.
+    /// Whether the `ClusterCommand` may be applied. False if it makes this member reject the state
+    /// that it imported from etcd.
     pub(super) is_admitted: bool,
-    /// Whether a checkpoint should be taken soon, so that a restart without a quorum finds a
-    /// settled state.
+    /// Whether a checkpoint should be taken soon, to persist that the cluster has chosen among the
+    /// states imported from etcd. A member that restarts without a quorum could not apply that
+    /// choice again.
     pub(super) needs_checkpoint: bool,
 }
 
-/// The member whose database the inherited state descends from; `None` once a state has been
-/// chosen, or if nothing was inherited.
+/// The member from whose etcd database this member's state derives; `None` once the cluster has
+/// chosen one state for all members, or if it was not migrated from etcd.
 pub(super) fn origin_of(cluster: &ClusterState) -> Option<NodeId> {
     if let Inheritance::Unsettled { origin, .. } = cluster.inheritance {
         Some(origin)
@@ -103,7 +113,8 @@ pub(super) fn origin_of(cluster: &ClusterState) -> Option<NodeId> {
     }
 }
 
-/// Returns this member's report of its inherited state; `None` if that state is settled or lent.
+/// Returns the report for the leader on the state that this member imported from etcd; `None` if
+/// the cluster has already chosen a state, or a worker has the state machine.
 fn own_report<M: StateMachine>(slot: &Slot<M>) -> Option<StateReport> {
     Some(StateReport {
         origin: origin_of(slot.cluster())?,
@@ -130,19 +141,21 @@ impl Takeover {
         matches!(self.status, Settlement::Rejected(_))
     }
 
-    /// Whether the state was rejected or replaced, so that not even a stale read may be served.
+    /// Whether the state imported from etcd was found to be wrong or was replaced by a snapshot, so
+    /// that not even a stale read may be served.
     pub(super) fn is_unusable(&self) -> bool {
         self.is_rejected() || self.status == Settlement::Replaced
     }
 
-    /// Whether the inheritance from a predecessor is still in progress.
+    /// Whether this member's migration from etcd is still in progress.
     pub(super) fn is_inheriting(&self, node: &Node) -> bool {
         let is_empty = has_inherited_log(node) && node.log().last_applied() == Index(0);
         let is_settled = matches!(self.status, Settlement::Settled | Settlement::Disputed);
         follows_predecessor(node) || is_empty || !is_settled
     }
 
-    /// Whether commands and linearizable reads must wait for the settlement.
+    /// Whether commands and linearizable reads must wait: the members have left etcd's protocol but
+    /// not yet agreed on one imported state, or this member's state is unusable.
     pub(super) fn is_settling(&self, node: &Node, cluster: &ClusterState) -> bool {
         self.is_unusable() || origin_of(cluster).is_some() && !follows_predecessor(node)
     }
@@ -151,22 +164,25 @@ impl Takeover {
         self.has_candidate
     }
 
-    /// Notes whether a peer's Raft message requests a pre-vote for a term above the fence.
+    /// Notes whether a peer's Raft message begins a campaign to take the cluster over from etcd: a
+    /// pre-vote request for a term of at least `TERM_FENCE`.
     pub(super) fn on_raft_message(&mut self, message: &Message) {
         if let Message::PreVote { proposed_term, .. } = *message {
             self.has_candidate |= proposed_term >= TERM_FENCE;
         }
     }
 
-    /// Rejects the state because it differs from the predecessor's, if the settlement is pending.
+    /// Marks this member's imported state as wrong, because it differs from etcd's. Does nothing
+    /// unless the status is still `Pending`.
     pub(super) fn reject_state(&mut self) {
         if self.status == Settlement::Pending {
             self.status = Settlement::Rejected(Rejection::DiffersFromPredecessor);
         }
     }
 
-    /// Marks the state as inherited and unsettled, if the log is inherited and its first entry is
-    /// about to be applied. A member that executes the predecessor's whole log is its own origin.
+    /// Marks the empty state as one that the members must still compare, if the log comes from
+    /// etcd. Called before the log's first entry is applied. The member builds its state from the
+    /// whole log, so it records itself as the state's source (`origin`).
     pub(super) fn inherit_empty_state<M: StateMachine>(
         &mut self,
         shared: &Shared<M>,
@@ -181,8 +197,9 @@ impl Takeover {
         }
     }
 
-    /// Checks this member's state against the cluster command at `index`, which is the next entry,
-    /// and updates the status.
+    /// Decides whether the `ClusterCommand` at `index`, the next entry, may be applied, and updates
+    /// `status`. It may not if only etcd can execute it, or if it overrules the state that this
+    /// member imported from etcd.
     pub(super) fn admit<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
@@ -212,8 +229,8 @@ impl Takeover {
         }
     }
 
-    /// Updates the settlement status when a snapshot with the given inheritance is about to replace
-    /// the state.
+    /// Updates this member's status in the migration from etcd when a snapshot is about to replace
+    /// its state. `inheritance` is the migration's progress as recorded in the snapshot.
     pub(super) fn on_state_replaced(&mut self, inheritance: Inheritance) {
         self.status = match self.status {
             Settlement::Pending | Settlement::Rejected(_) | Settlement::Replaced => {
@@ -225,7 +242,8 @@ impl Takeover {
 
     // ---- Choosing a state -----------------------------------------------------------------------
 
-    /// The reports that this member has collected as the leader, by sender.
+    /// The members' reports on the states that they imported from etcd, by sender. Only a leader
+    /// collects them.
     pub(super) fn reports(&self) -> &BTreeMap<NodeId, StateReport> {
         &self.reports
     }
@@ -234,8 +252,9 @@ impl Takeover {
         self.next_at.unwrap_or(Time::NEVER)
     }
 
-    /// Reports this member's inherited state to the leader or, as the leader, chooses among the
-    /// reports. Returns whether Raft may have new effects.
+    /// Sends the leader the hashes of the state that this member imported from etcd or, as the
+    /// leader, chooses one of the reported states for the cluster. Returns whether Raft may have
+    /// new effects.
     pub(super) fn settle<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
@@ -291,9 +310,9 @@ impl Takeover {
         }
     }
 
-    /// As the leader, chooses a state from the reports. Proposes `Settle` if its own state is
-    /// chosen, and otherwise transfers leadership to a member with the chosen state. Returns
-    /// whether it did either.
+    /// As the leader, chooses which of the states imported from etcd the cluster continues with.
+    /// Proposes `Settle` if its own state is chosen, and otherwise transfers leadership to a member
+    /// with the chosen state. Returns whether it did either.
     fn choose_state<M: StateMachine>(&mut self, shared: &mut Shared<M>, own: StateReport) -> bool {
         if self.is_proposed {
             return false;
@@ -343,8 +362,8 @@ impl Takeover {
 
     // ---- Snapshots ------------------------------------------------------------------------------
 
-    /// Returns whether this leader may send the follower `to` a snapshot now. If the follower's
-    /// inherited state must be compared first, sends it a query and returns false.
+    /// Returns whether this leader may send the follower `to` a snapshot now. If the state that the
+    /// follower imported from etcd must be compared first, sends a `StateQuery` and returns false.
     pub(super) fn may_send_snapshot<M: StateMachine>(
         &self,
         shared: &mut Shared<M>,
@@ -363,16 +382,17 @@ impl Takeover {
         false
     }
 
-    /// Whether this member must not send snapshots now. A rejected state is never sent. An
-    /// unsettled state is withheld so that it is compared before it is copied, but only until
-    /// `wait_until`, because the comparison may need the receiver's report.
+    /// Whether this member must not send snapshots of the state that it imported from etcd. A state
+    /// that was found to be wrong is never sent. A state that the members have not compared yet is
+    /// withheld only until `wait_until`, because a follower may need the snapshot before it can
+    /// take part in the comparison.
     fn withholds_snapshots(&self, now: Time, cluster: &ClusterState) -> bool {
         self.is_rejected() || origin_of(cluster).is_some() && now < self.wait_until
     }
 
-    /// Handles the leader's query for this member's inherited state. The leader repeats the query
-    /// until it gets a report, so the response may be skipped while entries are still being
-    /// applied.
+    /// Handles the leader's request for the hashes of the state that this member imported from
+    /// etcd. The leader repeats the request until it gets a response, so none is sent while etcd's
+    /// entries are still being applied.
     pub(super) fn on_state_query<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,

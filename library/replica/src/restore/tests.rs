@@ -1,4 +1,5 @@
-//! Tests that a replay checks the release against the log, as recovery does.
+//! Tests that replaying a backup's log checks, as recovery does, that this release is compatible
+//! with the log's entries.
 
 use tenure_disk::MemoryDisk;
 use tenure_raft::{ClusterTime, NodeId, Term};

@@ -30,7 +30,8 @@ fn take(worker: &mut CheckpointWorker<MemoryDisk>, state: &State<Text>) -> Check
     worker.run(job).expect("no fault but a full disk").done
 }
 
-/// Freeing space for a checkpoint never removes a file that a manifest lists.
+/// Takes a checkpoint with each amount of free space below 2,000 bytes, and then cuts the power.
+/// Recovery must find the new checkpoint if it succeeded, and otherwise the previous one.
 #[test]
 fn checkpoint_is_atomic_on_a_nearly_full_disk() {
     let mut taken = 0;

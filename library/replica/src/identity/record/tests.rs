@@ -1,4 +1,4 @@
-//! Tests that a record loads exactly as it was saved, or fails to load.
+//! Tests that a `MemberRecord` loads exactly as it was saved, or fails to load.
 
 use tenure_disk::{Crash, MemoryDisk};
 

@@ -1,5 +1,5 @@
-//! The tracer's deserializer. It follows one path into a type, and evaluates one [`Question`] about
-//! the type at the end of that path.
+//! The deserializer that discovers the structure of a serde type. It follows one path into the
+//! type, and evaluates one [`Question`] about the nested type at the end of that path.
 
 use std::any::type_name;
 use std::fmt::Display;
@@ -76,8 +76,8 @@ pub(super) enum Question<'a> {
     Identity(usize),
     /// Whether a string type accepts this text.
     Text(&'static str),
-    /// Whether an integer type accepts 99, which fits counters, percentages and time stamps, and
-    /// which few enums have as a variant.
+    /// Asks whether an integer type accepts the value 99. This tells ordinary numbers (counters,
+    /// percentages, timestamps) from enums written as numbers, which rarely have a variant 99.
     Integer,
 }
 

@@ -1,4 +1,5 @@
-//! Sample strings for the tracer, which must get past types that validate their text.
+//! Sample strings that are fed to a type's `Deserialize` to discover its structure. Several formats
+//! are needed, because some types validate their text.
 
 use std::cell::{Cell, RefCell};
 

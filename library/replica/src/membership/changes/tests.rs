@@ -211,7 +211,7 @@ fn oversized_peer_urls_are_rejected() {
     assert!(matches!(refused, Err(ChangeRefusal::Unsafe { .. })));
 }
 
-/// Every configuration must be readable from the log and by the other members.
+/// The leader rejects a 513th member, so that every configuration stays small enough to be decoded.
 #[test]
 fn there_are_no_more_members_than_a_configuration_can_hold() {
     let mut leader = Leader::new();

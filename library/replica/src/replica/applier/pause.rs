@@ -1,5 +1,5 @@
-//! Pauses apply while the next entry cannot be applied, because it needs damaged data or this
-//! member's inherited state was rejected.
+//! Pauses apply while the next entry cannot be applied, because it needs damaged data, or the state
+//! that this member imported from etcd was found to be wrong.
 //!
 //! If the pause lasts, the peers may have discarded the data as obsolete. A snapshot from the
 //! leader then takes this member past the entry that it cannot apply.

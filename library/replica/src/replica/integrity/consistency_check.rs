@@ -106,8 +106,8 @@ impl ConsistencyCheck {
         self.compare(shared, cluster, index);
     }
 
-    /// As the leader, compares the state hashes at `index`, and proposes an entry that records the
-    /// result if they differ, or if they confirm an inherited state.
+    /// As the leader, compares the members' state hashes at `index`. Proposes an entry that records
+    /// the result if they differ, or if they confirm the state chosen in a migration from etcd.
     fn compare<M: StateMachine>(&self, shared: &mut Shared<M>, cluster: &ClusterState, index: u64) {
         if shared.node.role() != RoleKind::Leader {
             return;

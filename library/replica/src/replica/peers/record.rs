@@ -1,4 +1,4 @@
-//! The member's [record](MemberRecord) in memory, and the jobs that save its changes.
+//! The member's [persistent metadata](MemberRecord) in memory, and the jobs that save its changes.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,7 @@ use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::replica::shared::Shared;
 
-/// The number of peers in the `MemberRecord` at which the entries (pins) of servers that are no
-/// longer members are dropped.
+/// The number of peers in the `MemberRecord` at which it forgets those that are no longer members.
 const MAX_PINS: usize = 256;
 
 /// The member's persistent metadata (`MemberRecord`) in memory, and the progress of saving its
@@ -19,11 +18,12 @@ const MAX_PINS: usize = 256;
 #[derive(Clone, Debug)]
 pub(super) struct RecordKeeper {
     record: MemberRecord,
-    /// `Some` if the record has changes that no job is saving yet. The set has the peers whose
-    /// latest start is among those changes. Nothing may be sent to them until the record is saved.
+    /// `Some` if the member's persistent metadata has changes that no job is saving yet. The set
+    /// has the peers for which a new process start was recorded. Nothing may be sent to them until
+    /// the metadata is saved.
     unsaved: Option<BTreeSet<NodeId>>,
-    /// `Some` while a job is saving the record. The set has the peers that must not be sent
-    /// anything until that job is done.
+    /// `Some` while a job is saving the member's persistent metadata. The set has the peers that
+    /// must not be sent anything until that job is done.
     saving: Option<BTreeSet<NodeId>>,
 }
 
@@ -32,7 +32,7 @@ impl RecordKeeper {
         RecordKeeper { record, unsaved: None, saving: None }
     }
 
-    /// The record, including changes that are not saved yet.
+    /// The member's persistent metadata, including changes that are not saved yet.
     pub(super) fn record(&self) -> &MemberRecord {
         &self.record
     }
@@ -41,8 +41,8 @@ impl RecordKeeper {
         self.unsaved.get_or_insert_default()
     }
 
-    /// Records the data directory and the start that a peer's handshake names, unless that start or
-    /// a later one is already recorded.
+    /// Records the data directory id and the incarnation (process start) from a peer's handshake,
+    /// unless that incarnation or a later one is already recorded.
     pub(super) fn pin(&mut self, node: &Node, peer: &Hello) {
         let known =
             self.record.pins.get(&peer.from).filter(|pin| pin.directory_id == peer.directory_id);
@@ -68,14 +68,14 @@ impl RecordKeeper {
         self.touch().insert(peer.from);
     }
 
-    /// Whether the record of the peer's start that this member last connected to is durable, so
-    /// that messages may be sent to the peer.
+    /// Whether messages may be sent to `peer`. They must wait while the data directory id and
+    /// incarnation (process start) from the peer's handshake are still to be saved to disk.
     pub(super) fn is_pinned(&self, peer: NodeId) -> bool {
         ![&self.unsaved, &self.saving].into_iter().flatten().any(|waiting| waiting.contains(&peer))
     }
 
-    /// Replaces the data directory id, start and acknowledged index that are recorded for `peer`.
-    /// Messages to the peer need not wait until this change is saved.
+    /// Replaces the data directory id, incarnation and acknowledged log index that are recorded for
+    /// `peer`. Messages to the peer need not wait until this change is saved.
     pub(super) fn update_pin(&mut self, peer: NodeId, pin: Pin) {
         if self.record.pins.insert(peer, pin) != Some(pin) {
             self.touch();
@@ -93,7 +93,8 @@ impl RecordKeeper {
         self.touch();
     }
 
-    /// Queues a job that saves the record, if it has changed and no such job is in flight.
+    /// Queues a job that saves the member's persistent metadata, if it has changed and no such job
+    /// is in flight.
     pub(super) fn save_when_idle<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
         if self.saving.is_none() && self.unsaved.is_some() {
             self.saving = self.unsaved.take();
@@ -101,7 +102,8 @@ impl RecordKeeper {
         }
     }
 
-    /// Queues a job that saves the record if it has changed, even if another one is in flight.
+    /// Queues a job that saves the member's persistent metadata if it has changed, even if another
+    /// such job is in flight.
     pub(super) fn save_now<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
         if self.unsaved.take().is_some() {
             shared.push(Job::SaveRecord(Box::new(self.record.clone())));

@@ -94,8 +94,8 @@ impl StartState {
         StartState { bootstrap, accepted: BTreeSet::new() }
     }
 
-    /// Records a handshake with `peer`. The handshake would have revealed if the peer knew that
-    /// this member has lost data.
+    /// Records a handshake with `peer`, in which the peer had the chance to report that this member
+    /// has lost data.
     pub(super) fn hear(&mut self, peer: NodeId, is_accepted_member: bool) {
         if let Some(bootstrap) = &mut self.bootstrap {
             bootstrap.silent.remove(&peer);

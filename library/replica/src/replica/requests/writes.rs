@@ -181,8 +181,8 @@ impl Writes {
 
     // ---- Appending and forwarding ---------------------------------------------------------------
 
-    /// The leader to offer writes to. `None` if there is no leader, or writes must wait for the
-    /// settlement or the feature level.
+    /// The leader to submit writes to. `None` if there is no leader, or writes must wait until the
+    /// cluster's feature level is known or the members agree on the state imported from etcd.
     fn leader_for_writes(&self, node: &Node, rules: ProposalRules) -> Option<NodeId> {
         if rules.is_settling || !self.early.is_empty() {
             return None;

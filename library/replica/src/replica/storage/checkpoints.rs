@@ -33,8 +33,8 @@ pub(super) struct Checkpoints<M> {
     needs_checkpoint: bool,
     /// The data files that the application has reported as damaged since the last checkpoint began.
     damaged: BTreeSet<FileId>,
-    /// The next time to ask the leader to append an entry. A needed checkpoint waits for one if the
-    /// newest checkpoint already covers the last applied entry.
+    /// The next time to ask the leader to append an entry. Two checkpoints cannot end at the same
+    /// entry, so an idle member needs a new entry before it can take another checkpoint.
     ask_at: Option<Time>,
 }
 
@@ -168,8 +168,8 @@ impl<M: StateMachine> Checkpoints<M> {
         self.needs_checkpoint || slot.machine().is_some_and(M::CAPABILITIES.needs_snapshot)
     }
 
-    /// Switches the state machine to the data files of the last checkpoint, which it takes over
-    /// from the copy that the checkpoint was written from.
+    /// Switches the live state machine to the data files of the last checkpoint. The files come
+    /// from `saved`, the copy of the state that wrote the checkpoint.
     pub(super) fn adopt_files(&mut self, shared: &mut Shared<M>, slot: &mut Slot<M>) {
         if let Some(state) = slot.state_mut()
             && let Some(saved) = self.saved.take()
