@@ -249,8 +249,8 @@ impl MemoryDisk {
         self.state.lock().inodes.values().map(Inode::unsynced_sector_count).sum()
     }
 
-    /// The names that would be missing, or would refer to another file, if the power failed now and
-    /// all unsynced changes were lost.
+    /// The file names whose directory entries are not durable yet: after a power failure, they
+    /// could be missing or refer to another file.
     pub fn unsynced_names(&self) -> Vec<String> {
         let state = self.state.lock();
         let unsynced = state
@@ -513,7 +513,8 @@ impl ForkedDisk for MemoryDisk {
 }
 
 impl State {
-    /// Frees the inodes that are not open, have no name, and cannot get a name back in a crash.
+    /// Frees the inodes of deleted files, unless they are still open or a crash could bring back
+    /// their directory entry.
     fn drop_unreachable(&mut self) {
         let State { inodes, names, durable_names, unsynced_names, open_files, .. } = self;
         inodes.retain(|inode, _| {

@@ -190,8 +190,8 @@ pub struct RealFile {
 impl RealFile {
     /// The disk space that is allocated to the file, including space beyond its end.
     ///
-    /// On a full disk, a file system may reject the allocation of a range even though the file
-    /// already has that space.
+    /// Used to ignore a spurious `ENOSPC`: on a full disk, a file system may fail `fallocate` even
+    /// though the file already has the requested space.
     fn held_bytes(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.blocks().saturating_mul(STAT_BLOCK_BYTES))
     }

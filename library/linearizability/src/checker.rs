@@ -65,9 +65,9 @@ pub struct Violation {
     pub operations: Vec<OpId>,
     /// A valid order of some of the operations, with as many completed operations as possible.
     pub longest: Vec<OpId>,
-    /// The operation that cannot be linearized: the one with the earliest response among those that
-    /// are not in `longest`. The model rejects it directly after `longest`, and also after any
-    /// operations that are concurrent with it.
+    /// The operation that cannot be linearized: the first to complete among those missing from
+    /// `longest`, the longest valid order. The model rejects it at the end of that order, even if
+    /// concurrent operations are inserted before it.
     pub stuck: OpId,
 }
 
@@ -88,7 +88,8 @@ impl Violation {
         )
     }
 
-    /// Returns the initial state, followed by the state after each operation of `longest`.
+    /// Replays `longest`, the longest valid order of operations, on the model. Returns the initial
+    /// state, followed by the state after each operation.
     pub(crate) fn states<M: Model>(&self, model: &M, history: &HistoryOf<M>) -> Vec<M::State> {
         let mut states = vec![model.initial()];
         for operation in self.longest.iter().map(|&id| history.operation(id)) {

@@ -20,7 +20,8 @@ pub trait Model {
     type Input: PartialEq + Debug;
     /// The response to a request.
     type Output: Debug;
-    /// Identifies a part of the object, if its parts are independent of each other.
+    /// Identifies an independent part of the object under test, such as one key of a key-value
+    /// store. The operations on each part can be checked separately.
     type Key: Ord;
 
     /// The state before the first operation. The same state is used whether the checker examines a

@@ -42,8 +42,8 @@ pub(crate) enum Outcome {
     BudgetSpent,
 }
 
-/// An operation with its ordering constraints. The search identifies it by its position in
-/// [`Search::entries`].
+/// An operation to be linearized, with constraints on which operations must precede it. The search
+/// identifies it by its position in [`Search::entries`].
 struct Entry<'h, M: Model> {
     id: OpId,
     operation: &'h Operation<M::Input, M::Output>,
@@ -51,20 +51,20 @@ struct Entry<'h, M: Model> {
     /// has the same time as this operation's call. That operation must be ordered first, although
     /// the times do not show it.
     follows: Option<usize>,
-    /// For an operation without a response: the last earlier such operation with the same input.
-    /// The two are interchangeable, so the search only tries the earlier one first. The position
-    /// counts from the first operation without a response in `Search::entries`.
+    /// Set only if this operation has no response: the previous operation that has the same input
+    /// and no response either. The two are interchangeable, so the search tries them only in call
+    /// order. The value is an index among the operations without a response.
     twin: Option<usize>,
 }
 
-/// One alternative at a level (`Frame`) of the search: the operations without a response that are
-/// assumed to have taken effect so far, and the resulting state of the model.
+/// One guess of the search about which operations without a response have taken effect so far, with
+/// the resulting state of the model.
 struct Choice<S> {
-    /// The operations without a response that are in the order so far. Each is identified by its
-    /// position among all operations without a response.
+    /// The operations that got no response but are assumed to have taken effect so far, as indexes
+    /// among all operations without a response.
     pending: BitSet,
-    /// The operations without a response that were added to the order after its last completed
-    /// operation, in sequence, as positions in `Search::entries`.
+    /// The end of the linearization being built, after its last completed operation: a sequence of
+    /// operations that got no response, as positions in `Search::entries`.
     run: Vec<usize>,
     state: Rc<S>,
 }
@@ -78,12 +78,11 @@ struct Frame<S> {
     /// position of that operation. Operations that were called after that time cannot be next.
     /// `None` once all completed operations are ordered.
     deadline: Option<(u64, usize)>,
-    /// The queue of alternatives to try, which differ in the operations without a response that are
-    /// assumed to have taken effect. Trying the front one queues alternatives with one more such
-    /// operation, so those with fewer are tried first.
+    /// The guesses that remain to be tried about which operations without a response have taken
+    /// effect. They are explored breadth first, so guesses with fewer such operations come first.
     choices: VecDeque<Choice<S>>,
-    /// The position in `Search::entries` of the next operation to try as a continuation of the
-    /// first alternative in `choices`.
+    /// The position in `Search::entries` at which to resume looking for an operation that can be
+    /// linearized next.
     cursor: usize,
 }
 
@@ -93,9 +92,9 @@ pub(crate) struct Search<'h, M: Model> {
     /// sorted by call time.
     entries: Vec<Entry<'h, M>>,
     completed_count: usize,
-    /// The points that the search has already visited. A key is the set of completed operations
-    /// ordered so far, and the model's state. Its value lists the sets of operations without a
-    /// response with which that point was reached; no such set is a subset of another.
+    /// The memoization table, which keeps the search from repeating work. A key is the set of
+    /// completed operations linearized so far, and the model's state. The value lists the minimal
+    /// sets of operations without a response that the search has used to reach that key.
     visited: BTreeMap<(BitSet, Rc<M::State>), Vec<BitSet>>,
     /// The work done so far, which `max_steps` limits: one step for each call of `Model::step`, and
     /// one for each comparison with a point that the search has already visited.
@@ -213,10 +212,10 @@ impl<'h, M: Model> Search<'h, M> {
         None
     }
 
-    /// Tries to extend the order with the operation at `position`. Does nothing if the model
-    /// rejects it or the result has been visited before. For a completed operation, returns the
-    /// next level of the search. For an operation without a response, queues an alternative in
-    /// `frame.choices`.
+    /// Tries to append the operation at `position` to the linearization being built. Does nothing
+    /// if the model rejects it, or the search has already explored the result. For a completed
+    /// operation, returns a new frame for the search's stack. For an operation without a response,
+    /// queues the result in `frame.choices`, to be explored later.
     fn place(&mut self, frame: &mut Frame<M::State>, position: usize) -> Option<Frame<M::State>> {
         let Choice { pending, run, state } = frame.choices.front()?;
         let operation = self.entries[position].operation;
@@ -246,8 +245,8 @@ impl<'h, M: Model> Search<'h, M> {
         None
     }
 
-    /// Records that the order built along `path` cannot be extended. The order is kept, for
-    /// reporting a violation, only if it is the longest so far.
+    /// Records that the partial linearization on the search's stack, `path`, cannot be extended. If
+    /// it is the longest so far, it is kept for reporting a violation.
     fn note_dead_end(&mut self, path: &[Frame<M::State>]) {
         let Some(Frame { completed, deadline: Some((_, stuck)), .. }) = path.last() else { return };
         if self.longest.as_ref().is_none_or(|(longest, _, _)| *longest < completed.len()) {
@@ -255,9 +254,9 @@ impl<'h, M: Model> Search<'h, M> {
         }
     }
 
-    /// Whether the search has reached a new point, which is then recorded as visited. The point is
-    /// not new if the same `completed` operations and `state` were reached before with a subset of
-    /// `pending`, the ordered operations that have no response.
+    /// Whether a partial linearization still needs to be explored; if so, records it as visited.
+    /// `completed` and `pending` are its operations with and without a response. It is redundant if
+    /// an earlier one had the same `completed` and `state`, and a subset of `pending`.
     fn is_new(&mut self, completed: &BitSet, pending: &BitSet, state: &Rc<M::State>) -> bool {
         let used = self.visited.entry((completed.clone(), Rc::clone(state))).or_default();
         self.steps += used.len() as u64;
@@ -284,9 +283,10 @@ fn link_clients<M: Model>(entries: &mut [Entry<'_, M>]) {
     }
 }
 
-/// Links each operation without a response to its `twin`: the last earlier such operation with the
-/// same input, with which it is interchangeable. Operations with the same call time are not linked,
-/// since one of them may have to come after a response to its client.
+/// Sets the `twin` of each operation without a response to the previous one with the same input, so
+/// that the search tries such interchangeable operations in only one order. Operations with the
+/// same call time are not linked: one of them may have to follow its client's previous operation,
+/// while the other need not.
 fn link_twins<M: Model>(pending: &mut [Entry<'_, M>]) {
     for position in 0..pending.len() {
         let Operation { called, ref input, .. } = *pending[position].operation;

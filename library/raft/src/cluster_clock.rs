@@ -19,7 +19,7 @@ use crate::{ClusterTime, Term, Time};
 /// leader, and with which the leader stamps every entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct ClusterClock {
-    /// The term of the leader whose clock produced the time in `latest`.
+    /// The term of the leader from which the stored cluster time, `latest`, originates.
     term: Term,
     /// The largest known cluster time of `term`: received from its leader, restored from disk, or
     /// reached while this server led.

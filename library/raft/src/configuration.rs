@@ -315,8 +315,8 @@ impl Configuration {
         ids.into_iter()
     }
 
-    /// Iterates over the sets of voters from each of which a decision needs a quorum: one set, or
-    /// two if the configuration is joint.
+    /// Iterates over the voter sets: one, or the new and the old voters if the configuration is
+    /// joint. A decision needs a quorum of each set.
     pub fn halves(&self) -> impl Iterator<Item = &Voters> + '_ {
         std::iter::once(&self.voters).chain(self.old_voters.as_ref())
     }

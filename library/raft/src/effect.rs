@@ -61,8 +61,9 @@ pub enum Effect {
         to: NodeId,
         /// The snapshot's last entry, which identifies the snapshot.
         last_included: EntryId,
-        /// The base of an incremental snapshot: only the changes after this index need to be sent.
-        /// A caller that always sends full snapshots can ignore it, both here and at the receiver.
+        /// The index of the follower's own snapshot: only the changes after it need to be sent.
+        /// Zero requests a full snapshot. A caller that always sends full snapshots can ignore this
+        /// field, on both the leader and the follower.
         above: Index,
         /// The byte offset of the chunk in the data to be sent.
         offset: u64,

@@ -100,8 +100,8 @@ impl Node {
         has_a_vote && !self.is_installing()
     }
 
-    /// Whether a write has been pending for the disk stall timeout. This server then cannot expect
-    /// its own vote to become durable.
+    /// Whether a disk write has been pending for at least `disk_stall_timeout_us`. If so,
+    /// campaigning is pointless, because this server could not persist its own vote.
     pub(crate) fn is_disk_stalled(&self) -> bool {
         let stalled_at = |since: Time| since.after(self.options.disk_stall_timeout_us);
         self.outbox.oldest_write_since().is_some_and(|since| stalled_at(since) <= self.now)

@@ -162,11 +162,11 @@ impl LogSlice {
         self.entries.iter().map(Entry::size_bytes).sum()
     }
 
-    /// Returns the part of the slice after `floor`, a committed entry that every leader's log
-    /// contains.
+    /// Returns the slice without the entries up to and including `floor`, which must be a committed
+    /// entry.
     ///
-    /// Returns `None` if the slice has a different entry at that index, since no leader can have
-    /// sent such a slice.
+    /// Returns `None` if the slice has a different entry at `floor`'s index. Such a slice is
+    /// invalid, because a leader's log contains all committed entries.
     pub(crate) fn above(mut self, floor: EntryId) -> Option<LogSlice> {
         let Some(dropped) = floor.index.0.checked_sub(self.prev.index.0) else { return Some(self) };
         let at_floor = match dropped.checked_sub(1) {

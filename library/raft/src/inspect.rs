@@ -10,8 +10,8 @@ use crate::{
 /// The most by which a message from a non-member may raise this server's term. Even at ten
 /// elections per second, a real term would take more than a day to grow by this much.
 const MAX_UNKNOWN_PEER_TERM_JUMP: u64 = 1 << 20;
-/// The most by which a message from a member may raise this server's term. A larger jump is
-/// implausible, even if non-members have raised that member's term many times.
+/// The most by which a message from a member may raise this server's term. A message with a larger
+/// jump is ignored, because elections cannot plausibly have produced its term.
 const MAX_TERM_JUMP: u64 = 1 << 48;
 
 /// The status of a server, for display.

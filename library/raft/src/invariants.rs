@@ -11,7 +11,8 @@ use crate::replication::progress::{Progress, ProgressState};
 use crate::role::Role;
 use crate::{ClusterTime, EntryId, HardState, Index, Node, NodeId};
 
-/// The values of a node before an input, which [`check_step`] compares with those after it.
+/// A copy of a node's term, vote, log indexes and similar state, taken before an input so that
+/// [`check_step`] can verify how the input changed them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Summary {
     hard_state: HardState,
@@ -23,7 +24,8 @@ pub struct Summary {
     cluster_time: ClusterTime,
 }
 
-/// Records the values that [`check_step`] compares.
+/// Captures the node's term, vote, log indexes and similar state before an input, for
+/// [`check_step`] to compare afterwards.
 pub fn summary(node: &Node) -> Summary {
     Summary {
         hard_state: node.outbox.hard_state(),

@@ -71,9 +71,9 @@ pub struct RaftLog {
 impl RaftLog {
     /// Rebuilds the log after a restart, with `snapshot` applied.
     ///
-    /// The durable log begins after the entry `start`. Its oldest entries, up to the snapshot's
-    /// last entry at most, may stay on disk: `unread` has only the id of the first such entry of
-    /// each term. `entries` is the rest of the log.
+    /// The durable log begins after the entry `start`, and ends with `entries`. The caller need not
+    /// load the oldest entries if the snapshot covers them. `unread` then gives their terms, as the
+    /// id of the first entry of each term.
     ///
     /// # Panics
     /// If the arguments are inconsistent, which means that the caller's recovery has a bug.
@@ -211,9 +211,9 @@ impl RaftLog {
         self.term_at(id.index) == Some(id.term)
     }
 
-    /// Returns the last entry whose index and term are both at most those of `id`. No later entry
-    /// can be common to this log and a log that ends with `id`. Returns `None` if that entry would
-    /// be before the start of the log.
+    /// Returns the last entry at which this log could match another log that ends with `id`: the
+    /// last one whose index and term are both at most those of `id`. Returns `None` if that entry
+    /// would be before the start of this log.
     pub(crate) fn last_not_after(&self, id: EntryId) -> Option<EntryId> {
         let index = id.index.min(self.last_index);
         if index < self.start.index {

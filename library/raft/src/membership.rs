@@ -175,9 +175,9 @@ impl Leading<'_> {
             && self.promote_learners()
     }
 
-    /// Starts a membership change that promotes all `Learner::Joins` learners that have caught up,
-    /// and returns whether it started one. Promoting a learner before it has caught up could delay
-    /// commits (thesis §4.2.1).
+    /// Starts a membership change that promotes the learners that have caught up and are marked for
+    /// automatic promotion (`Learner::Joins`). Returns whether it started one. Promoting a learner
+    /// before it has caught up could delay commits (thesis §4.2.1).
     fn promote_learners(&mut self) -> bool {
         let mut target = self.configuration().clone();
         for (&id, &learner) in &self.configuration().learners {
@@ -215,12 +215,12 @@ impl Leading<'_> {
         true
     }
 
-    /// Discards the progress of followers that are no longer members, and notifies them that C-new
-    /// is committed.
+    /// Stops replicating to followers that are no longer members. Those that were sent C-new, the
+    /// entry that removes them, are notified that it is committed.
     ///
-    /// A removed follower may not have acknowledged C-new yet, and its reply will be ignored. The
-    /// notification is therefore an empty append that follows C-new, which the follower can check
-    /// against its log.
+    /// The leader may not know yet whether C-new has reached them. The notification is therefore an
+    /// empty append with C-new as its preceding entry, which a follower accepts only if it has
+    /// C-new.
     fn drop_removed_followers(&mut self) {
         let c_new = self.log.id_at(self.log.configuration_index());
         let configuration = self.log.configuration();

@@ -84,14 +84,16 @@ pub enum Message {
     Heartbeat {
         /// The leader's commit index, capped at the receiver's match index.
         commit_index: Index,
-        /// The leader's latest heartbeat round, which the response echoes.
+        /// The sequence number of the leader's latest heartbeat round. The response echoes it, so
+        /// that the leader knows which reads the response confirms.
         round: Round,
         /// The leader's current cluster time.
         time: ClusterTime,
     },
     /// The response to a heartbeat.
     HeartbeatReply {
-        /// The round of the heartbeat.
+        /// The round number copied from the heartbeat, which tells the leader which reads this
+        /// response confirms.
         round: Round,
     },
     /// A notification of the commit index, sent when there are no entries to carry it. It is never
@@ -104,8 +106,8 @@ pub enum Message {
     InstallSnapshot {
         /// The snapshot's metadata.
         snapshot: Box<Snapshot>,
-        /// The chunk. An empty chunk that is not the last one is a probe, which requests the
-        /// receiver's offset.
+        /// The chunk of snapshot data. An empty chunk that is not the last one only asks how much
+        /// of the snapshot the receiver has.
         chunk: SnapshotChunk,
     },
     /// The response to InstallSnapshot.
@@ -171,9 +173,9 @@ pub enum SnapshotReply {
         /// sent. Zero requests a full snapshot.
         above: Index,
     },
-    /// The receiver could not use a chunk: an earlier chunk is missing, or the chunk's `above` (the
-    /// index after which an incremental snapshot begins) is not the expected one. The leader should
-    /// resume at `next_offset`.
+    /// The receiver could not use a chunk: an earlier chunk is missing, or the chunk is part of an
+    /// incremental snapshot that starts at the wrong log index. The leader should resume at
+    /// `next_offset`.
     Missing {
         /// The byte offset of the first missing chunk.
         next_offset: u64,

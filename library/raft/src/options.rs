@@ -25,8 +25,8 @@ pub struct Options {
     /// The time after which a pending disk write counts as stalled. A leader with a stalled write
     /// or log read steps down, and a server with a stalled write does not campaign.
     pub disk_stall_timeout_us: u64,
-    /// The time for which new linearizable reads wait for the heartbeat round in flight to finish,
-    /// before the leader starts another round to confirm them. A lower value reduces read latency
+    /// How long a new linearizable read may wait for the previous reads' heartbeat round to finish.
+    /// After that, the leader starts another round in parallel. A lower value reduces read latency
     /// over slow links, and costs more messages.
     pub read_overlap_us: u64,
     /// The maximum total size of the entries in one AppendEntries. A single entry may exceed it.
@@ -60,10 +60,10 @@ pub struct Options {
     /// sets it to continue above the terms of the lost cluster. It may differ between servers, and
     /// must be at most [`Term::MAX_START`](crate::Term::MAX_START).
     pub min_term: crate::Term,
-    /// A term up to which this server adopts terms immediately, even from a leader that it does not
-    /// know as a member. Otherwise a non-member can raise the term only in bounded steps: see
-    /// [`Node::believed_term`](crate::Node::believed_term). Set it on a server that joins a cluster
-    /// which uses `min_term`.
+    /// A term that the cluster may legitimately have reached, however far ahead of this server's
+    /// own. Terms up to it are exempt from the limit on how far a message from a non-member can
+    /// raise this server's term: see [`Node::believed_term`](crate::Node::believed_term). Set it on
+    /// a server that joins a cluster which uses `min_term`.
     pub plausible_term: crate::Term,
 }
 

@@ -94,8 +94,8 @@ pub(crate) struct Leader {
     /// The replication state of every other member.
     pub(crate) progress: BTreeMap<NodeId, Progress>,
     pub(crate) heartbeat_deadline: Time,
-    /// A cached lower bound of the time at which the leader loses its quorum: responses can only
-    /// postpone that time. A new configuration resets the cache.
+    /// The time until which the leader can skip its CheckQuorum test, because a quorum has
+    /// responded recently enough. A new configuration resets it to the current time.
     pub(crate) quorum_until: Time,
     /// The index of the no-op entry that began the term: reads wait until it is committed.
     pub(crate) first_index_of_term: Index,

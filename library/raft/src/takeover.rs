@@ -31,8 +31,8 @@ pub fn has_inherited_log(node: &Node) -> bool {
     node.has_inherited_log
 }
 
-/// Whether the server has [inherited its log](inherit_log) from another Raft implementation, and
-/// its term is still below [`TERM_FENCE`].
+/// Whether the server has [inherited its log](inherit_log) from another Raft implementation, and is
+/// still in a term reserved for that implementation's leaders (below [`TERM_FENCE`]).
 pub fn follows_predecessor(node: &Node) -> bool {
     node.has_inherited_log && node.current_term() < TERM_FENCE
 }
@@ -51,8 +51,9 @@ pub fn allow_switch(node: &mut Node, now: Time, is_allowed: bool) {
 }
 
 impl Node {
-    /// Whether the cluster is still in the terms of the other Raft implementation that created it,
-    /// and `allow_switch` has not yet allowed this server to take over.
+    /// Whether this server must still leave leadership to the other Raft implementation that
+    /// created the cluster: its term is below `TERM_FENCE`, and `allow_switch` has not allowed it
+    /// to take over.
     pub(crate) fn is_switch_held(&self) -> bool {
         follows_predecessor(self) && !self.is_switch_allowed
     }

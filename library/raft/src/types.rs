@@ -92,7 +92,8 @@ impl Term {
     /// exists.
     pub const LIMIT: Term = Term(1 << 62);
 
-    /// The highest allowed value of [`Options::min_term`](crate::Options::min_term).
+    /// The highest term at which a cluster may be configured to start, with
+    /// [`Options::min_term`](crate::Options::min_term).
     pub const MAX_START: Term = Term(1 << 47);
 
     /// Returns the following term.

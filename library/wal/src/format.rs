@@ -137,14 +137,15 @@ impl SegmentHeader {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum BatchKind {
-    /// The log was opened, and `position` is its last entry. This record increments the epoch, a
-    /// counter in every record that tells new records from stale ones.
+    /// A record written each time the log is opened; its `position` is the log's last entry. It
+    /// increments the epoch, a counter in every record that tells new records from stale ones.
     Open = 1,
-    /// The record's entries follow `position`, and replace all existing entries after it.
+    /// Appends the record's entries after the entry `position` in its header, replacing any
+    /// existing entries after that one.
     Append = 2,
-    /// Entries up to `position` are no longer needed.
+    /// Discards the log's entries up to and including the entry `position` in the record's header.
     Compact = 3,
-    /// All entries are removed, and the log continues after `position`.
+    /// Removes all entries. The log continues after the index and term in the header's `position`.
     Reset = 4,
     /// Marks the segment as full, and shows that a next segment exists. Does not change the log.
     Full = 5,
@@ -249,8 +250,8 @@ impl BatchHeader {
         Some((header, checksum))
     }
 
-    /// Whether `bytes` look like a partly written record header: the fields for the segment, offset
-    /// and epoch have the given values. The checksum is not verified.
+    /// Whether `bytes` look like a partly written record header: its segment, offset and epoch (the
+    /// count of times the log was opened) have the given values. The checksum is not verified.
     pub(crate) fn is_trace(bytes: &[u8], segment: u64, offset: u64, epoch: u64) -> bool {
         u64_at(bytes, 16) == segment && u64_at(bytes, 24) == offset && u64_at(bytes, 32) == epoch
     }

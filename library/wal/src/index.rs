@@ -16,7 +16,7 @@ pub(crate) struct Location {
     pub(crate) length: u32,
 }
 
-/// Consecutive entries in one record with the same term.
+/// Consecutive log entries that have the same term and were written in the same WAL record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Span {
     pub(crate) first_index: u64,

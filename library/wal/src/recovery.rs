@@ -75,9 +75,8 @@ fn check_none_missing<D: Disk>(segments: &Segments<D>) -> Result<(), WalError> {
 
 /// Replays the records of one segment, and returns the offset at which they end.
 ///
-/// `end` is the end offset that the next segment's header records: ending anywhere else is
-/// corruption. For the newest segment it is `None`, and the replay stops at the first invalid
-/// record.
+/// `end` is the expected result, taken from the next segment's header; a mismatch is corruption.
+/// For the newest segment `end` is `None`, and the replay stops at the first invalid record.
 fn replay_segment<D: Disk>(
     segments: &Segments<D>,
     reader: &mut SegmentReader<'_, D::File>,
@@ -155,8 +154,9 @@ fn classify_end<D: Disk>(
 
 /// The record headers that were found after the last valid record of a segment.
 struct Traces {
-    /// Of the valid record headers found, the one with the highest `synced_offset`. It proves that
-    /// the segment had been synced up to that offset.
+    /// Of the intact record headers found beyond the last valid record, the one with the highest
+    /// `synced_offset`. Invalid data before that offset had been synced, so it is corruption and
+    /// not a torn write.
     witness: Option<BatchHeader>,
     /// The offset at which the incompletely written data ends: the end of the last record found,
     /// complete or not. Stale records, from before the log was last opened, do not count.

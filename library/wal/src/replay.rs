@@ -24,16 +24,16 @@ pub(crate) struct Replay {
     /// The offset up to which the current segment is known to have been synced: the largest
     /// `synced_offset` in its record headers so far.
     pub(crate) synced_offset: u64,
-    /// Whether a `Compact` or `Reset` record has defined where the log begins. Until then,
-    /// `index.start` is provisional: it is the last entry before the oldest remaining segment, and
-    /// later records may truncate the log to before that entry.
+    /// Whether a `Compact` or `Reset` record has defined where the log begins. Until then, replay
+    /// assumes that the log begins with the oldest remaining segment, but accepts records that
+    /// refer to earlier entries, whose segments have been removed.
     start_is_known: bool,
 }
 
 /// The reason why a record is not replayed.
 pub(crate) enum Rejected {
-    /// The record is stale (its epoch, the count of times the log was opened, is wrong) or has an
-    /// invalid body, so the valid records end before it.
+    /// The record is left over from before a restart (its epoch is wrong), or its body is invalid.
+    /// The valid records end before it.
     NotNext,
     /// The record is intact and not stale, but breaks the rule that the string describes, so the
     /// log is corrupt.

@@ -77,8 +77,8 @@ pub(crate) struct Segments<D: Disk> {
     /// The maximum segment size, at which segments stop growing.
     full_bytes: u64,
     max_spares: usize,
-    /// The number of `Spare::Reserved` files whose disk space is known to be reserved. Only
-    /// meaningful while segments are below their maximum size.
+    /// The number of placeholder files (`Spare::Reserved`) that are known to hold the disk space
+    /// for one maximum-size segment each. Only meaningful while segments are below that size.
     reserved: u64,
     /// Whether `prepare` has nothing to do: the file for the next segment is preallocated, or there
     /// was no space for it. Cached, because `prepare` runs whenever the disk is idle, and should
@@ -143,8 +143,8 @@ impl<D: Disk> Segments<D> {
         Ok(names.iter().any(|name| parse_name(name, SEGMENT_PREFIX).is_some()))
     }
 
-    /// Removes the files that are kept for future segments from `disk`: all `Spare::Plain` files,
-    /// and one `Spare::Reserved` file. Returns whether any file was removed.
+    /// Frees disk space by removing the files kept for future segments: all ordinary ones, and one
+    /// of those that reserve space in case the disk fills up. Returns whether any file was removed.
     pub(crate) fn remove_spares(disk: &D) -> Result<bool, WalError> {
         let io = |op, name: &str, source| WalError::Io { op, path: disk.path_of(name), source };
         let names = disk.list().map_err(|source| io("list", "", source))?;
@@ -228,8 +228,9 @@ impl<D: Disk> Segments<D> {
         self.next_bytes < self.full_bytes
     }
 
-    /// The spare files that can become the next segment, in order of preference. `Spare::Reserved`
-    /// files qualify only once segments have grown to their maximum size.
+    /// The unused files that can become the next segment, in order of preference. Files that
+    /// reserve the space for a maximum-size segment qualify only once segments have grown to that
+    /// size.
     fn usable_spares(&self) -> impl Iterator<Item = Spare> {
         self.spares.iter().copied().filter(|spare| !spare.is_reserved() || !self.is_growing())
     }
@@ -323,16 +324,17 @@ impl<D: Disk> Segments<D> {
         self.lacks_space
     }
 
-    /// Lets `prepare` retry after it ran out of space, because space may have been freed since.
+    /// Lets `prepare` retry preallocating the next segment after it ran out of disk space, which
+    /// may have been freed since.
     pub(crate) fn try_again(&mut self) {
         if self.lacks_space {
             self.is_prepared = false;
         }
     }
 
-    /// Frees disk space by removing the files that are kept for future segments. The
-    /// `Spare::Reserved` files stay, and so does the longest other file, which becomes the next
-    /// segment.
+    /// Frees disk space by removing the files that are kept for future segments. The files that
+    /// reserve space in case the disk fills up stay, and so does the longest other file, which
+    /// becomes the next segment.
     pub(crate) fn release_spares(&mut self) -> Result<(), WalError> {
         let mut ranked = Vec::new();
         for &spare in self.spares.iter().filter(|spare| !spare.is_reserved()) {
@@ -352,9 +354,10 @@ impl<D: Disk> Segments<D> {
         Ok(())
     }
 
-    /// Returns the file for a next segment of at least `needed_bytes`, extended towards that size
-    /// by at most `max_growth_bytes`. While segments are below their maximum size, first tries to
-    /// reserve disk space for `RESERVED_SEGMENTS` segments of that maximum size.
+    /// Returns the file that will become the next segment, after preallocating up to
+    /// `max_growth_bytes` more of it. Its target size is at least `needed_bytes`. While segments
+    /// are still small, first tries to reserve space for `RESERVED_SEGMENTS` maximum-size segments,
+    /// in case the disk fills up.
     fn next_spare(
         &mut self,
         needed_bytes: u64,
@@ -469,8 +472,8 @@ impl<D: Disk> Segments<D> {
         Ok(file)
     }
 
-    /// Takes the oldest segment out of the log. Its file is kept for reuse if it has the current
-    /// segment size and fewer than `max_spares` usable files are kept, and is removed otherwise.
+    /// Takes the oldest segment out of the log. Keeps its file for reuse if it has the current
+    /// segment size and there are fewer than `max_spares` reusable files, and deletes it otherwise.
     pub(crate) fn retire_oldest(&mut self) -> Result<(), WalError> {
         let (sequence, segment) = self.live.pop_first().expect("only a live segment is retired");
         assert!(!self.live.is_empty(), "the newest segment stays");

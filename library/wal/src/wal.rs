@@ -23,8 +23,8 @@ const REWRITE_CHUNK_BYTES: u64 = 1 << 20;
 /// The minimum time in which a segment should fill up, in microseconds. If one fills faster, later
 /// segments are larger, because starting a segment costs several syncs.
 const MIN_SEGMENT_LIFETIME_US: u64 = 60_000_000;
-/// While the log has more segments than this, each new segment doubles the size of later ones,
-/// because each segment takes a file descriptor.
+/// The number of segments above which the segment size doubles with each new segment, up to its
+/// maximum. Larger segments mean fewer open files.
 const MAX_SMALL_SEGMENTS: usize = 8;
 
 /// A durable log of entries, and of the hard state.
@@ -391,7 +391,8 @@ impl<D: Disk> Wal<D> {
         self.segments.lacks_space()
     }
 
-    /// Makes [`prepare`](Self::prepare) retry after it ran out of space.
+    /// Makes [`prepare`](Self::prepare) retry preallocating the next segment after it ran out of
+    /// disk space.
     pub fn try_again(&mut self) {
         self.segments.try_again();
     }

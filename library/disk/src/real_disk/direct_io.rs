@@ -17,8 +17,8 @@ const BLOCK_BYTES: usize = 4096;
 const DIRECT_ZEROS_BYTES: u64 = 1 << 20;
 /// The size of each buffered write that fills a file with zeros.
 ///
-/// The size is small because Linux caches a file in chunks as large as the writes that filled it,
-/// and each later write and sync of a few bytes walks through its whole chunk.
+/// The size is small because large writes create large chunks in Linux's page cache, and each later
+/// write and sync of a few bytes would have to process a whole chunk.
 const BUFFERED_ZEROS_BYTES: u64 = 16 << 10;
 
 /// The direct I/O state of one open file. `O_DIRECT` is switched on and off on the file's

@@ -418,8 +418,9 @@ fn client_order_holds_across_operations_without_a_response() {
     assert!(!verdict_of(&NUMBERS, &history).is_linearizable());
 }
 
-/// Two clients each have a write of unknown outcome, with the same value and call time. One of them
-/// read that value before its own write, so only the other client's write can explain the read.
+/// The checker does not treat two clients' writes of unknown outcome as interchangeable just
+/// because they have the same value and call time. Here one client read the value before its own
+/// write, so the history is linearizable only with the other client's write.
 #[test]
 fn identical_unknown_writes_of_different_clients_are_distinguished() {
     use crate::common::{Input, Output};

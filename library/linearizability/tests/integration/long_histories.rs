@@ -117,9 +117,9 @@ fn exhausted_step_budget_is_not_a_pass() {
     assert!(check(&NUMBERS, &history, 2).is_linearizable());
 }
 
-/// A violation on key `k` is reported even though the search gives up on key `j`. That key reaches
-/// the step limit: it has twenty concurrent operations that are possible in any order, and a read
-/// that no order explains.
+/// A violation on key `k` is reported even though the search reaches its step limit on key `j`. Key
+/// `j` has twenty concurrent operations that are possible in any order, and a read that no order
+/// explains.
 #[test]
 fn violation_is_found_even_if_another_partition_exhausts_the_budget() {
     let mut history = History::new();

@@ -37,8 +37,9 @@ fn try_all(
     })
 }
 
-/// The maximum number of completed operations in a valid partial order. With each operation, such
-/// an order must contain all operations that were completed before that operation's call.
+/// Finds by brute force the largest number of completed operations in any valid prefix of a
+/// linearization. A prefix may include an operation only after all those that completed before its
+/// call.
 fn longest_by_trying_all(
     model: &Numbers,
     operations: &[&Operation<Input, Output>],
@@ -175,8 +176,8 @@ proptest! {
         agree(&Numbers { partitioned: true }, &history_of(&sketches))?;
     }
 
-    /// Checking by partition gives the same verdict as checking the whole history. The times are
-    /// made distinct, so that the order of calls and responses is known.
+    /// Checking each key separately, checking the whole history, and a brute-force search all give
+    /// the same verdict.
     #[test]
     fn verdict_for_two_keys_matches_brute_force(
         sketches in proptest::collection::vec(sketch(&['j', 'k'], 1..4), 0..=6),
@@ -246,7 +247,8 @@ fn completed_by_a_register(model: &Numbers, sketches: &[Sketch], moments: &[u64]
     sketches
 }
 
-/// The properties would prove little if nearly all generated histories had the same verdict.
+/// Between 20% and 80% of the generated histories are linearizable. The property tests would prove
+/// little if nearly all had the same verdict.
 #[test]
 fn generator_yields_both_linearizable_and_non_linearizable_histories() {
     use proptest::strategy::ValueTree;

@@ -61,8 +61,8 @@ impl Writes {
         durable
     }
 
-    /// Records a truncation of the log after `last_index`. When a write that is already in flight
-    /// completes, it then no longer makes any higher index count as durable.
+    /// Records a truncation of the log after `last_index`, so that the writes already in flight do
+    /// not mark any higher index as durable when they complete.
     pub(crate) fn on_truncated(&mut self, last_index: Index) {
         for write in &mut self.pending {
             write.claim = write.claim.min(last_index);

@@ -115,9 +115,9 @@ impl Outbox {
         }
     }
 
-    /// Sends the messages that were held back until the term, vote or entries on which they depend
-    /// were durable. Most such messages travel with a `Write` instead; this handles those that were
-    /// queued while the write was already in flight.
+    /// Sends the messages that were waiting for a term, vote or entries that are now durable. Only
+    /// messages created while the disk write was already in flight are sent here; earlier ones are
+    /// in the write's `then_send`.
     pub(crate) fn send_held_messages(&mut self, log: &RaftLog) {
         if self.after_disk.is_empty() {
             return;
@@ -174,8 +174,8 @@ impl Outbox {
         Some(durable.last_index)
     }
 
-    /// Records a truncation of the log after `last_index`. When a write that is already in flight
-    /// completes, it then no longer makes any higher index count as durable.
+    /// Records a truncation of the log after `last_index`, so that the writes already in flight do
+    /// not mark any higher index as durable when they complete.
     pub(crate) fn on_truncated(&mut self, last_index: Index) {
         self.writes.on_truncated(last_index);
     }

@@ -64,8 +64,10 @@ fn configurations() -> Vec<Configuration> {
     plain.chain(joint).collect()
 }
 
-/// Behaviours Q2, Q5: any two quorums of a configuration share a server, so a set and its
-/// complement are never both quorums.
+/// Any two quorums of a configuration share a server, so a set and its complement are never both
+/// quorums.
+///
+/// Covers behaviours Q2 and Q5.
 #[test]
 fn any_two_quorums_share_a_server() {
     for configuration in configurations() {
@@ -197,8 +199,10 @@ proptest! {
     }
 }
 
-/// Behaviour Q5: whichever voter is added or removed, with any number of votes, the configured
-/// quorums still overlap.
+/// Whichever voter is added or removed, with any number of votes, the configured quorums still
+/// overlap.
+///
+/// Covers behaviour Q5.
 #[test]
 fn quorums_still_intersect_after_adding_or_removing_a_voter() {
     let is_safe = |voters: &Voters| {

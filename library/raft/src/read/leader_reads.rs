@@ -58,9 +58,9 @@ impl LeaderReads {
         self.waiting.push(reader);
     }
 
-    /// The time at which the waiting reads get a new heartbeat round without waiting any longer for
-    /// earlier rounds to finish. `Time::NEVER` if no read waits, if no round is in flight, or if
-    /// `MAX_ROUNDS_IN_FLIGHT` are.
+    /// The time at which the leader starts another heartbeat round for the waiting reads, even if
+    /// earlier rounds are still unacknowledged. `Time::NEVER` if no read waits, or if the number of
+    /// rounds in flight is zero or at its maximum.
     pub(crate) fn overlap_deadline(&self) -> Time {
         let may_overlap = !self.waiting.is_empty() && self.confirming.len() < MAX_ROUNDS_IN_FLIGHT;
         match self.confirming.back() {

@@ -106,8 +106,8 @@ impl Replication<'_> {
     }
 
     /// Requests a disk read of the follower's next entries, unless they are in memory or a read is
-    /// in progress. So that the follower gains on a busy leader, the read covers one append of
-    /// `append_bytes` plus up to twice the bytes that the leader is currently writing.
+    /// in progress. The read covers `append_bytes` plus up to twice the bytes that the leader is
+    /// currently writing, so that the follower catches up faster than the log grows.
     fn read_ahead(&mut self, append_bytes: usize) {
         if let ProgressState::Replicate { read_ahead, .. } = &self.progress.state
             && let Some(first) = read_ahead.next_read(self.progress.next_index)
@@ -235,9 +235,9 @@ impl Replication<'_> {
         }
     }
 
-    /// Starts to retransmit the entries that the follower is missing: those after `have`, its last
-    /// matching entry, up to `kept`, the entry that precedes an append which reached it out of
-    /// order. New entries continue to be sent meanwhile.
+    /// Starts to retransmit the entries that a follower has missed, after a later append reached it
+    /// out of order. `have` is the follower's last matching entry, and `kept` is the last missing
+    /// one. New entries continue to be sent meanwhile.
     fn on_gap(&mut self, have: EntryId, kept: EntryId) {
         let next_index = self.progress.next_index;
         let ProgressState::Replicate { gap, .. } = &mut self.progress.state else { return };

@@ -11,9 +11,9 @@
 
 use crate::Time;
 
-/// A follower may have at least this many microseconds' worth of data in flight, at its measured
-/// delivery rate (up to `Options::max_inflight_bytes`). It needs that much because it acknowledges
-/// only after an fsync, and then several appends at once.
+/// The limit on the bytes in flight to a follower is at least its measured throughput times this
+/// duration, unless `Options::max_inflight_bytes` is lower. This keeps data flowing while the
+/// follower waits for an fsync before it acknowledges.
 const QUEUE_US: u64 = 100_000;
 /// A follower that is far behind may have this many microseconds' worth of data in flight: its
 /// measured delivery rate times this value, up to `MAX_CATCH_UP_BYTES`.
@@ -22,25 +22,25 @@ const QUEUE_US: u64 = 100_000;
 /// saturated, a lagging follower catches up only by writing more per fsync than the up-to-date
 /// servers do.
 const CATCH_UP_QUEUE_US: u64 = 300_000;
-/// The limit on the bytes in flight is raised for a follower that is far behind, but not beyond
-/// this size. Larger writes would not increase throughput.
+/// The size up to which a follower's flow control window (the bytes allowed in flight) may be
+/// enlarged because the follower is far behind. Larger disk writes would not speed it up.
 const MAX_CATCH_UP_BYTES: u64 = 32 << 20;
 /// The limit on the bytes in flight to a follower until its delivery rate has been measured.
 const INITIAL_WINDOW_BYTES: usize = 64 << 20;
 /// The bytes that may be in flight to a follower however low its measured delivery rate is, unless
 /// `Options::max_inflight_bytes` is lower.
 const MIN_WINDOW_BYTES: usize = 1 << 20;
-/// The size limit of one append is the limit on the bytes in flight to the follower divided by this
-/// number, but at least `MIN_APPEND_BYTES`.
+/// The number of appends into which a follower's flow control window (the bytes allowed in flight)
+/// is divided, to get the size limit of one append.
 const APPENDS_PER_WINDOW: usize = 8;
 /// Appends to a slow follower are made smaller, but their size limit is not reduced below this many
 /// bytes.
 const MIN_APPEND_BYTES: usize = 64 << 10;
-/// The minimum number of responses in one period over which a follower's highest delivery rate is
-/// measured. A measured rate is remembered for one to two periods.
+/// A follower's peak throughput is measured in consecutive periods, so that old peaks expire. Each
+/// period lasts for at least this many responses.
 const PERIOD_RESPONSES: u32 = 16;
-/// The minimum length of one period over which a follower's highest delivery rate is measured, in
-/// microseconds.
+/// A follower's peak throughput is measured in consecutive periods, so that old peaks expire. Each
+/// period lasts for at least this many microseconds.
 const PERIOD_US: u64 = 1_000_000;
 /// The length of one period over which the shortest round-trip time to a follower is measured, in
 /// microseconds. A measured time is remembered for one to two periods.

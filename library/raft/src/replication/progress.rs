@@ -100,8 +100,8 @@ pub(crate) enum ProgressState {
         /// The range of entries that the follower most recently reported as missing, and how far
         /// their retransmission has got.
         gap: Option<Gap>,
-        /// The time of the last empty append that probed the follower's progress, or of entering
-        /// this state.
+        /// The time at which the leader last sent an empty append to ask for the follower's
+        /// progress. Initially the time of entering the `Replicate` state.
         asked_at: Time,
         read_ahead: ReadAhead,
     },
@@ -152,8 +152,8 @@ pub(crate) struct Progress {
     /// Whether sending is paused until the follower's next response, because the transport's queue
     /// to the follower is full or a snapshot chunk could not be read.
     is_held: bool,
-    /// The end of the current catch-up round (thesis §4.2.1): the leader's last index when the
-    /// round began.
+    /// The index that the follower must reach to finish its current catch-up round (thesis §4.2.1):
+    /// the leader's last index when the round began.
     round_end: Index,
     round_began: Time,
     /// Whether the follower finished its last catch-up round (thesis §4.2.1) within an election
@@ -210,8 +210,9 @@ impl Progress {
         }
     }
 
-    /// Whether the follower finished its last catch-up round (thesis §4.2.1) in time, and the
-    /// current round has not yet exceeded `limit_us`.
+    /// Whether the follower has caught up with the leader, judged by rounds of replication as in
+    /// thesis §4.2.1: it finished the last round in time, and the current round has not yet
+    /// exceeded `limit_us`.
     pub(crate) fn is_caught_up(&self, now: Time, limit_us: u64) -> bool {
         self.was_in_time && now.since_us(self.round_began) <= limit_us
     }
@@ -254,8 +255,8 @@ impl Progress {
         self.state = ProgressState::Probe { sent_at: None };
     }
 
-    /// Resumes streaming after `index`, when the follower is known to match up to `index` and no
-    /// later append is in flight.
+    /// Switches to the `Replicate` state, and resumes sending entries after `index`. The follower's
+    /// log must match up to `index`, and no later append may be in flight.
     pub(crate) fn resume_after(&mut self, now: Time, index: Index) {
         self.next_index = index.max(self.match_index).next();
         self.become_replicate(now);
@@ -361,13 +362,12 @@ impl Progress {
         }
     }
 
-    /// Returns the last index that still has to be retransmitted to a follower that is missing
-    /// entries. Returns `None` if nothing is left, or if the follower has not acknowledged exactly
-    /// the entries retransmitted so far.
+    /// While lost entries are retransmitted to the follower batch by batch, returns the last index
+    /// that remains to be resent. Returns `None` if nothing remains, or if the follower's match
+    /// index is not at the end of the previous batch.
     ///
-    /// The missing entries may need several appends. If the follower acknowledges them all but
-    /// nothing beyond them, it did not buffer the later appends that arrived out of order, so those
-    /// must be retransmitted too.
+    /// If the match index stops right after the lost entries, the follower has discarded the later
+    /// appends that reached it out of order, so those must be resent too.
     pub(crate) fn rest_of_gap(&self) -> Option<Index> {
         let ProgressState::Replicate { gap: Some(gap), .. } = self.state else { return None };
         let last_sent = self.next_index.previous();
@@ -393,8 +393,8 @@ impl Progress {
     /// Returns the size limit for the entries of the next append, or `None` if the append must be
     /// empty.
     ///
-    /// A probe carries only entries that were never sent, and few of them, because they may have to
-    /// be sent again.
+    /// In the `Probe` state the follower may well reject the append, so it carries only a few
+    /// entries, and none that were sent before.
     pub(crate) fn max_append_bytes(
         &self,
         max_window_bytes: usize,

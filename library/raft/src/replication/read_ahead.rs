@@ -22,8 +22,9 @@ pub(crate) struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// Buffers the entries that a disk read returned, if they begin at the index that `next_read`
-    /// returns, and drops them otherwise. `next_index` is the follower's next index.
+    /// Buffers entries that were read from disk for the follower. Drops them if no read was due, or
+    /// if they do not begin right after the buffered entries (at the follower's `next_index`, if
+    /// the buffer is empty).
     pub(crate) fn extend(&mut self, next_index: Index, entries: Vec<Entry>) {
         if entries.first().map(|entry| entry.id.index) == self.next_read(next_index) {
             self.last_read_len = entries.len();

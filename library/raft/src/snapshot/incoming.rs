@@ -56,9 +56,8 @@ pub(crate) struct IncomingSnapshot {
     stored_offset: u64,
     /// The end offset of each chunk that the caller is still storing, in order.
     storing: VecDeque<u64>,
-    /// The number of chunks that the caller is still storing from before the transfer was
-    /// restarted. The caller reports them as stored before any chunk in `storing`, and those
-    /// reports are ignored.
+    /// The number of chunks from an abandoned attempt at this transfer that the caller is still
+    /// writing to disk. That many of the next completion reports are ignored.
     abandoned_chunks: usize,
     /// Whether the last chunk has arrived.
     is_whole: bool,
@@ -139,8 +138,8 @@ impl IncomingSnapshot {
         }
     }
 
-    /// Whether the caller's report on a chunk must be ignored, because that chunk is from before
-    /// the transfer was restarted. If so, counts the chunk as reported.
+    /// Whether the chunk write that just finished belongs to an abandoned attempt at this transfer,
+    /// and must be ignored. If so, decrements the count of such outstanding writes.
     fn skip_abandoned_chunk(&mut self) -> bool {
         let is_abandoned = self.abandoned_chunks > 0;
         self.abandoned_chunks = self.abandoned_chunks.saturating_sub(1);
@@ -152,7 +151,8 @@ impl IncomingSnapshot {
         self.step = Step::Complete;
     }
 
-    /// Moves a complete snapshot to the `Installing` step. Returns whether the step changed.
+    /// Marks the snapshot as being installed, if it is completely stored and its installation has
+    /// not begun yet. Returns whether it did.
     pub(crate) fn begin_installing(&mut self) -> bool {
         let is_due = self.step == Step::Complete;
         if is_due {

@@ -35,7 +35,8 @@ pub struct SnapshotChunk {
 }
 
 impl SnapshotChunk {
-    /// Whether this chunk is a probe: it has no data, and only requests the receiver's offset.
+    /// Whether this chunk is a probe: it has no data, and only asks how much of the snapshot the
+    /// receiver has.
     pub fn is_probe(&self) -> bool {
         self.data.is_empty() && !self.done
     }

@@ -90,7 +90,8 @@ impl SnapshotStream {
         self.chunks.back().map_or(0, |chunk| chunk.bytes)
     }
 
-    /// Whether the follower has reported its offset and there are chunks left to send.
+    /// Whether more chunks can be sent: the follower has reported how much of the snapshot it has,
+    /// and the last chunk has not been sent yet.
     pub(crate) fn has_more(&self) -> bool {
         self.phase == Phase::Streaming && !self.is_complete
     }
@@ -213,8 +214,8 @@ impl SnapshotStream {
         }
     }
 
-    /// Rewinds to the acknowledged offset and schedules a probe, after a broken connection has
-    /// probably lost the chunks in flight.
+    /// Handles a broken connection, which has probably lost the chunks in flight: rewinds to the
+    /// last acknowledged byte, and arranges to ask the follower how much of the snapshot it has.
     pub(crate) fn on_unreachable(&mut self) {
         self.phase = Phase::NeedsProbe;
         self.rewind_to(self.acked_offset);

@@ -175,7 +175,8 @@ impl Node {
     }
 }
 
-/// The follower's side of a snapshot transfer. A transfer continues while its receiver campaigns.
+/// The follower's side of a snapshot transfer. A transfer continues even if the follower starts an
+/// election.
 impl Node {
     /// Whether a completely received snapshot is being installed, or about to be. During that time
     /// the log does not change and no further entries are applied.

@@ -6,8 +6,10 @@ use tenure_raft::{Message, Time};
 
 use crate::cluster::{ClientResponse, Cluster, World, n};
 
-/// E5, E6: a new leader is elected within five seconds of a leader's crash, for two crashes in a
-/// row and with each of 50 seeds.
+/// A new leader is elected within five seconds of a leader's crash, for two crashes in a row and
+/// with each of 50 seeds.
+///
+/// Covers behaviours E5 and E6.
 #[test]
 fn a_leader_is_replaced_within_five_seconds() {
     for seed in 0..50 {

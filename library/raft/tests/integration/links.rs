@@ -465,8 +465,8 @@ fn a_follower_catches_up_with_a_leader_whose_disk_is_busy() {
 }
 
 /// While commits must wait for a lagging follower, the leader reads only one append's worth of
-/// entries from disk at a time. On a slow disk, longer reads would count as a disk stall, and
-/// repeatedly depose the only server that can lead.
+/// entries from disk at a time. On a slow disk, a larger read could exceed the disk stall timeout
+/// and make the leader step down, although no other server could replace it.
 #[test]
 fn leader_reads_one_append_at_a_time_if_commits_need_the_lagging_follower() {
     let mut rig = Rig::new([Link::new(10_000, 50); 3]);

@@ -71,9 +71,10 @@ proptest! {
         prop_assert_eq!(parsed.is_ok(), damaged.is_none(), "{:?}", ids);
     }
 
-    /// M3, M4: each proposal gets exactly one outcome: committed if its own entry is applied, not
-    /// committed if another entry is applied at its index, and unknown if a snapshot covers its
-    /// index.
+    /// Each proposal gets exactly one outcome: committed if its own entry is applied, not committed
+    /// if another entry is applied at its index, and unknown if a snapshot covers its index.
+    ///
+    /// Covers behaviours M3 and M4.
     #[test]
     fn each_proposal_gets_exactly_one_outcome(
         proposed in proptest::collection::btree_map((1_u64..12, 1_u64..4), Just(()), 0..12),

@@ -288,8 +288,8 @@ proptest! {
     }
 }
 
-/// The messages from `election` make the node the leader, which shows that the test with arbitrary
-/// messages also exercises leaders.
+/// The scripted election in the random-message test really makes the node the leader, so that test
+/// exercises leaders too.
 #[test]
 fn arbitrary_messages_also_reach_leaders() {
     assert!(run(vec![Action::DiskDone; 3], &[0]));

@@ -161,8 +161,8 @@ impl Schedule {
         self.check_responses();
     }
 
-    /// Checks that every `Done` write was applied, that no `NotDone` write was, and that the
-    /// history of each key is linearizable.
+    /// Checks that every write reported to its client as executed was applied, that none reported
+    /// as not executed was, and that the history of each key is linearizable.
     fn check_responses(&self) {
         let is_applied = |command: &str| {
             let mut applied = self.cluster.checkers.applied.values();
@@ -206,9 +206,11 @@ fn seeds() -> std::ops::Range<u64> {
     }
 }
 
-/// F1: the cluster never produces a wrong result under delay, loss, duplication, reordering,
-/// partitions, crashes and restarts. F2: it is available again once a majority is running.
+/// The cluster never produces a wrong result under delay, loss, duplication, reordering,
+/// partitions, crashes and restarts. It is available again once a majority is running.
 /// `RAFT_SEED=7` runs only seed 7, and `RAFT_SEEDS=5000` runs 5,000 seeds.
+///
+/// Covers behaviours F1 and F2.
 #[test]
 fn random_schedules_violate_no_invariant() {
     let mut seen: BTreeMap<&str, usize> = BTreeMap::new();

@@ -402,9 +402,9 @@ fn segment_from_a_diverged_copy_of_the_log_is_detected() {
     assert!(text.contains("its header does not continue the segment before it"), "{text}");
 }
 
-/// Durably overwrites a range of a segment with `noise`, and opens the log. Opening must fail or
-/// recover every entry, unless the range includes the last record: then nothing proves that the
-/// earlier records were synced.
+/// Overwrites a range of a segment with `noise`, and checks that opening the log either fails or
+/// recovers every entry. The newest entries may be lost only if the noise reaches into the log's
+/// last record, because the damage then looks like a torn write.
 fn scribble(which: usize, offset: usize, noise: &[u8]) -> Result<(), TestCaseError> {
     let (disk, state) = small_log();
     let name = &segments(&disk)[which];

@@ -396,8 +396,9 @@ mod bugs_of_the_caller {
             .expect("a panic has a message")
     }
 
-    /// Each invalid call is made on a log with entries 2 and 3 of term 1, whose hard state is term
-    /// 2 with a vote for member 2.
+    /// Each call that breaks a rule of the log, such as leaving a gap or lowering the term, panics
+    /// with a message that names the rule. The log starts with entries 2 and 3 of term 1, and a
+    /// hard state of term 2 with a vote for member 2.
     #[test]
     fn invalid_calls_panic_and_change_nothing() {
         type Bug = fn(&mut Wal<MemoryDisk>);

@@ -180,7 +180,8 @@ fn a_retransmission_is_counted_once() {
     assert_eq!(progress.next_index, Index(6));
 }
 
-/// Appends resume only once the follower has acknowledged the snapshot's last index.
+/// A follower leaves the `Snapshot` state for `Replicate` only once it has acknowledged the
+/// snapshot's last index.
 #[test]
 fn snapshot_state_ends_when_the_follower_reaches_its_index() {
     let mut progress = Progress::new(Time(0), Index(1));

@@ -340,7 +340,8 @@ impl Cluster {
         }
     }
 
-    /// Checks that a follower has the leader's entry on disk at the index that it acknowledges.
+    /// If the message is a follower's acknowledgement of an append, checks that the follower has
+    /// the leader's entry at the acknowledged index on disk.
     fn assess_acknowledgement(&self, envelope: &Envelope) {
         let Message::AppendEntriesReply(AppendReply::Accepted { match_index }) = envelope.message
         else {

@@ -6,7 +6,8 @@ use tenure_linearizability::{History, HistoryOf, Model, Verdict};
 
 use super::{ClientResponse, Operation};
 
-/// The step budget of the search for one key. It is many times what these short histories need.
+/// The limit on the linearizability checker's search steps for one key. It is many times what these
+/// short histories need.
 const MAX_STEPS: u64 = 1_000_000;
 
 /// Checks the history of every key, and returns a description of the first violation as the error.
@@ -22,7 +23,8 @@ pub(crate) fn check(operations: &[Operation]) -> Result<(), String> {
     }
 }
 
-/// Converts the operations to a history, in which each operation has a client of its own.
+/// Converts the operations to a history for the linearizability checker, with a separate client id
+/// for each operation.
 fn history(operations: &[Operation]) -> HistoryOf<Register> {
     let mut history = History::new();
     for (client, operation) in (0..).zip(operations) {

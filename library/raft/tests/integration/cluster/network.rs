@@ -153,19 +153,19 @@ impl Network {
         dice.between(world.delay_us.0, world.delay_us.1) + dice.between(0, late_us)
     }
 
-    /// Returns the current position in the record of sent messages, for `requests_since` and
+    /// Returns the number of messages sent so far, as a starting point for `requests_since` and
     /// `bytes_since`.
     pub(crate) fn mark(&self) -> usize {
         self.sent.len()
     }
 
-    /// The number of requests sent since `mark`. Replies are not counted.
+    /// The number of requests sent since `Network::mark` returned `mark`. Replies are not counted.
     pub(crate) fn requests_since(&self, mark: usize) -> usize {
         self.sent[mark..].iter().filter(|sent| sent.envelope.message.is_request()).count()
     }
 
-    /// The number of bytes sent since `mark`, including a fixed overhead for each message and each
-    /// entry.
+    /// The number of bytes sent since `Network::mark` returned `mark`, including a fixed overhead
+    /// for each message and each entry.
     pub(crate) fn bytes_since(&self, mark: usize) -> usize {
         const MESSAGE_OVERHEAD_BYTES: usize = 64;
         let sizes = self.sent[mark..].iter().map(|sent| payload_bytes(&sent.envelope.message));

@@ -33,8 +33,7 @@ pub(crate) struct Operation {
     pub(crate) command: String,
     pub(crate) called: Moment,
     pub(crate) completion: Option<(Moment, ClientResponse)>,
-    /// Whether the server stepped down as leader while this operation was unanswered (behaviour
-    /// M4).
+    /// Whether the server stepped down as leader while this operation was waiting for its response.
     pub(crate) leadership_lost: bool,
 }
 
@@ -65,12 +64,12 @@ pub(crate) struct Server {
     /// The number of writes in the batch that the disk is working on. Later writes queue up and
     /// form the next batch.
     pub(crate) writing: usize,
-    /// The time of the latest scheduled report of a completed write, which keeps the reports in
-    /// order.
+    /// The time of the last scheduled `on_persisted` call to the node. No later call is scheduled
+    /// before it, so that writes are reported in order.
     pub(crate) noticed_at: Time,
     pub(crate) machine: Machine,
     pub(crate) applying: Vec<Entry>,
-    /// The index up to which this server's commits have been checked.
+    /// The commit index up to which the safety checkers have verified this server's entries.
     pub(crate) checked_commit: Index,
     /// The active configuration, according to the node's events.
     pub(crate) in_force: Configuration,

@@ -5,8 +5,10 @@ use tenure_raft::{Message, NodeId, ProposeError, ReadError, RoleKind, Round, Ste
 use crate::cluster::single::Single;
 use crate::cluster::{ClientResponse, Cluster, Operation, Rng, World, linear, n};
 
-/// L1, §8: every operation appears to take effect once, at one instant between its call and its
-/// response. Clients write and read on all servers while leaders change.
+/// Every operation appears to take effect once, at one instant between its call and its response.
+/// Clients write and read on all servers while leaders change.
+///
+/// Covers behaviour L1 (paper §8).
 #[test]
 fn l1_what_clients_see_is_linearizable() {
     for seed in 0..40 {
@@ -62,7 +64,9 @@ fn with_response(operation: Operation, response: ClientResponse) -> Operation {
     Operation { completion: Some((at, response)), ..operation }
 }
 
-/// L1: the linearizability check of these tests detects a stale read.
+/// The linearizability check of these tests detects a stale read.
+///
+/// Covers behaviour L1.
 #[test]
 fn l1_a_stale_read_is_noticed() {
     let [first, second, read] = two_writes_and_a_read();
@@ -70,7 +74,10 @@ fn l1_a_stale_read_is_noticed() {
     linear::check(&[first, second, read]).expect_err("1 was overwritten before the read began");
 }
 
-/// L1: the check detects the loss of an acknowledged write. A write of unknown outcome may be lost.
+/// The linearizability check detects the loss of an acknowledged write. A write of unknown outcome
+/// may be lost.
+///
+/// Covers behaviour L1.
 #[test]
 fn l1_a_lost_write_is_noticed() {
     let [write, _, read] = two_writes_and_a_read();
@@ -80,8 +87,10 @@ fn l1_a_lost_write_is_noticed() {
     assert_eq!(linear::check(&[write, read]), Ok(()));
 }
 
-/// L1: the check detects a read of a write that was reported as not executed. A write of unknown
-/// outcome may be read.
+/// The linearizability check detects a read of a write that was reported as not executed. A write
+/// of unknown outcome may be read.
+///
+/// Covers behaviour L1.
 #[test]
 fn l1_a_read_of_a_failed_write_is_noticed() {
     let [_, write, read] = two_writes_and_a_read();
@@ -91,8 +100,10 @@ fn l1_a_read_of_a_failed_write_is_noticed() {
     assert_eq!(linear::check(&[unknown, read]), Ok(()));
 }
 
-/// L3, §8: a read need not enter the log, but the leader must exchange heartbeats with a majority
-/// before it responds. A deposed leader's state is stale, and its reads fail.
+/// A read need not enter the log, but the leader must exchange heartbeats with a majority before it
+/// responds. A deposed leader's state is stale, and its reads fail.
+///
+/// Covers behaviour L3 (paper §8).
 #[test]
 fn l3_a_leader_that_was_replaced_serves_no_read() {
     let mut cluster = Cluster::new(5, 1);
@@ -128,8 +139,9 @@ fn l3_a_leader_that_was_replaced_serves_no_read() {
     assert_eq!(cluster.await_response(read), ClientResponse::Done("new".to_owned()));
 }
 
-/// L3, thesis §6.4: only heartbeats sent after a read arrived can confirm it. Replies to earlier
-/// heartbeats do not.
+/// Only heartbeats sent after a read arrived can confirm it. Replies to earlier heartbeats do not.
+///
+/// Covers behaviour L3 (thesis §6.4).
 #[test]
 fn l3_replies_to_earlier_heartbeats_confirm_nothing() {
     let mut cluster = Cluster::new(3, 1);
@@ -159,7 +171,9 @@ fn l3_replies_to_earlier_heartbeats_confirm_nothing() {
     assert!(cluster.now.since_us(took_us) < 150_000);
 }
 
-/// L3: a reply to a heartbeat round that has not begun confirms no read.
+/// A reply to a heartbeat round that has not begun confirms no read.
+///
+/// Covers behaviour L3.
 #[test]
 fn l3_reply_to_a_future_round_confirms_no_read() {
     let mut leader = Single::new(3, &[1]);
@@ -176,8 +190,10 @@ fn l3_reply_to_a_future_round_confirms_no_read() {
     assert_eq!(leader.reads_ready.len(), 1);
 }
 
-/// L3, §8: a new leader serves no read until it has committed the no-op entry of its term. Before
-/// that it does not know which of its entries are committed.
+/// A new leader serves no read until it has committed the no-op entry of its term. Before that it
+/// does not know which of its entries are committed.
+///
+/// Covers behaviour L3 (paper §8).
 #[test]
 fn l3_no_read_before_the_no_op_entry_of_the_term() {
     let mut cluster = Cluster::new(3, 1);
@@ -206,8 +222,10 @@ fn l3_no_read_before_the_no_op_entry_of_the_term() {
     assert_eq!(cluster.await_response(read), ClientResponse::Done("1".to_owned()));
 }
 
-/// L3: concurrent reads share one round of heartbeats, and a follower serves reads from its own
-/// state once it has applied the read index (thesis §6.4).
+/// Concurrent reads share one round of heartbeats, and a follower serves reads from its own state
+/// once it has applied the read index (thesis §6.4).
+///
+/// Covers behaviour L3.
 #[test]
 fn l3_reads_share_rounds_and_followers_serve_them() {
     let mut cluster = Cluster::new(3, 1);
@@ -234,8 +252,9 @@ fn l3_reads_share_rounds_and_followers_serve_them() {
     }
 }
 
-/// L4, thesis §3.10: leadership can be transferred to a given server, quickly and without losing
-/// anything.
+/// Leadership can be transferred to a given server, quickly and without losing anything.
+///
+/// Covers behaviour L4 (thesis §3.10).
 #[test]
 fn l4_leadership_is_transferred_to_the_target() {
     let mut cluster = Cluster::new(3, 1);
@@ -263,8 +282,9 @@ fn l4_leadership_is_transferred_to_the_target() {
     assert!(!cluster.machine(leader).get("x").contains("lost"));
 }
 
-/// L4, thesis §3.10: a transfer to a server that cannot take over is aborted, and the leader
-/// continues.
+/// A transfer to a server that cannot take over is aborted, and the leader continues.
+///
+/// Covers behaviour L4 (thesis §3.10).
 #[test]
 fn l4_a_failed_transfer_is_aborted() {
     let mut cluster = Cluster::new(3, 1);
@@ -279,8 +299,7 @@ fn l4_a_failed_transfer_is_aborted() {
     assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
 }
 
-/// A leader whose own disk has stalled steps down, even though its followers respond. (Behaviour E9
-/// covers a leader that gets no responses.)
+/// A leader whose own disk has stalled steps down, even though its followers respond.
 #[test]
 fn l4_a_leader_whose_disk_stalls_steps_down() {
     let mut leader = Single::new(3, &[1]);

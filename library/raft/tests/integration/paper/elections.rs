@@ -14,8 +14,10 @@ fn pre_vote_granted(term: u64) -> Message {
     Message::PreVoteReply { proposed_term: Term(term + 1), granted: true }
 }
 
-/// E1, §5.2: a follower that receives nothing from a leader within its election timeout increments
-/// its term, votes for itself and requests votes. (It runs a pre-vote first, thesis §9.6.)
+/// A follower that receives nothing from a leader within its election timeout increments its term,
+/// votes for itself and requests votes. (It runs a pre-vote first, thesis §9.6.)
+///
+/// Covers behaviour E1 (paper §5.2).
 #[test]
 fn e1_a_follower_that_hears_no_leader_campaigns() {
     let options = Options::default();
@@ -45,8 +47,10 @@ fn e1_a_follower_that_hears_no_leader_campaigns() {
     }
 }
 
-/// E2, §5.2: a server grants one vote per term, first come first served, and persists the vote
-/// before it replies.
+/// A server grants one vote per term, first come first served, and persists the vote before it
+/// replies.
+///
+/// Covers behaviour E2 (paper §5.2).
 #[test]
 fn e2_one_vote_a_term_first_come_first_served() {
     let request = Message::RequestVote { last: id(1, 1), leadership_transfer: false };
@@ -73,8 +77,10 @@ fn e2_one_vote_a_term_first_come_first_served() {
     assert_eq!(to(&refused, 3), [&Message::RequestVoteReply { granted: false }]);
 }
 
-/// E3, §5.2: a candidacy ends in one of three ways: with a majority of votes, with a message from a
-/// leader of the same or a later term, or with a timeout and a new election.
+/// A candidacy ends in one of three ways: with a majority of votes, with a message from a leader of
+/// the same or a later term, or with a timeout and a new election.
+///
+/// Covers behaviour E3 (paper §5.2).
 #[test]
 fn e3_three_ways_out_of_candidacy() {
     let candidate = || {
@@ -111,8 +117,10 @@ fn e3_three_ways_out_of_candidacy() {
     assert_eq!((split.node.role(), split.node.current_term()), (RoleKind::Candidate, Term(3)));
 }
 
-/// E4, §5.2: the winner of an election sends AppendEntries immediately, from which followers learn
-/// the term and the leader.
+/// The winner of an election sends AppendEntries immediately, from which followers learn the term
+/// and the leader.
+///
+/// Covers behaviour E4 (paper §5.2).
 #[test]
 fn e4_a_new_leader_announces_itself_immediately() {
     let mut winner = Single::new(3, &[1]);
@@ -138,8 +146,10 @@ fn e4_a_new_leader_announces_itself_immediately() {
     assert_eq!(cluster.highest_term(), Term(1));
 }
 
-/// E5, §9.3: timeouts are spread so that split votes are rare. With five servers and elections of
-/// about 10 ms, a spread of 100 ms lets nearly all first elections succeed.
+/// Timeouts are spread so that split votes are rare. With five servers and elections of about 10
+/// ms, a spread of 100 ms lets nearly all first elections succeed.
+///
+/// Covers behaviour E5 (paper §9.3).
 #[test]
 fn e5_timeouts_are_spread_so_that_split_votes_are_rare() {
     let options = Options {
@@ -170,8 +180,10 @@ fn e5_timeouts_are_spread_so_that_split_votes_are_rare() {
     );
 }
 
-/// E6, §5.6: broadcast time ≪ election timeout ≪ time between failures. With message delays of 0.5
-/// to 20 ms a leader is never deposed. Options that violate the first inequality are rejected.
+/// Message delays of 0.5 to 20 ms, far below the election timeout, never depose a leader. A
+/// heartbeat interval that is zero or too close to the election timeout is rejected.
+///
+/// Covers behaviour E6 (paper §5.6).
 #[test]
 fn e6_slow_broadcasts_do_not_depose_the_leader() {
     let mut cluster = Cluster::new(5, 1);
@@ -196,8 +208,9 @@ fn e6_slow_broadcasts_do_not_depose_the_leader() {
     assert_eq!(slow.check(), Err(OptionsError::HeartbeatTooSlow));
 }
 
-/// E7, §5.6: a spurious election, caused by slow messages, is harmless: safety never depends on
-/// timing.
+/// A spurious election, caused by slow messages, is harmless: safety never depends on timing.
+///
+/// Covers behaviour E7 (paper §5.6).
 #[test]
 fn e7_an_election_without_a_failure_is_harmless() {
     let mut cluster = Cluster::new(3, 5);
@@ -221,9 +234,11 @@ fn e7_an_election_without_a_failure_is_harmless() {
     assert_eq!(cluster.machine(n(1)).get("x"), expected);
 }
 
-/// E8, §5.1: an old leader on the minority side of a partition accepts proposals for a while, but
-/// commits none and responds to none. After the partition heals, it follows the new leader, and its
+/// An old leader on the minority side of a partition accepts proposals for a while, but commits
+/// none and responds to none. After the partition heals, it follows the new leader, and its
 /// uncommitted entries are replaced.
+///
+/// Covers behaviour E8 (paper §5.1).
 #[test]
 fn e8_an_old_leader_in_the_minority_steps_down() {
     let mut cluster = Cluster::new(5, 1);
@@ -252,7 +267,9 @@ fn e8_an_old_leader_in_the_minority_steps_down() {
     );
 }
 
-/// E8, §5.1: an old leader steps down as soon as it receives a message of a newer term.
+/// An old leader steps down as soon as it receives a message of a newer term.
+///
+/// Covers behaviour E8 (paper §5.1).
 #[test]
 fn e8_the_new_term_ends_the_old_leadership() {
     let mut old = Single::new(3, &[1]);
@@ -265,8 +282,10 @@ fn e8_the_new_term_ends_the_old_leadership() {
     assert_eq!(old.node.log().last(), id(2, term.0 + 1), "its own tail is gone");
 }
 
-/// E9, thesis §6.2: a leader that can send but not receive steps down, so that its heartbeats do
-/// not prevent an election forever.
+/// A leader that can send but not receive steps down, so that its heartbeats do not prevent an
+/// election forever.
+///
+/// Covers behaviour E9 (thesis §6.2).
 #[test]
 fn e9_a_leader_that_gets_no_replies_steps_down() {
     let mut cluster = Cluster::new(3, 1);
@@ -286,8 +305,10 @@ fn e9_a_leader_that_gets_no_replies_steps_down() {
     assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
 }
 
-/// E10: with a leader, one round trip commits a command. Without a leader, an election takes
-/// another round trip first.
+/// With a leader, one round trip commits a command. Without a leader, an election takes another
+/// round trip first.
+///
+/// Covers behaviour E10.
 #[test]
 fn e10_one_round_of_messages_commits() {
     let mut cluster = Cluster::new(5, 1);
@@ -317,8 +338,10 @@ fn e10_one_round_of_messages_commits() {
     assert!(others.contains(&cluster.await_leader()));
 }
 
-/// E11, §5.4.1: a voter grants its vote only to a candidate whose log is at least as up to date.
-/// Logs are compared by their last term, then by their length.
+/// A voter grants its vote only to a candidate whose log is at least as up to date. Logs are
+/// compared by their last term, then by their length.
+///
+/// Covers behaviour E11 (paper §5.4.1).
 #[test]
 fn e11_only_an_up_to_date_candidate_gets_a_vote() {
     let own = [1, 1, 2, 2];

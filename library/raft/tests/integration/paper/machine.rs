@@ -5,8 +5,10 @@ use tenure_raft::{ClusterTime, Event, Message, ProposeError, Round, Term};
 use crate::cluster::single::{Single, append, id};
 use crate::cluster::{ClientResponse, Cluster, Machine, World, n};
 
-/// M1, §2: replicas run the same commands in the same order from the same initial state, so the
-/// initial state and the log determine the state.
+/// Replicas run the same commands in the same order from the same initial state, so the initial
+/// state and the log determine the state.
+///
+/// Covers behaviour M1 (paper §2).
 #[test]
 fn m1_initial_state_and_log_determine_the_state() {
     let mut cluster = Cluster::new(3, 1);
@@ -34,13 +36,17 @@ fn m1_initial_state_and_log_determine_the_state() {
     }
 }
 
-/// M1, M2: runs the crate's example, a replicated counter that survives the crash of its leader.
+/// Runs the crate's example, a replicated counter that survives the crash of its leader.
+///
+/// Covers behaviours M1 and M2.
 #[test]
 fn m1_the_example_counts_the_same_on_every_server() {
     super::counter::main();
 }
 
-/// M2, §2: any replica can take over for one that failed.
+/// Any replica can take over for one that failed.
+///
+/// Covers behaviour M2 (paper §2).
 #[test]
 fn m2_any_replica_can_take_over() {
     for successor in 1..=3 {
@@ -64,9 +70,11 @@ fn m2_any_replica_can_take_over() {
     }
 }
 
-/// M3, Raft lab of MIT 6.824: `propose` (the lab's `start`) returns immediately with the index that
-/// the entry will have if it commits. The state machine receives the committed entries in order,
-/// and only then does the client get its response. A follower's rejection names the leader.
+/// `propose` returns immediately with the index that the entry will have if it commits. The state
+/// machine receives the committed entries in order, and only then does the client get its response.
+/// A follower's rejection names the leader.
+///
+/// Covers behaviour M3 (Raft lab of MIT 6.824).
 #[test]
 fn m3_a_proposal_returns_at_once_and_completes_when_committed() {
     let mut server = Single::new(3, &[]);
@@ -94,8 +102,10 @@ fn m3_a_proposal_returns_at_once_and_completes_when_committed() {
     assert_eq!(refused, Err(ProposeError::NotLeader { leader_id: Some(leader) }));
 }
 
-/// M4, §8: a server that loses leadership notifies its waiting clients, and never responds to a
-/// client with the result of another client's entry.
+/// A server that loses leadership notifies its waiting clients, and never responds to a client with
+/// the result of another client's entry.
+///
+/// Covers behaviour M4 (paper §8).
 #[test]
 fn m4_no_client_gets_the_result_of_another_entry() {
     let mut cluster = Cluster::new(3, 1);
@@ -120,8 +130,10 @@ fn m4_no_client_gets_the_result_of_another_entry() {
     assert_eq!(cluster.machine(old).get("x"), "new");
 }
 
-/// M5, §5.3: the log orders the commands, keeps uncommitted ones, and lets a leader resend what a
-/// follower missed, even when no new entries follow.
+/// When appends are lost, the leader keeps the uncommitted entries and resends them until they
+/// commit, even if no new entries follow.
+///
+/// Covers behaviour M5 (paper §5.3).
 #[test]
 fn m5_what_a_follower_missed_is_sent_again() {
     let mut cluster = Cluster::new(3, 1);
@@ -144,8 +156,10 @@ fn m5_what_a_follower_missed_is_sent_again() {
     assert_eq!(cluster.machine(n(1)).get("x"), "2");
 }
 
-/// M6, §5.4.3: a follower may be behind and may have entries that never commit. But once a server
-/// has executed a command at an index, no server ever executes another one there.
+/// A follower may be behind and may have entries that never commit. But once a server has executed
+/// a command at an index, no server ever executes another one there.
+///
+/// Covers behaviour M6 (paper §5.4.3).
 #[test]
 fn m6_entries_that_never_commit_are_never_executed() {
     let mut cluster = Cluster::new(5, 3);
@@ -169,8 +183,10 @@ fn m6_entries_that_never_commit_are_never_executed() {
     }
 }
 
-/// M7, §5.1: followers are passive, and only the leader sends requests. A client may contact any
-/// server: a follower returns the leader's id.
+/// Followers are passive, and only the leader sends requests. A client may contact any server: a
+/// follower returns the leader's id.
+///
+/// Covers behaviour M7 (paper §5.1).
 #[test]
 fn m7_followers_are_passive_and_know_the_leader() {
     let mut cluster = Cluster::new(5, 1);
@@ -192,7 +208,9 @@ fn m7_followers_are_passive_and_know_the_leader() {
     }
 }
 
-/// M8: a read can go through the log like a write. Its result is the state at its entry's index.
+/// A read can go through the log like a write. Its result is the state at its entry's index.
+///
+/// Covers behaviour M8.
 #[test]
 fn m8_a_get_through_the_log_sees_all_earlier_writes() {
     let mut cluster = Cluster::new(3, 1);
@@ -205,8 +223,10 @@ fn m8_a_get_through_the_log_sees_all_earlier_writes() {
     assert_eq!(responses, expected);
 }
 
-/// M9, §5.3: a follower applies entries only up to the commit index that the leader sends. Two
-/// concurrent writes to one key are applied in the same order everywhere.
+/// A follower applies entries only up to the commit index that the leader sends. Two concurrent
+/// writes to one key are applied in the same order everywhere.
+///
+/// Covers behaviour M9 (paper §5.3).
 #[test]
 fn m9_a_follower_executes_only_what_the_leader_says_is_committed() {
     let mut follower = Single::new(3, &[]);

@@ -6,8 +6,10 @@ use tenure_raft::{Configuration, NodeId, Quorum};
 
 use crate::cluster::{ClientResponse, Cluster, World, n};
 
-/// Q1: with 2f + 1 servers f may fail, and a majority is counted among all servers, not among the
-/// live ones.
+/// With 2f + 1 servers f may fail, and a majority is counted among all servers, not among the live
+/// ones.
+///
+/// Covers behaviour Q1.
 #[test]
 fn q1_of_2f_plus_1_servers_f_may_fail_and_no_more() {
     for f in 1..=3_u64 {
@@ -38,9 +40,11 @@ fn q1_of_2f_plus_1_servers_f_may_fail_and_no_more() {
     }
 }
 
-/// Q2: any two majorities share a server, which carries committed entries from one to the other.
-/// For every pair of majorities of five servers, the first commits a write, and the leader that the
+/// Any two majorities share a server, which carries committed entries from one to the other. For
+/// every pair of majorities of five servers, the first commits a write, and the leader that the
 /// second elects has that write.
+///
+/// Covers behaviour Q2.
 #[test]
 fn q2_a_committed_write_survives_election_by_any_majority() {
     let majorities: Vec<Vec<NodeId>> = (0..32_u64)
@@ -71,8 +75,10 @@ fn q2_a_committed_write_survives_election_by_any_majority() {
     }
 }
 
-/// Q3: a failure cannot be distinguished from a partition: the minority side must not make
-/// progress, the majority side must.
+/// During a network partition, the majority side elects a leader and commits, while the old
+/// leader's minority side commits nothing.
+///
+/// Covers behaviour Q3.
 #[test]
 fn q3_only_the_majority_side_makes_progress() {
     let mut cluster = Cluster::new(5, 1);
@@ -92,8 +98,10 @@ fn q3_only_the_majority_side_makes_progress() {
     assert_eq!(cluster.operations[lost].completion, None);
 }
 
-/// Q4: when more than half of the servers are down, the rest keep trying to elect a leader and
-/// never succeed. Nothing is lost, and service resumes when a majority is running again.
+/// When more than half of the servers are down, the rest keep trying to elect a leader and never
+/// succeed. Nothing is lost, and service resumes when a majority is running again.
+///
+/// Covers behaviour Q4.
 #[test]
 fn q4_service_resumes_when_a_majority_returns() {
     let mut cluster = Cluster::new(5, 1);
@@ -123,9 +131,11 @@ fn restart_all(cluster: &mut Cluster) {
     }
 }
 
-/// F1: the cluster never produces a wrong result under delay, loss, duplication, reordering,
+/// The cluster never produces a wrong result under delay, loss, duplication, reordering,
 /// partitions, crashes and restarts. This is one long run of five servers with all these faults;
 /// `properties_schedules` has many random runs.
+///
+/// Covers behaviour F1.
 #[test]
 fn f1_never_a_wrong_result_under_any_fault() {
     let mut cluster = Cluster::new(5, 11);
@@ -165,8 +175,10 @@ fn f1_never_a_wrong_result_under_any_fault() {
     );
 }
 
-/// F2: the cluster is available as long as a majority is running and can communicate. Surviving one
+/// The cluster is available as long as a majority is running and can communicate. Surviving one
 /// failure takes at least three servers.
+///
+/// Covers behaviour F2.
 #[test]
 fn f2_three_servers_survive_one_failure_and_two_do_not() {
     for victim in 1..=3 {
@@ -197,9 +209,11 @@ impl Arbiter {
     }
 }
 
-/// F3: a single arbiter that chooses the primary of two replicas is itself a single point of
-/// failure. If the primary and the arbiter fail, service stops although one replica is alive. In
-/// contrast, any two of five Raft servers may fail.
+/// A single arbiter that chooses the primary of two replicas is itself a single point of failure.
+/// If the primary and the arbiter fail, service stops although one replica is alive. In contrast,
+/// any two of five Raft servers may fail.
+///
+/// Covers behaviour F3.
 #[test]
 fn f3_a_single_arbiter_is_a_single_point_of_failure() {
     let mut arbiter = Arbiter { is_up: true, primary: None };

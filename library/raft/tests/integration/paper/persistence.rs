@@ -8,8 +8,10 @@ use tenure_raft::{
 use crate::cluster::single::{Single, append, id, to};
 use crate::cluster::{ClientResponse, Cluster, Image, n};
 
-/// P1, figure 2: term, vote and log are on disk before any message that depends on them is sent.
-/// Only a leader's AppendEntries are sent in parallel with its disk write.
+/// Term, vote and log are on disk before any message that depends on them is sent. Only a leader's
+/// AppendEntries are sent in parallel with its disk write.
+///
+/// Covers behaviour P1 (paper figure 2).
 #[test]
 fn p1_no_message_is_sent_before_its_state_is_durable() {
     // A voter's reply waits for the vote and the term.
@@ -71,7 +73,9 @@ fn p1_no_message_is_sent_before_its_state_is_durable() {
     assert_eq!(leader.node.log().commit_index(), entry.index);
 }
 
-/// P1: the term, the vote and all acknowledged entries survive a crash of every server.
+/// The term, the vote and all acknowledged entries survive a crash of every server.
+///
+/// Covers behaviour P1.
 #[test]
 fn p1_term_vote_and_log_survive_a_crash() {
     let mut cluster = Cluster::new(3, 1);
@@ -101,8 +105,10 @@ fn p1_term_vote_and_log_survive_a_crash() {
     assert_eq!(cluster.await_response(get), ClientResponse::Done("2".to_owned()));
 }
 
-/// P1: a write from before a truncation must not make the new entries at the same indexes count as
-/// durable. This is the append ABA race (see `Writes` in the core).
+/// If an entry is truncated while its disk write is in flight, the completion of that write does
+/// not mark the index as durable, even if a later leader has restored the same entry.
+///
+/// Covers behaviour P1.
 #[test]
 fn p1_a_stale_write_does_not_make_a_rewritten_index_durable() {
     let mut follower = Single::new(5, &[1]);
@@ -125,7 +131,9 @@ fn p1_a_stale_write_does_not_make_a_rewritten_index_durable() {
     assert_eq!(follower.node.log().persisted_index(), Index(3));
 }
 
-/// P2, §5.5: a crashed server that restarts catches up from the leader's log.
+/// A crashed server that restarts catches up from the leader's log.
+///
+/// Covers behaviour P2 (paper §5.5).
 #[test]
 fn p2_a_crashed_server_catches_up_by_the_log() {
     let mut cluster = Cluster::new(3, 1);
@@ -152,8 +160,10 @@ fn p2_a_crashed_server_catches_up_by_the_log() {
     assert!(cluster.seen["entries loaded"] > 0);
 }
 
-/// P2, §7: a restarted server whose missing entries have been compacted catches up from a snapshot,
-/// sent in chunks.
+/// A restarted server whose missing entries have been compacted catches up from a snapshot, sent in
+/// chunks.
+///
+/// Covers behaviour P2 (paper §7).
 #[test]
 fn p2_a_crashed_server_catches_up_by_a_snapshot() {
     let mut cluster = Cluster::new(3, 1);
@@ -193,7 +203,9 @@ fn p2_a_crashed_server_catches_up_by_a_snapshot() {
     assert_eq!(cluster.machine(late).get("x99"), "99");
 }
 
-/// P2: a snapshot must not replace the state while an entry is being applied to it.
+/// A snapshot must not replace the state while an entry is being applied to it.
+///
+/// Covers behaviour P2.
 #[test]
 fn p2_a_snapshot_waits_for_the_entries_being_applied() {
     let mut follower = Single::new(3, &[1, 1]);
@@ -214,9 +226,10 @@ fn p2_a_snapshot_waits_for_the_entries_being_applied() {
     assert_eq!(follower.node.log().last_applied(), Index(9));
 }
 
-/// P2: a follower with a stalled disk queues no more snapshot chunks than one leader may have in
-/// flight. That also holds if the same server becomes leader again, and no longer knows what it
-/// sent before.
+/// A follower with a stalled disk stops accepting snapshot chunks once its queue reaches
+/// `max_inflight_messages` or `max_inflight_bytes`, even if the leader keeps sending in new terms.
+///
+/// Covers behaviour P2.
 #[test]
 fn p2_at_most_one_window_of_snapshot_chunks_waits_for_the_disk() {
     const CHUNK_BYTES: usize = 1_000;
@@ -248,8 +261,10 @@ fn p2_at_most_one_window_of_snapshot_chunks_waits_for_the_disk() {
     }
 }
 
-/// P1: if a server enters a later term, replies that still wait for its disk are not sent: their
-/// term is over, and their entries may be about to be replaced.
+/// If a server enters a later term, replies that still wait for its disk are not sent: their term
+/// is over, and their entries may be about to be replaced.
+///
+/// Covers behaviour P1.
 #[test]
 fn p1_pending_replies_of_an_old_term_are_dropped() {
     let mut follower = Single::new(3, &[1]);
@@ -271,8 +286,10 @@ fn p1_pending_replies_of_an_old_term_are_dropped() {
     );
 }
 
-/// P1: a vote that was lost in a crash before it was durable has never been sent, so the server may
+/// A vote that was lost in a crash before it was durable has never been sent, so the server may
 /// vote again in that term.
+///
+/// Covers behaviour P1.
 #[test]
 fn p1_an_unpersisted_vote_is_not_granted() {
     let request = Message::RequestVote { last: id(1, 1), leadership_transfer: false };

@@ -46,8 +46,10 @@ fn elect_first(cluster: &mut Cluster, supporters: &[NodeId]) {
     cluster.network.heal();
 }
 
-/// R1, §5.3: the leader never overwrites or deletes its own entries; entries flow only from leader
-/// to followers.
+/// The leader never overwrites or deletes its own entries; entries flow only from leader to
+/// followers.
+///
+/// Covers behaviour R1 (paper §5.3).
 #[test]
 fn r1_a_leader_only_appends() {
     let mut leader = Single::new(3, &[1, 1]);
@@ -90,9 +92,11 @@ fn r1_a_leader_only_appends() {
     }
 }
 
-/// R2, §5.3: AppendEntries carries the index and term of the preceding entry, and a follower that
-/// lacks that entry rejects the append. So two logs with an entry of the same index and term match
-/// up to that entry.
+/// AppendEntries carries the index and term of the preceding entry, and a follower that lacks that
+/// entry rejects the append. So two logs with an entry of the same index and term match up to that
+/// entry.
+///
+/// Covers behaviour R2 (paper §5.3).
 #[test]
 fn r2_a_follower_without_the_previous_entry_rejects_the_append() {
     let own = [1, 1, 2];
@@ -138,8 +142,10 @@ fn r2_a_follower_without_the_previous_entry_rejects_the_append() {
     assert_eq!(follower.node.log().last(), id(3, 2));
 }
 
-/// R3, §5.3: nextIndex starts after the leader's last entry, and decreases on each rejection until
-/// the logs match. The follower then truncates its conflicting entries.
+/// `nextIndex` starts after the leader's last entry, and decreases on each rejection until the logs
+/// match. The follower then truncates its conflicting entries.
+///
+/// Covers behaviour R3 (paper §5.3).
 #[test]
 fn r3_the_leader_goes_back_until_the_logs_agree() {
     let mut leader = Single::new(3, &[1, 1, 4, 4]);
@@ -188,8 +194,10 @@ fn r3_the_leader_goes_back_until_the_logs_agree() {
     assert_eq!(follower.node.log().last(), id(5, 5));
 }
 
-/// R4, §5.3: a rejection carries a hint, with which the leader skips a whole term of conflicting
-/// entries per round trip.
+/// A rejection carries a hint, with which the leader skips a whole term of conflicting entries per
+/// round trip.
+///
+/// Covers behaviour R4 (paper §5.3).
 #[test]
 fn r4_one_refusal_skips_a_whole_term() {
     let run = |term: u64, count: usize| vec![term; count];
@@ -212,8 +220,9 @@ fn r4_one_refusal_skips_a_whole_term() {
     assert!(cluster.seen["append rejected"] <= 3, "{}", cluster.seen["append rejected"]);
 }
 
-/// R5, §5.3: the leader does not wait for a minority of slow followers, so they do not delay
-/// commits.
+/// The leader does not wait for a minority of slow followers, so they do not delay commits.
+///
+/// Covers behaviour R5 (paper §5.3).
 #[test]
 fn r5_a_slow_minority_does_not_slow_the_rest() {
     let mut cluster = Cluster::new(5, 1);
@@ -242,8 +251,10 @@ fn r5_a_slow_minority_does_not_slow_the_rest() {
     cluster.await_equal();
 }
 
-/// R6, §5.4.2, figure 8: only an entry of the leader's own term is committed by counting replicas.
-/// Earlier entries are committed with it.
+/// Only an entry of the leader's own term is committed by counting replicas. Earlier entries are
+/// committed with it.
+///
+/// Covers behaviour R6 (paper §5.4.2, figure 8).
 #[test]
 fn r6_only_entries_of_the_own_term_commit_by_counting() {
     // S1 as in figure 8 (c): its entry 2@2 reaches a majority while it leads term 4.
@@ -264,8 +275,10 @@ fn r6_only_entries_of_the_own_term_commit_by_counting() {
     assert_eq!(leader.node.log().commit_index(), Index(3), "(e): its own 3@4 is, and 2@2 with it");
 }
 
-/// R6, figure 8 (d): the entry 2@2 is on a majority but was never committed, so S5 may still
-/// replace it.
+/// An entry of an old term that is stored on a majority, but was never committed, can still be
+/// replaced by a new leader.
+///
+/// Covers behaviour R6 (paper figure 8 (d)).
 #[test]
 fn r6_figure_8_an_old_entry_on_a_majority_is_replaced() {
     let mut cluster = cluster_with_logs(&[&[1, 3], &[1, 2], &[1, 2], &[1, 2], &[1]], 1);
@@ -277,8 +290,10 @@ fn r6_figure_8_an_old_entry_on_a_majority_is_replaced() {
     }
 }
 
-/// R7, figure 7: six followers whose logs differ from the leader's in different ways all converge
-/// to the leader's log.
+/// Six followers whose logs differ from the leader's in different ways all converge to the leader's
+/// log.
+///
+/// Covers behaviour R7 (paper figure 7).
 #[test]
 fn r7_figure_7_all_six_followers_come_to_agree() {
     let leader: &[u64] = &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
@@ -303,9 +318,10 @@ fn r7_figure_7_all_six_followers_come_to_agree() {
     }
 }
 
-/// R8, thesis §10.2.1: basic Raft rejects AppendEntries that arrive out of order. This
-/// implementation buffers them until the gap is filled, so pipelining survives reordering with
-/// little retransmission.
+/// Basic Raft rejects AppendEntries that arrive out of order. This implementation buffers them
+/// until the gap is filled, so pipelining survives reordering with little retransmission.
+///
+/// Covers behaviour R8 (thesis §10.2.1).
 #[test]
 fn r8_out_of_order_appends_are_buffered() {
     let mut follower = Single::new(3, &[]);
@@ -353,8 +369,10 @@ fn r8_out_of_order_appends_are_buffered() {
     assert!(entries < 4 * 2 * 200, "{entries} entries sent for 200 to each of two followers");
 }
 
-/// R9, §5.4.3: an entry committed in one term is in the log of every leader of a later term, so
-/// entries never need to be sent to a leader.
+/// An entry committed in one term is in the log of every leader of a later term, so entries never
+/// need to be sent to a leader.
+///
+/// Covers behaviour R9 (paper §5.4.3).
 #[test]
 fn r9_a_new_leader_has_all_that_is_committed() {
     for seed in 0..20 {
@@ -415,9 +433,11 @@ fn after_a_leader_died(holder_takes_part: bool) -> (Cluster, EntryId, usize) {
     (cluster, entry, put)
 }
 
-/// R10, §5.4: a leader crashes after its AppendEntries reached only some servers. Depending on the
-/// next leader, the entry is committed everywhere or disappears everywhere. For its client the
-/// outcome is unknown.
+/// A leader crashes after its AppendEntries reached only some servers. Depending on the next
+/// leader, the entry is committed everywhere or disappears everywhere. For its client the outcome
+/// is unknown.
+///
+/// Covers behaviour R10 (paper §5.4).
 #[test]
 fn r10_a_half_sent_entry_commits_everywhere_or_vanishes_everywhere() {
     let (cluster, entry, put) = after_a_leader_died(true);

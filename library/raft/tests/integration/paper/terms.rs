@@ -43,8 +43,10 @@ fn one_of_each() -> Vec<Message> {
     ]
 }
 
-/// T1, §5.1: each term has at most one leader. The term is a logical clock that is persisted and
-/// never decreases, even after a crash.
+/// Each term has at most one leader. The term is a logical clock that is persisted and never
+/// decreases, even after a crash.
+///
+/// Covers behaviour T1 (paper §5.1).
 #[test]
 fn t1_terms_number_the_leaders_and_only_grow() {
     let mut cluster = Cluster::new(3, 1);
@@ -62,8 +64,10 @@ fn t1_terms_number_the_leaders_and_only_grow() {
     }
 }
 
-/// T2, §5.1: every message carries its sender's term. A message of a lower term has no effect. A
-/// request of a lower term, except TimeoutNow, gets a reply with the current term.
+/// Every message carries its sender's term. A message of a lower term has no effect. A request of a
+/// lower term, except TimeoutNow, gets a reply with the current term.
+///
+/// Covers behaviour T2 (paper §5.1).
 #[test]
 fn t2_a_message_of_an_old_term_has_no_effect() {
     for message in one_of_each() {
@@ -82,7 +86,9 @@ fn t2_a_message_of_an_old_term_has_no_effect() {
     }
 }
 
-/// T2, §5.1: a message of a higher term makes a leader step down and adopt that term.
+/// A message of a higher term makes a leader step down and adopt that term.
+///
+/// Covers behaviour T2 (paper §5.1).
 #[test]
 fn t2_a_higher_term_makes_a_server_step_down() {
     for message in one_of_each() {
@@ -108,8 +114,10 @@ fn t2_a_higher_term_makes_a_server_step_down() {
     }
 }
 
-/// T3, §5.2: only the leader of a term sends AppendEntries in that term, so receiving one proves
-/// that the election is decided. A candidate of the same term becomes a follower.
+/// Only the leader of a term sends AppendEntries in that term, so receiving one proves that the
+/// election is decided. A candidate of the same term becomes a follower.
+///
+/// Covers behaviour T3 (paper §5.2).
 #[test]
 fn t3_append_entries_prove_that_the_term_is_won() {
     let mut candidate = Single::new(3, &[1]);

@@ -318,8 +318,8 @@ impl Rig {
         }
     }
 
-    /// Completes the oldest `count` pending writes, and reports them to the node with the last
-    /// one's token.
+    /// Completes the oldest `count` pending writes, and reports them to the node in one
+    /// `on_persisted` call.
     fn finish_writes(&mut self, id: NodeId, count: usize) {
         self.flush(id, count);
         let server = self.server(id);

@@ -13,8 +13,8 @@ use super::rig::{LineKind, Rig, Server};
 
 type Done = Result<(), Box<dyn Error>>;
 
-/// The maximum number of messages or deadlines that one command processes, which stops endless
-/// loops.
+/// The maximum number of messages or deadlines that one command of a test script processes, which
+/// stops endless loops.
 const MAX_STEPS: usize = 10_000;
 
 /// The goldenscript runner for one script. A command with the tag `[events]` prints only events,
