@@ -54,11 +54,11 @@ pub enum Mark {
     DiskFailed,
     /// A disk was full for a while.
     DiskFull,
-    /// A write of the log waited for space.
+    /// A write to the Raft log had to wait for free disk space.
     LogWaited,
     /// There was no space to take a checkpoint, or to store a received snapshot chunk.
     NoCheckpoint,
-    /// A member reported to a peer whether it is low on space.
+    /// A member reported to a peer whether it is low on disk space.
     ToldOfSpace,
     /// The network was partitioned.
     Partitioned,
@@ -72,7 +72,7 @@ pub enum Mark {
     LeaderRemoved,
     /// A leader was elected while its configuration was joint.
     ElectedWhileJoint,
-    /// The machine of a removed member was emptied, for a new member to use.
+    /// The disks of a removed member's machine were wiped, so that a new member could use it.
     Recycled,
     /// A member was permanently lost, together with its disk.
     DiskLost,
@@ -123,7 +123,7 @@ pub enum Mark {
     LeaseRenewed,
     /// A client found that its lease had ended.
     LeaseEnded,
-    /// A client that had acquired the lock sent a write of the key that the lock protects.
+    /// A client that had acquired an etcd lock sent a write to the key guarded by that lock.
     LockUsed,
     /// A client's request was refused by authentication or authorization.
     PermissionDenied,
@@ -131,9 +131,9 @@ pub enum Mark {
     PermissionUsed,
     /// A put was refused because disks were full or the quota was exceeded.
     PutRefused,
-    /// A checkpoint made a file of stored values obsolete.
+    /// A checkpoint made one of the files in which the store keeps keys' values obsolete.
     ValueFileDropped,
-    /// A member sent values to a peer whose own copies were damaged.
+    /// A member sent keys' values to a peer, to repair the peer's damaged copies on disk.
     RepairServed,
     /// A member that could not apply an entry requested a snapshot.
     SnapshotRequested,
@@ -200,7 +200,7 @@ const MARKS: [Mark; 58] = [
     Mark::SnapshotRequested,
 ];
 
-/// The number of times that each [`Mark`] was reached.
+/// The number of times that each noteworthy situation ([`Mark`]), such as an election, occurred.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Coverage {
     counts: [u64; MARKS.len()],
@@ -262,7 +262,7 @@ impl Coverage {
         self.reach(mark);
     }
 
-    /// The number of times that `mark` was reached.
+    /// The number of times that the situation `mark` occurred.
     pub fn count(&self, mark: Mark) -> u64 {
         self.counts[mark as usize]
     }
@@ -274,7 +274,7 @@ impl Coverage {
         }
     }
 
-    /// The marks that were never reached.
+    /// The situations that never occurred.
     pub fn missing(&self) -> Vec<Mark> {
         MARKS.into_iter().filter(|&mark| self.count(mark) == 0).collect()
     }

@@ -1,6 +1,5 @@
-//! Interventions: faults and requests that are injected into a run from outside, in addition to
-//! those drawn from its plan. They come from the script of a laboratory scene, or from an
-//! interactive user.
+//! Interventions: faults and requests that a script or an interactive user injects into a run, in
+//! addition to the run's random ones.
 
 use tenure_disk::Crash;
 use tenure_replica::MemberChange;
@@ -98,9 +97,9 @@ pub enum Intervention {
         /// The request.
         action: Action,
     },
-    /// Makes a client send a write to a member within a session, so that the write can be resent
-    /// without being executed twice. Before its first write, the client waits until the session's
-    /// lease is granted.
+    /// Makes a client send a write with a session id (a lease) and a serial number, so that the
+    /// write can be resent without being executed twice. Before its first write, the client waits
+    /// until that lease is granted.
     Send {
         /// The machine that receives the write.
         machine: usize,

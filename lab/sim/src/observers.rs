@@ -26,7 +26,8 @@ pub(crate) struct Observers {
     listener: ListenerSlot,
 }
 
-/// The slot for a listener. Cloning it gives an empty slot, so a copy of a run has no listener.
+/// An optional callback that receives the run's observations. Cloning gives `None`, so a copy of a
+/// run has no such callback.
 #[derive(Default)]
 struct ListenerSlot(Option<Listener>);
 
@@ -81,7 +82,7 @@ impl Observers {
         self.violation = self.checkers.observe(&moment, observation).err();
     }
 
-    /// Passes an activity of the clients to all observers.
+    /// Passes a workload event, such as a client's request, to the checkers and other observers.
     pub(crate) fn report(&mut self, at_us: u64, history: &History, activity: Activity<'_>) {
         self.observe(at_us, history, &Observation::Workload(activity));
     }
@@ -91,7 +92,7 @@ impl Observers {
         self.violation.as_ref()
     }
 
-    /// The coverage of the run.
+    /// The counts of the noteworthy situations, such as elections, that have occurred in the run.
     pub(crate) fn coverage(&self) -> &Coverage {
         &self.coverage
     }

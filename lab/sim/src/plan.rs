@@ -33,16 +33,18 @@ pub struct Plan {
     pub lease_clients: usize,
     /// The number of ZooKeeper clients.
     pub zookeeper_clients: usize,
-    /// The number of users besides `root`, whose permissions operators change. If it is 0,
-    /// authentication is never enabled.
+    /// The number of auth users besides `root`. Simulated operators change their permissions during
+    /// the run. If it is 0, authentication is never enabled.
     pub users: usize,
     /// The maximum number of keys that a command may touch and still be applied in the event loop.
     /// A worker applies larger commands.
     pub max_inline_keys: usize,
     /// Whether members may keep the values of keys in files instead of in memory. If so, each
-    /// member draws at every start its own minimum size for such values, file size and cache size.
+    /// member randomly picks three settings at every start: the minimum size of such a value, the
+    /// file size and the cache size.
     pub has_value_files: bool,
-    /// Rules that are switched off, by their short names (see [`rules`](crate::rules)).
+    /// The short names of the checkers' rules whose violations are ignored (see
+    /// [`rules`](crate::rules)).
     pub rules_off: Vec<&'static str>,
 }
 
@@ -143,6 +145,6 @@ pub struct Weights {
     pub get_old: u64,
     /// The weight of serializable reads of one key, which a member serves from its local state.
     pub get_stale: u64,
-    /// The weight of compactions of the history.
+    /// The weight of compactions of the MVCC history.
     pub compact: u64,
 }

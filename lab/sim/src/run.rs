@@ -21,12 +21,13 @@ use crate::plan::Plan;
 use crate::world::clients::waiting;
 use crate::world::{self, KvWorkload, World, healing, interventions, quiescence};
 
-/// The number of checkpoint-sized disk jobs whose duration is added to a phase's time limit. A
-/// follower may have to wait for the leader's checkpoint, its own checkpoint, the read of a
-/// snapshot, and the snapshot's installation.
+/// The extra time that the cluster gets to recover after the faults, as a multiple of the time to
+/// write a checkpoint. A follower may have to wait for the leader's checkpoint, its own checkpoint,
+/// the read of a snapshot, and the snapshot's installation.
 const MAX_CHECKPOINT_WAITS: u64 = 4;
-/// The number of maximum-size messages whose transmission time is added to a phase's time limit. A
-/// follower may have to wait for one that a former leader has sent, and for the one that it needs.
+/// The extra time that the cluster gets to recover after the faults, as a multiple of the time to
+/// transmit an append of the maximum size. A follower may have to wait for a former leader's
+/// append, and then for the append that it needs.
 const MAX_LONG_MESSAGE_WAITS: u64 = 2;
 /// The maximum number of simulator events that a healed cluster may take without appending or
 /// committing an entry or storing a snapshot chunk. More events indicate a message storm, in which
@@ -34,8 +35,8 @@ const MAX_LONG_MESSAGE_WAITS: u64 = 2;
 const MAX_IDLE_EVENTS: u64 = 1 << 19;
 /// The simulated time between two checks of whether a phase is over, in microseconds.
 const LOOK_US: u64 = 10_000;
-/// The factor between a phase's two time limits: a phase that keeps making progress may last this
-/// many times as long as it may go without progress.
+/// The maximum total duration of a phase in which the cluster recovers from faults, as a multiple
+/// of the time that it may go without progress.
 const MAX_BACKLOG: u64 = 5;
 
 /// A callback that receives the lines of a trace.
@@ -60,7 +61,7 @@ pub struct Report {
     /// The hash of the run's observations. Two runs have equal hashes only if the same events
     /// happened in them.
     pub trace_hash: u64,
-    /// The coverage of the run.
+    /// The counts of the noteworthy situations, such as elections, that occurred in the run.
     pub coverage: Coverage,
 }
 
@@ -156,7 +157,7 @@ struct TimeLimit {
 pub struct Run {
     world: World,
     phase: Phase,
-    /// The simulated time of the next check of whether the phase is over.
+    /// The simulated time at which the run next checks whether its current `Phase` is over.
     look_us: u64,
     time_limit: TimeLimit,
     /// The numbers of the probes that this phase waits for. A probe is a client that tests whether
@@ -412,9 +413,9 @@ impl Run {
         (self.phase, self.look_us) = (phase, now_us);
     }
 
-    /// Whether the phase has exceeded its time limit. If so, this emits `Observation::Stuck`, which
-    /// a checker reports as a violation. If the plan switches that check off, the run continues
-    /// with the next phase.
+    /// Whether the run's current phase has exceeded its time limit. If so, this emits
+    /// `Activity::Stuck`, which a checker reports as a violation. If the plan switches that check
+    /// off, the run continues with the next phase.
     fn has_timed_out(&mut self) -> bool {
         let now_us = self.now_us();
         let reached = quiescence::reached(&self.world, &self.time_limit.machines);

@@ -244,8 +244,8 @@ mod tests {
         }
     }
 
-    /// A run that demands immediate progress fails whatever else its plan contains, so shrinking
-    /// can remove all clients and faults.
+    /// Shrinking removes all clients and faults from a run that fails regardless of them. The
+    /// test's run always fails because it requires the cluster to make progress immediately.
     #[test]
     fn shrinking_removes_irrelevant_faults() {
         let mut plan = Plan::from_seed(1);

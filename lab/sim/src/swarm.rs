@@ -17,8 +17,8 @@ const RARE_US: u64 = 5 * SECOND_US;
 /// The bandwidth, in bytes per second, at or below which a link counts as slow: sending a snapshot
 /// may outlast the clients' timeout.
 const SLOW_BYTES_PER_S: u64 = 100_000;
-/// The request timeout, in microseconds, in those runs without faults in which applying a request
-/// can take longer than an election timeout.
+/// The request timeout, in microseconds, of fault-free runs with slow commands, which can take
+/// longer than an election timeout to apply.
 const TIME_LIMIT_US: u64 = 100 * SECOND_US;
 /// On average, one in this many seeds gives a run without faults.
 const CALM_EVERY: u64 = 25;
@@ -252,8 +252,8 @@ const TYPICAL_WEIGHTS: Weights = Weights {
     compact: 1,
 };
 
-/// Draws those parameters of the plan that each use a separate random number generator, so that
-/// adding such a parameter does not change the rest of a seed's plan.
+/// Draws further parameters of the plan, such as the quota and the number of watchers. They use
+/// separate random number generators, so that adding one does not change the rest of a seed's plan.
 fn draw_apart(plan: &mut Plan) {
     fill_disks(plan);
     values_on_disk(plan);
@@ -353,8 +353,8 @@ fn values_on_disk(plan: &mut Plan) {
     }
 }
 
-/// Draws the numbers of watchers, of lease clients and of clients with a session, from a separate
-/// random stream.
+/// Draws the numbers of watchers, of lease clients and of clients whose retried writes are
+/// deduplicated, from a separate random stream.
 fn waiting_clients(seed: u64) -> (usize, usize, usize) {
     let mut random = Random::new(seed.rotate_left(16)).split();
     (random.pick(&[0, 1, 4]), random.pick(&[0, 0, 1, 4]), random.pick(&[0, 1, 100]))

@@ -170,7 +170,7 @@ impl Client {
         self.with_timeout(self.kv().put(request)).await.map(drop)
     }
 
-    /// Compacts the history before a revision.
+    /// Compacts the MVCC history before a revision.
     pub async fn compact(&self, revision: i64) -> Result<(), Status> {
         let request = CompactionRequest { revision, physical: false };
         self.with_timeout(self.kv().compact(request)).await.map(drop)

@@ -14,7 +14,8 @@ use tokio::time::Instant;
 /// can be checked separately.
 pub(crate) const KEYS: u8 = 3;
 
-/// The keys that a request covers within its group of three: one key, or all of them.
+/// The keys that a request covers: one key, or a whole group. The workload divides its keys into
+/// independent groups of three.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Scope {
     One(u8),
@@ -146,7 +147,8 @@ pub(crate) struct Origin {
     pub(crate) connection: u64,
 }
 
-/// One request of a client, with its times and its outcome. Its id is its position in the history.
+/// One request of a client, with its times and its outcome. Its id is its position in the list of
+/// all recorded operations.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation {
     pub(crate) id: u64,

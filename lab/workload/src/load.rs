@@ -57,8 +57,8 @@ struct Common {
     violations: mpsc::UnboundedSender<Violation>,
 }
 
-/// Returns the numbers of the three-key groups that the clients use during `generation`, which is a
-/// fixed period of the run.
+/// Returns the numbers of the key groups (three keys each) that the clients use in the period
+/// numbered `generation`. The clients move on to fresh keys in each period.
 pub fn groups_of(generation: u32) -> std::ops::Range<u32> {
     generation * GROUPS..(generation + 1) * GROUPS
 }

@@ -8,7 +8,8 @@ use crate::random::{CERTAIN_PPM, Random};
 /// refers to the same disks.
 #[derive(Clone, Debug, Default)]
 pub struct Disks {
-    /// The disk of the member's record.
+    /// The disk that stores the member's metadata, such as its ids and the ids of its peers' data
+    /// directories.
     pub identity: MemoryDisk,
     /// The disk of the write-ahead log.
     pub log: MemoryDisk,
@@ -43,7 +44,8 @@ impl Disks {
         }
     }
 
-    /// Whether the file that reserves space for the next start exists.
+    /// Whether the member has its placeholder file, which reserves space so that it can restart on
+    /// a full disk.
     pub(crate) fn has_reserve(&self) -> bool {
         self.identity.names().iter().any(|name| name == SPACE_FILE)
     }
@@ -86,7 +88,7 @@ impl Disks {
     /// `None` if the chosen disk has no suitable file.
     ///
     /// In the newest segment of the log, only the first `vouched_bytes` are corrupted: beyond them,
-    /// corruption cannot be distinguished from an unfinished write (ADR 4).
+    /// corruption cannot be distinguished from an unfinished write.
     pub(crate) fn rot(&self, vouched_bytes: u64, random: &mut Random) -> Option<String> {
         let disk = random.pick(&[
             &self.log,
@@ -111,7 +113,7 @@ impl Disks {
         let (name, bytes) = random.pick(&files);
         if random.chance(CERTAIN_PPM / 5) {
             // The newest segment of a log is removed only together with all others: for some
-            // seconds nothing shows that it existed (ADR 4).
+            // seconds nothing shows that it existed.
             let goes = |other: &&String| {
                 *other == name || Some(name) == newest && other.starts_with("segment-")
             };

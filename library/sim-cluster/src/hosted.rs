@@ -19,7 +19,8 @@ use tenure_replica::{
     PeerMessage, Replica, Reply, RequestId, State, StateMachine,
 };
 
-/// A replica, with its jobs that hold a state machine. Dereferences to the replica.
+/// A replica with its pending checkpoint and apply jobs, whose types depend on the state machine
+/// `M`. Dereferences to the replica.
 pub struct Hosted<M: StateMachine> {
     replica: Replica<M>,
     checkpoint_jobs: VecDeque<CheckpointJob<M>>,
@@ -29,18 +30,20 @@ pub struct Hosted<M: StateMachine> {
     applied: Option<ApplyDone<M>>,
 }
 
-/// A response whose output has the type of any state machine. See [`Hosted::downcast_reply`].
+/// A replica's response in which the state machine's output is type-erased. See
+/// [`Hosted::downcast_reply`].
 pub type AnyReply = Reply<Box<dyn Any>>;
 
-/// A replica's [`Job`], without the type of its state machine.
+/// A [`Job`] that a replica asks its host to do, with the state machine's type erased.
 pub enum Task {
     /// A message to send to a peer.
     Send(NodeId, PeerMessage),
     /// A job for the log worker.
     Log(LogJob),
-    /// An apply job has begun. [`AnyReplica::finish_apply_job`] ends it.
+    /// A worker has begun to apply committed entries. [`AnyReplica::finish_apply_job`] passes the
+    /// result to the replica.
     Apply,
-    /// The member's record, which has to be saved.
+    /// The member's persistent metadata, which has to be saved to disk.
     SaveRecord(Box<MemberRecord>),
     /// The response to a request, and the log index at which the request took effect.
     Reply(RequestId, AnyReply, Index),
@@ -50,7 +53,7 @@ pub enum Task {
     Notice(Notice),
 }
 
-/// The kind of a [`CheckpointJob`], without the type of its state machine.
+/// The kind of a [`CheckpointJob`], with the state machine's type erased.
 #[derive(Clone, Copy, Debug)]
 pub enum CheckpointTask<'a> {
     /// Writes a checkpoint of the member's own state.
@@ -59,11 +62,11 @@ pub enum CheckpointTask<'a> {
     Store,
     /// Installs the leader's snapshot.
     Install(&'a Snapshot),
-    /// Any other job. None of these waits for an fsync.
+    /// Any other job of the checkpoint worker, such as a read. No fsync time is simulated for it.
     Other,
 }
 
-/// A [`Hosted`] replica of any state machine.
+/// The interface of a [`Hosted`] replica, with the state machine's type erased.
 pub trait AnyReplica: Any {
     /// Returns the replica's next job. Checkpoint jobs are queued instead of returned.
     fn poll_task(&mut self) -> Option<Task>;
@@ -83,45 +86,47 @@ pub trait AnyReplica: Any {
     /// Whether a checkpoint job or an apply job is queued or running.
     fn has_jobs(&self) -> bool;
 
-    /// Calls [`Replica::node`].
+    /// The replica's Raft core. See [`Replica::node`].
     fn node(&self) -> &Node;
-    /// Calls [`Replica::identity`].
+    /// The member's identity, as stored in its data directory. See [`Replica::identity`].
     fn identity(&self) -> &Identity;
-    /// Calls [`Replica::halt`].
+    /// The reason why the member must stop, if any. See [`Replica::halt`].
     fn halt(&self) -> Option<Halt>;
-    /// Calls [`Replica::suspicions`].
+    /// The number of times that the member has suspected a silent leader of having failed. See
+    /// [`Replica::suspicions`].
     fn suspicions(&self) -> u64;
-    /// Calls [`Replica::next_deadline`].
+    /// The time by which `on_time` must be called. See [`Replica::next_deadline`].
     fn next_deadline(&self) -> Time;
-    /// Calls [`Replica::listens_to`].
+    /// Whether the replica would accept `message` from `from`. See [`Replica::listens_to`].
     fn listens_to(&self, now: Time, from: NodeId, message: &PeerMessage) -> bool;
-    /// Calls [`Replica::hello`].
+    /// Returns the handshake message for a connection with `to`. See [`Replica::hello`].
     fn hello(&self, to: NodeId) -> Hello;
-    /// Calls [`Replica::on_hello`].
+    /// Decides whether to accept a peer, given its handshake message. See [`Replica::on_hello`].
     fn on_hello(&mut self, peer: &Hello) -> Verdict;
-    /// Calls [`Replica::on_connected`].
+    /// Reports a successful handshake with a peer. See [`Replica::on_connected`].
     fn on_connected(&mut self, peer: &Hello);
-    /// Calls [`Replica::on_time`].
+    /// Advances the clock, and handles expired timeouts. See [`Replica::on_time`].
     fn on_time(&mut self, now: Time);
-    /// Calls [`Replica::on_peer`].
+    /// Handles a message from the peer `from`. See [`Replica::on_peer`].
     fn on_peer(&mut self, now: Time, from: NodeId, message: PeerMessage);
-    /// Calls [`Replica::on_unreachable`].
+    /// Reports that the connection to `peer` has broken. See [`Replica::on_unreachable`].
     fn on_unreachable(&mut self, now: Time, peer: NodeId);
-    /// Calls [`Replica::on_not_sent`].
+    /// Reports that `message` was not sent, and never will be. See [`Replica::on_not_sent`].
     fn on_not_sent(&mut self, now: Time, message: PeerMessage);
-    /// Calls [`Replica::on_log_done`].
+    /// Handles the result of a job of the log worker. See [`Replica::on_log_done`].
     fn on_log_done(&mut self, now: Time, done: LogDone);
-    /// Calls [`Replica::on_record_saved`].
+    /// Reports that saving the member's metadata has finished. See [`Replica::on_record_saved`].
     fn on_record_saved(&mut self);
-    /// Calls [`Replica::read`].
+    /// Starts a linearizable read. See [`Replica::read`].
     fn read(&mut self, now: Time) -> RequestId;
-    /// Calls [`Replica::publish`].
+    /// Publishes the member's details, such as its name, in the cluster's configuration. See
+    /// [`Replica::publish`].
     fn publish(&mut self, info: MemberInfo);
-    /// Calls [`Replica::request_checkpoint`].
+    /// Requests a checkpoint of the state machine. See [`Replica::request_checkpoint`].
     fn request_checkpoint(&mut self);
-    /// Calls [`Replica::reseed`].
+    /// Reseeds Raft's random number generator. See [`Replica::reseed`].
     fn reseed(&mut self, seed: u64);
-    /// Calls [`Replica::change_members`].
+    /// Requests a membership change, on any member. See [`Replica::change_members`].
     fn change_members(
         &mut self,
         now: Time,
@@ -129,14 +134,15 @@ pub trait AnyReplica: Any {
         force: bool,
         caller: Option<Bytes>,
     ) -> RequestId;
-    /// Calls [`Replica::change_membership`].
+    /// Begins a change to a given configuration, on the leader only. See
+    /// [`Replica::change_membership`].
     fn change_membership(
         &mut self,
         now: Time,
         target: &Configuration,
         force: bool,
     ) -> Result<EntryId, ChangeError>;
-    /// Calls [`Replica::transfer_leadership`].
+    /// Transfers leadership to another voter. See [`Replica::transfer_leadership`].
     fn transfer_leadership(
         &mut self,
         now: Time,
@@ -164,7 +170,7 @@ impl<M: StateMachine> Hosted<M> {
         self.checkpoint_outcome.as_ref()?.state.as_deref().map(State::machine)
     }
 
-    /// Restores the type of a response. Panics unless it comes from a replica of `M`.
+    /// Downcasts a type-erased response. Panics if it holds an output that is not an `M::Output`.
     pub fn downcast_reply(reply: AnyReply) -> Reply<M::Output> {
         map_output(reply, |output| *output.downcast().expect("the response is from this replica"))
     }

@@ -108,8 +108,8 @@ impl Nemesis {
         kind.interval_us(&self.plan).map(|interval_us| self.random.exponential(interval_us))
     }
 
-    /// Picks the machine that a fault hits: the leader with the plan's probability, otherwise any
-    /// machine.
+    /// Picks the machine that a fault hits: the leader with the probability `at_leader_ppm`,
+    /// otherwise any machine.
     pub(crate) fn victim(&mut self, leader: Option<usize>) -> usize {
         let anyone = self.random.below(self.members as u64) as usize;
         if self.random.chance(self.plan.at_leader_ppm) { leader.unwrap_or(anyone) } else { anyone }

@@ -181,7 +181,8 @@ impl Network {
         Some(Departure { from, to, message, delivery: self.disturbed(way, delivery), next_us })
     }
 
-    /// Sets or clears the disturbance of a link. Returns whether the disturbance has changed.
+    /// Makes a link lose, delay, duplicate or reorder messages, or with `None` ends that fault.
+    /// Returns whether the link's setting has changed.
     pub(crate) fn disturb(&mut self, from: usize, to: usize, how: Option<Disturbance>) -> bool {
         let link = self.link(from, to);
         std::mem::replace(&mut self.disturbances[link], how) != how
@@ -284,8 +285,8 @@ impl Network {
         }
     }
 
-    /// Ends all random disturbances of messages except ordinary delays. Cuts stay, and so do queued
-    /// messages.
+    /// Stops injecting message loss, duplication and extra delays. Ordinary latency, partitions and
+    /// queued messages stay.
     pub(crate) fn calm_down(&mut self) {
         self.disturbances.fill(None);
         self.plan.tail_ppm = 0;

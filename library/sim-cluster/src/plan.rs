@@ -8,8 +8,8 @@ pub struct ClusterPlan {
     pub seed: u64,
     /// The initial number of members.
     pub members: usize,
-    /// The number of votes that the initial configuration needs to commit an entry; `None` for a
-    /// majority. The election quorum is chosen so that the two intersect.
+    /// The size of the initial configuration's commit quorum, in votes; `None` for a majority. The
+    /// election quorum is chosen so that the two quorums intersect.
     pub first_commit_votes: Option<u64>,
     /// The number of additional machines, for members that are added later.
     pub spares: usize,
@@ -163,8 +163,9 @@ pub struct FaultPlan {
     /// The mean interval between disk corruptions: a bit is flipped or a file is lost while the
     /// member is down.
     pub rot_us: Option<u64>,
-    /// The share of bad sectors in the data files of member 1's state machine, in
-    /// millionths. If it is not 0, those files also get flipped bits or are lost.
+    /// The fraction of bad sectors in the state machine's data files, in millionths. Only the
+    /// member with id 1 is affected. If the fraction is not 0, those files also get flipped bits or
+    /// are lost.
     pub bad_sectors_ppm: u32,
     /// The mean interval between times at which the disks of one or all members run out of space.
     pub full_disk_us: Option<u64>,

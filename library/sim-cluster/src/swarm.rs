@@ -51,7 +51,7 @@ impl NetworkPlan {
         }
     }
 
-    /// Draws a network whose delays suit the given heartbeat interval.
+    /// Draws random network parameters, with delays that suit the given heartbeat interval.
     pub fn draw(random: &mut Random, heartbeat_interval_us: u64) -> NetworkPlan {
         NetworkPlan {
             min_delay_us: random.pick(&[10, 100, 100, 1_000]),
@@ -99,7 +99,7 @@ impl DiskPlan {
         }
     }
 
-    /// Draws disks whose stalls are of the order of the given election timeout.
+    /// Draws random disk parameters, with stalls on the order of the given election timeout.
     pub fn draw(random: &mut Random, election_timeout_us: u64) -> DiskPlan {
         DiskPlan {
             mean_sync_us: random.pick(&[20, 300, 300, 2_000, 10_000]),
@@ -112,9 +112,9 @@ impl DiskPlan {
 }
 
 impl FaultPlan {
-    /// Draws the faults of a run, at intervals that are multiples of the election timeout. Full
-    /// disks, unknown peers and replays have their own functions, so that a caller can draw them
-    /// from separate random streams.
+    /// Draws random fault rates for a run, scaled by the election timeout. Full disks, forged
+    /// messages and redelivered old messages have their own functions, so that a caller can draw
+    /// them from separate random streams.
     pub fn draw(random: &mut Random, election_timeout_us: u64) -> FaultPlan {
         let timeout_us = election_timeout_us;
         let asks_any_member = random.chance(400_000);

@@ -56,12 +56,13 @@ pub(crate) struct Moment<'a> {
     pub(crate) history: &'a History,
 }
 
-/// A checker of one rule, or of a few related rules. It sees only the plan, the current observation
-/// and the past observations.
+/// A checker of one rule, or of a few related rules. It sees only the run's parameters and the
+/// run's observable events (observations) so far.
 pub(crate) trait Checker {
     /// The short names of the rules that this checker enforces.
     const RULES: &'static [&'static str];
 
-    /// Checks an observation. Observations that do not concern the checker's rules are ignored.
+    /// Checks one observable event of the run. Events that do not concern the checker's rules are
+    /// ignored.
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict;
 }

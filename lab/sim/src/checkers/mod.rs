@@ -86,7 +86,7 @@ pub fn rules() -> impl Iterator<Item = &'static str> {
     RULES.iter().flat_map(|rules| rules.iter().copied())
 }
 
-/// Returns the violation as an error, unless the plan switches its rule off.
+/// Returns the violation as an error, unless the run's `Plan` disables the violated rule.
 #[cold]
 fn heed(moment: &Moment<'_>, violation: Violation) -> Verdict {
     let is_off = moment.plan.rules_off.contains(&violation.checker);

@@ -34,7 +34,8 @@ pub struct Scenario {
     carries_hints: bool,
 }
 
-/// A budget for one input: it may happen up to `times` times in total, at any of `servers`.
+/// A limit on one event in the model checker's search, such as a crash: it may happen up to `times`
+/// times in total, at any of `servers`.
 pub(super) struct Allowance {
     pub(super) input: Input,
     pub(super) servers: &'static [usize],

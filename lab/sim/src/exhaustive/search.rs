@@ -98,14 +98,15 @@ struct Model<'a> {
     has_begun: bool,
     servers: Interned<Server>,
     inputs: Interned<Input>,
-    /// The interned states of the network, each a sorted set of ids of `Input::Deliver`.
+    /// The interned states of the network. Each is the sorted set of the messages that can be
+    /// delivered, as interned ids of `Input::Deliver` values.
     networks: Interned<Vec<Id>>,
     histories: Interned<History>,
     /// A cache of the result of each input in each server state, by their interned ids. `None`
     /// means that the input cannot happen, or exceeds the scenario's bounds.
     steps: Table<(Id, Id), Option<Rc<Step>>>,
-    /// A cache of `History::record`. It maps the interned ids of a history, a server state and an
-    /// input to the id of the history after that input.
+    /// A cache of `History::record`, which checks the safety of a step. The key is the interned ids
+    /// of a `History`, a server state and an input. The value is the id of the resulting `History`.
     records: Table<(Id, Id, Id), Id>,
 }
 

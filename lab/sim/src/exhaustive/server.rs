@@ -37,7 +37,7 @@ pub(super) struct Output {
 }
 
 /// A Raft node with its disk. The clock advances only at the node's own timeouts, and the random
-/// numbers repeat, so that equal histories give equal states.
+/// numbers repeat, so that equal sequences of inputs give equal states.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Server {
     pub(super) node: Node,

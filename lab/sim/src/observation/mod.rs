@@ -106,9 +106,8 @@ pub enum Activity<'a> {
         keys: [u8; 2],
         /// The first revision that the client has not received yet, at which the watch starts.
         next: i64,
-        /// Whether it is a violation if a compaction cancels the watch. This is the case if the
-        /// client reads every response at once, and the member has not compacted the start
-        /// revision.
+        /// Whether the watch must survive compactions. It must if the client reads every response
+        /// at once, and the member has not yet compacted the start revision.
         must_last: bool,
     },
     /// A watching client receives a response.
@@ -147,7 +146,7 @@ pub enum Activity<'a> {
         /// The response.
         reply: &'a Reply,
     },
-    /// The phase of faults is over.
+    /// The run's first phase, in which faults are injected, is over.
     FaultsEnded {
         /// The running members.
         members: &'a [MemberView<'a>],
@@ -161,17 +160,19 @@ pub enum Activity<'a> {
         /// A description of the state of all members.
         state: &'a str,
     },
-    /// Everything is healed and nothing is pending.
+    /// The run has reached its final state: all faults have ended, all members have applied all
+    /// committed entries, and nothing is pending.
     AtRest {
         /// The running members of the committed configuration.
         members: &'a [MemberView<'a>],
     },
 }
 
-/// A goal that a healed cluster must reach within a time limit.
+/// A liveness goal that the cluster must reach within a time limit after the faults have ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Goal {
-    /// A quorum of the members, whose faults have ended, serves a write and a read.
+    /// The cluster serves a write and a read, once the faults have ended for a quorum of its
+    /// members.
     Progress,
     /// All members have equal states, and nothing is pending.
     Convergence,

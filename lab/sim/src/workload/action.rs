@@ -102,7 +102,7 @@ pub enum Action {
         /// The key to read.
         key: u8,
     },
-    /// Compacts the history before a revision.
+    /// Compacts the MVCC history before a revision.
     Compact {
         /// The compact revision.
         revision: i64,

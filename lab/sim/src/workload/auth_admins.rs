@@ -29,8 +29,8 @@ pub(crate) struct AuthAdmins {
     keys: u8,
     random: Random,
     pace: Backoff,
-    /// The highest number of changes of users and roles that any member was seen to have applied.
-    /// When it increases, the delay between changes is reset to its normal mean.
+    /// The highest count of applied auth changes seen on any member. An increase shows that the
+    /// operators' requests take effect, and resets their backoff.
     changes: u64,
 }
 

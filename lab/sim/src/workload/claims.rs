@@ -10,7 +10,7 @@ use tenure_store::{Command, KeyCommand, Operand, PutRequest, RangeRequest, Reque
 const NAME: &[u8] = b"lock";
 /// The prefix of the keys that clients write to queue for the lock.
 const CLAIMS: &str = "lock/";
-/// The key that the lock protects.
+/// The key that clients may write only while they hold the etcd lock.
 const PROTECTED: &str = "protected";
 
 /// A client's step in etcd's lock recipe.
@@ -33,7 +33,8 @@ pub enum LockStep {
     },
 }
 
-/// The position of a client's key in the lock's queue.
+/// A client's position among the contenders for the etcd lock, which are ordered by the create
+/// revisions of their keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct QueuePosition {
     /// The create revision of the client's key in the lock's queue, which serves as the fencing
@@ -86,8 +87,8 @@ impl LockStep {
     }
 }
 
-/// The position in the lock's queue of the key attached to `lease`; `None` if `state` has no such
-/// key.
+/// The position of the client with `lease` among the contenders for the etcd lock; `None` if that
+/// client has no key under the lock's prefix in `state`.
 pub(crate) fn place_of(lease: i64, state: &Snapshot) -> Option<QueuePosition> {
     let first = |request| state.range(&request).ok()?.kvs.pop();
     let token = first(RangeRequest { key: lock::key(NAME, lease), ..RangeRequest::default() })?
@@ -95,7 +96,8 @@ pub(crate) fn place_of(lease: i64, state: &Snapshot) -> Option<QueuePosition> {
     Some(QueuePosition { token, is_first: first(lock::predecessor(NAME, token)).is_none() })
 }
 
-/// Whether `key` is in the lock's queue, or is the key that the lock protects.
+/// Whether `key` belongs to the etcd lock workload: it is a contender's key, or the key that the
+/// lock protects.
 pub(crate) fn is_of_lock(key: &[u8]) -> bool {
     key.starts_with(CLAIMS.as_bytes()) || key == PROTECTED.as_bytes()
 }

@@ -79,10 +79,11 @@ pub(crate) struct Request {
 /// The TTL, in seconds, of the lease that identifies a client's session for deduplicating retries.
 /// It is longer than any run.
 pub(crate) const SESSION_TTL_S: i64 = 100_000;
-/// The lease id of the first client's session, which deduplicates its retried writes. Further
+/// The id of the lease with which the first client's retried writes are deduplicated. Further
 /// clients use consecutive ids.
 const FIRST_SESSION: i64 = 1 << 40;
-/// The lowest lease id for the sessions of scripted clients, which `Intervention::Send` starts.
+/// The lowest id of the leases that deduplicate the retried writes of scripted clients.
+/// `Intervention::Send` starts such clients.
 const FIRST_SENT_SESSION: i64 = 1 << 41;
 
 /// A client's session: a lease and a serial number that the client attaches to its writes, so that
@@ -127,8 +128,8 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Creates the clients of `plan`. The first `plan.sessions` clients have a session, and in a
-    /// run with users all clients have credentials.
+    /// Creates the clients of `plan`. The first `plan.sessions` clients have a session, which
+    /// deduplicates retried writes. In a run with authentication, all clients have credentials.
     pub(crate) fn new(plan: &Plan, mut random: Random) -> Clients {
         let Plan { sessions, users, .. } = *plan;
         let members = plan.cluster.machines();
@@ -179,8 +180,8 @@ impl Clients {
         self.each.len() - 1
     }
 
-    /// Prepares the scripted client `name` to send `action` to `member` within its session, and
-    /// creates the client if it is new. Returns the client's number.
+    /// Prepares the scripted client `name` to send `action` to `member` as a write whose retries
+    /// are deduplicated, and creates the client if it is new. Returns the client's number.
     pub(crate) fn send(&mut self, member: usize, name: u16, action: Action) -> usize {
         let number = self.sent(name).unwrap_or_else(|| {
             let lease = FIRST_SENT_SESSION + i64::from(name);

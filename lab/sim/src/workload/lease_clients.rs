@@ -13,11 +13,11 @@ const MAX_TTL_S: u64 = 3;
 const FORGETS_PPM: u32 = CERTAIN_PPM / 8;
 /// The probability that a client revokes its lease, at each of its actions.
 const REVOKES_PPM: u32 = CERTAIN_PPM / 16;
-/// The probability that a client takes its next step of acquiring, using or releasing the lock,
-/// instead of renewing its lease.
+/// The probability that a client takes its next step of acquiring, using or releasing the shared
+/// etcd lock, instead of renewing its lease.
 const CONTENDS_PPM: u32 = CERTAIN_PPM * 2 / 3;
-/// The probability that the lock's holder releases the lock instead of writing the key that the
-/// lock protects.
+/// The probability that the holder of the shared etcd lock releases it, instead of writing the key
+/// that it protects.
 const RELEASES_PPM: u32 = CERTAIN_PPM / 4;
 const SECOND_US: u64 = 1_000_000;
 
@@ -85,7 +85,7 @@ impl LeaseAction {
 #[derive(Clone, Copy, Debug)]
 struct Held {
     id: i64,
-    /// The client's next step in acquiring, using or releasing the lock.
+    /// The client's next step in acquiring, using or releasing the shared etcd lock.
     next: LockStep,
 }
 
@@ -180,8 +180,8 @@ impl LeaseClients {
         }
     }
 
-    /// Chooses a client's next step after it has read the lock's queue. `own` is the position of
-    /// the client's own key in that queue, if the key exists.
+    /// Chooses a client's next step after it has read the keys of all contenders for the etcd lock.
+    /// `own` is the position of the client's own key among them, if that key exists.
     pub(crate) fn on_claims(&mut self, lease_client: usize, id: i64, own: Option<QueuePosition>) {
         let Some(held) = self.each[lease_client].as_mut().filter(|held| held.id == id) else {
             return;

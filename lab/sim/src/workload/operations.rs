@@ -18,7 +18,8 @@ pub enum Content {
     Nothing,
     /// A membership configuration.
     Configuration(Configuration),
-    /// A client's write, with its session id and serial number if it has a session.
+    /// A client's write, with the session id and serial number that deduplicate its retries, if it
+    /// has them.
     Operation(OperationId, Action, Option<(i64, u64)>),
     /// A command that cannot be traced to a single operation, such as a compaction, a lease command
     /// or a command that members create themselves.
@@ -93,7 +94,7 @@ impl Operations {
         })
     }
 
-    /// The last write of a session.
+    /// The latest write that a client has begun with the session id `session`.
     pub(crate) fn last_of(&self, session: i64) -> Option<OperationId> {
         let is_its = |serial: &Option<(i64, u64)>| serial.is_some_and(|(of, _)| of == session);
         self.serials.iter().rposition(is_its).map(|number| OperationId(number as u32))

@@ -47,8 +47,8 @@ pub(crate) enum Outcome {
         count: i64,
         mod_revisions: i64,
     },
-    /// The result of `Action::Touch`: the states of the key that keeps its value, before and after
-    /// the write.
+    /// The result of `Action::Touch`, which rewrites a key with its current value: that key's state
+    /// before and after the write.
     Touched {
         revision: i64,
         previous: Option<KeyState>,
@@ -246,7 +246,7 @@ pub(crate) fn view_of(response: &RangeResponse) -> Option<Seen> {
     Some(Seen { revision, pairs, count, more })
 }
 
-/// Parses an event of the store's history; `None` if no client made the change.
+/// Parses an event of the store's MVCC history; `None` if no simulated client made the change.
 pub(crate) fn change_of(event: &Event) -> Option<Change> {
     match event.kind {
         EventKind::Put => {

@@ -10,7 +10,8 @@ use super::outcome::outcome_of;
 /// The outcome of an operation, as the member reports it.
 #[derive(Clone, Copy, Debug)]
 pub enum Response<'a> {
-    /// A write was applied: the store has executed it, or rejected it as it does on every member.
+    /// A write's log entry was applied: the store has either executed the write, or rejected it
+    /// deterministically.
     Written {
         /// The store's response or rejection.
         result: &'a Result<tenure_store::Response, Rejection>,

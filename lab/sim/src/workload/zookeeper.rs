@@ -30,7 +30,7 @@ pub enum Frame {
     Close,
 }
 
-/// An action that an intervention makes a ZooKeeper client perform.
+/// An action that a script makes a ZooKeeper client perform, through an `Intervention`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ZooKeeperAction {
     /// Creates or resumes the client's session, with this timeout in milliseconds. The client sends

@@ -51,7 +51,8 @@ pub(super) struct ZooKeeperPort {
     pub(super) ready: Vec<u64>,
 }
 
-/// A member's value cache, its watches, and the requests of its clients.
+/// A simulated member's state for serving clients: their pending requests, their watches, and a
+/// cache of the values read from disk.
 #[derive(Clone)]
 pub(crate) struct FrontEnd {
     pub(super) cache: ValueCache,
@@ -104,8 +105,8 @@ impl FrontEnd {
     }
 }
 
-/// Loads the values of a response through the cache, as the service does. A damaged value file is
-/// reported to the replica.
+/// Fills in the values of `response` that are stored on disk, reading through `cache` as the real
+/// server does. A damaged file is reported to the replica.
 pub(super) fn load_values(
     response: &mut impl HasValues,
     cache: &mut ValueCache,

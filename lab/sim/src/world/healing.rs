@@ -5,7 +5,7 @@ use super::clients::waiting;
 use super::event::Event;
 use crate::observation::Activity;
 
-/// Emits the observation that the phase of faults is over.
+/// Notifies the checkers that the run's fault injection phase is over.
 pub(crate) fn end_faults(world: &mut World) {
     let members: Vec<_> = world.members.iter().filter_map(|it| it.view(world.now_us)).collect();
     let ended = Activity::FaultsEnded { members: &members };
@@ -21,7 +21,8 @@ pub(crate) fn heal_majority(world: &mut World) -> Vec<usize> {
     machines
 }
 
-/// Heals all machines, and stops the random load. Returns the machines that are to run.
+/// Ends the faults on all machines, and stops the clients' random requests. Returns the machines
+/// that should now be running, which excludes unused spares.
 pub(crate) fn heal_all(world: &mut World) -> Vec<usize> {
     world.workload.clients.closed = true;
     waiting::end_waiting(world);

@@ -28,7 +28,8 @@ use crate::workload::{AuthAdmins, ClientResponse, Clients, Content, LeaseClients
 /// The complete state of a simulation.
 pub(crate) type World = Cluster<KvWorkload>;
 
-/// The clients of the key-value store, and the observers of the run.
+/// The key-value store's part of a simulation: its clients, and the checkers and other observers of
+/// the run.
 #[derive(Clone)]
 pub(crate) struct KvWorkload {
     pub(crate) plan: Plan,
@@ -73,7 +74,7 @@ pub(crate) fn begin(world: &mut World) {
     world.begin_faults();
 }
 
-/// Passes an activity to the observers.
+/// Passes a workload event, such as a client's request, to the checkers and other observers.
 fn report(world: &mut World, activity: Activity<'_>) {
     world.workload.observers.report(world.now_us, &world.history, activity);
 }

@@ -1,5 +1,5 @@
-//! The checks of a healed cluster: which probes completed, whether all members are equal, and
-//! whether anything is still pending.
+//! The checks of a cluster after the faults have ended: whether the members serve test writes and
+//! reads, whether they have equal states, and whether anything is still pending.
 
 use tenure_kv::{KvReplica, Replica};
 use tenure_raft::{NodeId, Status};
@@ -158,9 +158,9 @@ fn describe_member(member: &Member<KvWorkload>) -> String {
     )
 }
 
-/// Whether the member's name, which it proposes itself at each start, is in the configuration
-/// that it has applied. Always true for a removed member, even if an operator has added it
-/// again through the Raft core.
+/// Whether the member's applied configuration has the member's name, which each member proposes at
+/// its start. Always true for a removed member, even if an operator has added it again through the
+/// Raft core.
 fn is_known(replica: &Replica) -> bool {
     let id = replica.node().id();
     let known = MemberInfo::from_configuration(replica.applied_configuration(), id);

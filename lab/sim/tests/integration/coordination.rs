@@ -30,7 +30,8 @@ fn play(seeds: Vec<u64>, marks: &[Mark], change: impl Fn(&mut Plan)) -> Vec<Repo
     })
 }
 
-/// All clients have a session, and may retry a write with an unknown outcome at any member.
+/// A write is executed only once, even if its client retries it at any member after an unknown
+/// outcome. All clients attach a session id and a serial number, which deduplicate retries.
 #[test]
 fn l2_write_retried_until_acknowledged_is_executed_once() {
     let marks = [Mark::Unknown, Mark::ProcessCrashed, Mark::Partitioned];
@@ -59,8 +60,8 @@ fn z5_z6_multi_key_writes_are_atomic_and_reads_see_completed_writes() {
     });
 }
 
-/// The lock stays exclusive while clocks drift as far as allowed, and leaders are paused for longer
-/// than a lease's TTL.
+/// At most one client holds an etcd lock, even if clocks drift as far as allowed and leaders are
+/// paused for longer than a lease's TTL.
 #[test]
 fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
     let marks = [Mark::Paused, Mark::LeaseRenewed, Mark::LeaseEnded, Mark::LockUsed];
@@ -72,9 +73,9 @@ fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
     });
 }
 
-/// Clients stop renewing their leases, and their keys in the lock's queue expire with the leases.
-/// The next holder of the lock writes with a larger fencing token, which is also how the
-/// configuration of another system can be changed safely (Z7).
+/// When the holder of an etcd lock stops renewing its lease, the lock passes to the next client,
+/// which writes with a larger fencing token. Such tokens also allow safe changes to another
+/// system's configuration (behaviour Z7).
 #[test]
 fn a2_a4_z4_z7_lock_passes_to_the_next_client_when_its_lease_expires() {
     let marks = [Mark::PowerLost, Mark::LeaseEnded, Mark::LockUsed];

@@ -18,9 +18,8 @@ fn play(seeds: Vec<u64>, marks: &[Mark], change: impl Fn(&mut Plan)) -> Vec<Repo
     })
 }
 
-/// Members crash and lose power often, mostly in the middle of disk jobs. The checkers compare
-/// every message with the disk of its sender, and the data recovered after a crash with the data
-/// that was reported durable.
+/// A member sends a message only after the state that it reports is on disk, and recovers all
+/// durable data after a crash. Members crash and lose power often, mostly during disk I/O.
 #[test]
 fn p1_state_is_persisted_before_messages_that_depend_on_it_are_sent() {
     let marks =

@@ -9,13 +9,14 @@ use tenure_sim::{Mark, Plan, Report, run};
 
 const RECORD: &str = "ALL_SEEDS=1 cargo test --release -p tenure-sim -- --show-output";
 
-/// Returns the `recorded` seeds, or `all` if the environment asks for them.
+/// Returns the seeds that a test runs: `recorded`, which are known to reach its scenario, or `all`
+/// if the environment variable `ALL_SEEDS` is set.
 pub(crate) fn seeds(recorded: &[u64], all: Range<u64>) -> Vec<u64> {
     if std::env::var_os("ALL_SEEDS").is_some() { all.collect() } else { recorded.to_vec() }
 }
 
-/// Runs the plan of each seed, and returns the reports. Panics if a rule is violated, or if one of
-/// `marks` occurs in no run.
+/// Runs the plan of each seed, and returns the reports. Panics if a checker finds a violation, or
+/// if one of the situations in `marks` occurs in no run.
 pub(crate) fn replay(seeds: Vec<u64>, marks: &[Mark], plan: impl Fn(u64) -> Plan) -> Vec<Report> {
     let run_seed = |seed| (seed, run(plan(seed)).unwrap_or_else(|failure| panic!("{failure}")));
     let runs: Vec<(u64, Report)> = seeds.into_iter().map(run_seed).collect();

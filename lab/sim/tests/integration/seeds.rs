@@ -5,7 +5,7 @@ use tenure_sim::{Coverage, FaultPlan, Mark, Plan, run};
 
 use crate::recorded::{replay, seeds};
 
-/// Limits a plan's phase of faults to `seconds`.
+/// Limits the time for which a run injects faults to `seconds`.
 fn shortened(plan: Plan, seconds: u64) -> Plan {
     Plan { faults_us: plan.faults_us.min(seconds * 1_000_000), ..plan }
 }
@@ -124,31 +124,33 @@ fn p2_a_member_far_behind_catches_up_under_load() {
     }
 }
 
-/// Regression seed: a joining member accepts a put in the same batch of input in which it installs
-/// its first snapshot, whose state is over the quota.
+/// Regression test: a joining member installs its first snapshot, which exceeds the quota, and
+/// accepts a put in the same batch of input. The checkers must allow this, since the member checks
+/// the quota only after the batch.
 #[test]
 #[ignore = "slow"]
 fn put_accepted_before_the_first_quota_check_is_not_a_violation() {
     run(Plan::from_seed(7_100_013_525)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-/// Regression seed: a leader is re-elected, paused and replaced, and then receives replies to the
-/// heartbeats of its earlier term.
+/// Regression test: replies to the heartbeats of a leader's earlier term must not confirm a read.
+/// With this seed, they reach a leader that was re-elected, paused and then replaced.
 #[test]
 fn l3_a_reply_to_a_heartbeat_of_an_earlier_term_confirms_no_read() {
     run(Plan::from_seed(7_100_014_094)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-/// Regression seed: a membership change is committed at once, but reaches the member that received
-/// the request in a snapshot, which takes longer than the request timeout.
+/// Regression test: the checkers must allow a membership request to time out although the change
+/// commits at once. With this seed, the requesting member learns of the change only from a slow
+/// snapshot.
 #[test]
 #[ignore = "slow"]
 fn membership_change_delayed_by_a_slow_disk_is_not_a_violation() {
     run(Plan::from_seed(8_200_018_857)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-/// Regression seed: two of seven members form a commit quorum, and keep committing during the many
-/// seconds that it takes to send snapshots to the others.
+/// Regression test: members behind slow links catch up, although sending their snapshots takes many
+/// seconds. Meanwhile two of the seven members, which form a commit quorum, keep committing.
 #[test]
 #[ignore = "slow"]
 fn members_behind_slow_links_catch_up_from_the_retained_log() {

@@ -45,8 +45,8 @@ struct Input {
     group: u32,
     ask: GroupRequest,
     writer: Option<u64>,
-    /// The modification revision with which some response has shown the value that this operation
-    /// writes. It stands in for the write's revision if the write itself got no response.
+    /// The mod revision of the value that this operation writes, if any response has shown that
+    /// value. It is used as the write's revision if the write itself got no response.
     seen_at: Option<i64>,
 }
 

@@ -48,8 +48,8 @@ pub(crate) enum Event<E> {
 pub(crate) enum Input {
     /// The process's timer fires: one of its deadlines may have passed.
     Timer,
-    /// The delay during which the process collects input ends: it emits the jobs for all that input
-    /// in one batch.
+    /// The batching delay ends: the process dispatches the messages, disk writes and other jobs for
+    /// all input that it has received during the delay.
     Batch,
     /// The log worker's job is done.
     LogDone,

@@ -8,8 +8,8 @@ use crate::network::Cut;
 use crate::observation::{DiskPart, Observation};
 use crate::random::CERTAIN_PPM;
 
-/// The number of the random choice in `degrade_others` that cuts a random subset of the links
-/// between the healed machines and the others.
+/// The case of the random `match` in `degrade_others` that cuts some of the links between the
+/// machines whose faults have ended and the other machines.
 const SOME_LINKS: u64 = 5;
 
 impl<W: Workload> Cluster<W> {

@@ -54,8 +54,8 @@ impl<W: Workload> Cluster<W> {
         self.wake(member);
     }
 
-    /// Runs a member's jobs after it has received input: at once or, with batching, after a random
-    /// delay in which more input may arrive.
+    /// Dispatches a member's jobs (messages, disk writes, responses) after it has received input:
+    /// at once or, with batching, after a random delay in which more input may arrive.
     pub fn wake(&mut self, member: usize) {
         if self.plan.max_batching_us == 0 {
             return self.drain(member);
@@ -70,8 +70,8 @@ impl<W: Workload> Cluster<W> {
         }
     }
 
-    /// Schedules another batch of `member`. Unlike [`wake`](Self::wake), this may be called while
-    /// the member's jobs are being dispatched.
+    /// Schedules an event that dispatches the pending jobs of `member`, such as messages and disk
+    /// writes. Unlike [`wake`](Self::wake), this may be called during such a dispatch.
     pub fn wake_later(&mut self, member: usize) {
         self.add_in(
             0,
@@ -162,7 +162,8 @@ impl<W: Workload> Cluster<W> {
         }
     }
 
-    /// Emits the entries that a member is the first to report as committed, one by one.
+    /// Passes each newly committed entry up to `commit` to the workload, and adds it to the
+    /// simulator's copy of the committed log.
     fn show_committed(&mut self, member: usize, commit: EntryId) {
         let first = self.history.committed.last_index().next();
         for index in (first.0..=commit.index.0).map(Index) {

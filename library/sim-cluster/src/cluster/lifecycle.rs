@@ -210,7 +210,7 @@ impl<W: Workload> Cluster<W> {
         let error = match it.start(&self.plan, &mut self.workload, self.now_us, &mut self.random) {
             Ok(_) if it.has_forgotten_its_starts() => {
                 // The member has lost all its data, or it would have detected the loss itself. Its
-                // peers would detect it (ADR 46).
+                // peers would detect it.
                 it.process = None;
                 None
             }

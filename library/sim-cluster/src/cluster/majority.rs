@@ -107,9 +107,9 @@ impl<W: Workload> Cluster<W> {
         })
     }
 
-    /// Returns `machines` in the order in which they are considered for being left out of the
-    /// quorum whose faults end first. The order is random, but usually starts with the leader, so
-    /// that the others have to continue without it.
+    /// Shuffles `machines` for `healed_majority`, which tries in this order to drop machines until
+    /// a minimal quorum is left. The leader usually comes first, so that the others have to
+    /// continue without it.
     fn exclusion_order(&mut self, machines: &[usize]) -> Vec<usize> {
         let leader = self.leader();
         let random = &mut self.nemesis.random;

@@ -25,7 +25,7 @@ pub struct Member<W: Workload> {
     first: Configuration,
     /// Whether the member's disk is permanently lost, so that the member never starts again.
     pub is_lost: bool,
-    /// The count of starts that the member stored on its disk at its last start.
+    /// The incarnation number (the count of its starts) that the member saved at its last start.
     pub(super) last_incarnation: u64,
     /// The configuration that the member used when it last ran.
     pub(super) last_in_force: Configuration,
@@ -64,9 +64,9 @@ pub(super) struct FaultState {
     pub(super) fillings: u64,
     /// The number of remaining crashes in a crash loop, each of which happens soon after a start.
     pub(super) crashes_left: u64,
-    /// The number of remaining repetitions of this fault: right after a start, the member forwards
-    /// a request for a membership change and crashes. Request numbers restart at 1 in each process,
-    /// so a late response can then carry the number of a new request.
+    /// The number of times that the member will still repeat this sequence: start, forward a
+    /// membership request, crash. Request numbers restart at 1 in each process, so this tests that
+    /// a late response is not matched to a new request.
     pub(super) change_retries: u64,
 }
 
@@ -163,8 +163,8 @@ impl<W: Workload> Member<W> {
         (self.faults.log_stalled_until_us, self.faults.checkpoints_stalled_until_us) = (0, 0);
     }
 
-    /// Whether the process that has just started has lost the record of earlier starts: the count
-    /// of starts on its disk has not increased.
+    /// Whether the member's incarnation number has failed to increase at this start, which means
+    /// that its disk has lost the count of earlier starts.
     pub(super) fn has_forgotten_its_starts(&self) -> bool {
         self.process
             .as_ref()

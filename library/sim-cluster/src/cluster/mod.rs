@@ -7,8 +7,8 @@
 //! messages (`messages`), its workers (`workers`), and its starts and crashes (`lifecycle`). The
 //! others come from faults and unknown peers (`faults`), and operators (`membership`).
 
-/// Passes an observation to the workload, and then adds it to the history. This is a macro because
-/// most observations borrow a member of the cluster.
+/// Passes an observation to the workload's checkers, and then records it in the cluster's
+/// `History`. This is a macro because most observations borrow a member of the cluster.
 macro_rules! emit {
     ($cluster:ident, $observation:expr $(,)?) => {{
         let observation = $observation;
@@ -51,22 +51,24 @@ use crate::plan::ClusterPlan;
 use crate::queue::Queue;
 use crate::random::Random;
 
-/// The part of a simulation that knows the state machine: it starts replicas, sends them requests,
-/// and checks what happens. A parameter `member` is the number of a machine.
+/// The application-specific part of a simulation: it starts replicas of its state machine, sends
+/// them requests, and checks what happens. In all methods, `member` is the index of a simulated
+/// machine.
 #[allow(unused_variables, reason = "the names document the parameters")]
 pub trait Workload: Sized {
     /// The members' replicas: `Hosted<M>`, or `dyn AnyReplica` if their state machines differ.
     type Replica: AnyReplica + ?Sized;
-    /// The workload's state in each process, which is lost in a crash.
+    /// The state that the workload keeps in each member's process, such as pending client requests.
+    /// It is lost in a crash.
     type FrontEnd;
     /// The events that the workload [schedules](Cluster::schedule).
     type Event;
-    /// The workload's own observations.
+    /// The workload-specific events that are reported to checkers, such as a client's request.
     type Activity<'a>;
 
-    /// Whether a test script starts the members, from any disks. The cluster then restarts no
-    /// member, runs no handshakes and keeps no history, since all three assume that it has seen
-    /// every log from its beginning.
+    /// Whether a test script starts the members itself, possibly from disks with existing data. The
+    /// cluster then restarts no member, runs no peer handshakes and records nothing in its
+    /// `History`, since all three assume that it has seen every log from its beginning.
     const IS_SCRIPTED: bool = false;
 
     /// Creates a state machine, and [recovers](Launch::recover) a member with it.
@@ -88,7 +90,7 @@ pub trait Workload: Sized {
         index: Index,
     );
 
-    /// Checks an observation. `history` does not include the observation yet.
+    /// Checks one observable event of the run. `history` holds the facts from earlier events only.
     fn observe<'a>(
         &mut self,
         at_us: u64,
@@ -113,21 +115,26 @@ pub trait Workload: Sized {
     /// Handles a notification from a member's state machine.
     fn on_notice(front_end: &mut Self::FrontEnd, notice: Notice) {}
 
-    /// Called when a member has crashed, with the state that it has lost.
+    /// Called when a member has crashed. `front_end` is the workload's state in the crashed
+    /// process.
     fn on_crash(cluster: &mut Cluster<Self>, member: usize, front_end: Self::FrontEnd) {}
 
-    /// Called before the jobs of a member's batch are dispatched.
+    /// Called before the cluster dispatches a member's pending jobs, such as messages and disk
+    /// writes.
     fn before_jobs(cluster: &mut Cluster<Self>, member: usize) {}
 
-    /// Called when a member has no more jobs. Returns whether it has given the member new input.
+    /// Called when a member's replica has no more jobs to dispatch. Returns `true` if this call has
+    /// given the replica new input, so that it must be polled again.
     fn on_idle(cluster: &mut Cluster<Self>, member: usize) -> bool {
         false
     }
 
-    /// Called after all jobs of a member's batch were dispatched.
+    /// Called after the cluster has dispatched all of a member's pending jobs, such as messages and
+    /// disk writes.
     fn after_jobs(cluster: &mut Cluster<Self>, member: usize) {}
 
-    /// The time on the member's clock at which its front end needs another batch.
+    /// The time, on the member's clock, at which the workload next needs the member to be woken.
+    /// `front_end` is the workload's state in that member's process.
     fn next_deadline(front_end: &Self::FrontEnd) -> Time {
         Time::NEVER
     }
@@ -148,7 +155,8 @@ pub trait Workload: Sized {
         None
     }
 
-    /// Appends to `out` the encoded command that an unknown peer sends in its attempt 1 or 2.
+    /// Appends to `out` an encoded state machine command, for use in a non-member's forged message.
+    /// `attempt` is 1 or 2, the command's position in that message.
     fn forge_command(attempt: u64, out: &mut Vec<u8>) {}
 
     /// Whether operators may request a transfer of leadership during another one.
@@ -166,7 +174,8 @@ pub struct Cluster<W: Workload> {
     pub members: Vec<Member<W>>,
     /// The network between the machines.
     pub network: Network,
-    /// The facts that were accumulated from all observations so far.
+    /// The facts that checkers need about the run so far, such as the committed log and each
+    /// member's durable log.
     pub history: History,
     /// The current simulated time, in microseconds. Only [`step`](Self::step) may change it.
     pub now_us: u64,
@@ -197,9 +206,9 @@ struct Operators {
     changes_made: u64,
     /// The members whose addition an operator has requested.
     asked_to_come: BTreeSet<NodeId>,
-    /// The members of each configuration that a leader's Raft core has accepted as a proposal, each
-    /// paired with the number of configurations committed by then. Such a member's machine is not
-    /// wiped until another configuration is committed.
+    /// The members of each configuration that an operator has successfully proposed to a leader.
+    /// Each id is paired with the number of configurations committed at that time, and its machine
+    /// is not wiped until that number grows.
     proposed: BTreeSet<(NodeId, usize)>,
 }
 

@@ -31,9 +31,10 @@ pub(super) struct LogSpace {
     pub(super) is_retry_set: bool,
 }
 
-/// A start of a member that lacks only its state machine.
+/// Everything that is needed to start a member, except for its state machine: its start parameters,
+/// its disks and the current time.
 pub struct Launch {
-    /// The member's record and options, which the workload may adjust.
+    /// The member's persistent metadata, options and random seed, which the workload may adjust.
     pub start: Start,
     pub(super) disks: Disks,
     pub(super) now: Time,
@@ -60,7 +61,8 @@ impl Launch {
     }
 }
 
-/// A member's log and checkpoint workers, and the log's running and queued jobs.
+/// The workers that do a member's disk I/O for its log and its checkpoints, with the log worker's
+/// running and queued jobs.
 pub struct Workers {
     pub(super) log: LogWorker<MemoryDisk>,
     pub(super) log_jobs: VecDeque<LogJob>,
@@ -120,7 +122,8 @@ pub struct Process<R: ?Sized, F> {
     pub(super) heard_leader: Option<(NodeId, Time)>,
     /// The simulated time of the pending timer event, if there is one.
     pub(super) timer_at_us: Option<u64>,
-    /// Whether an `Input::Batch` event is scheduled.
+    /// Whether the process is collecting input for a batch, which a scheduled `Input::Batch` event
+    /// will end.
     pub(super) is_batching: bool,
     /// The configuration that the member uses, according to the events that it has reported.
     pub(super) in_force: Configuration,
@@ -163,7 +166,7 @@ impl<R: AnyReplica + ?Sized, F> Process<R, F> {
         }
     }
 
-    /// Whether a job of the log has begun, and is not durable yet.
+    /// Whether the log worker has begun a job, such as a write, that is not durable yet.
     pub fn is_syncing(&self) -> bool {
         self.workers.log_running.is_some()
     }

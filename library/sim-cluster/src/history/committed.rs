@@ -8,8 +8,8 @@ use tenure_raft::{EntryId, Index, Term};
 #[derive(Clone, Default, Debug)]
 pub struct Committed {
     terms: Vec<Term>,
-    /// For each term, the highest entry whose commitment was first reported by a member in that
-    /// term.
+    /// The last entry that was committed during each term. An entry counts for the current term of
+    /// the first member that reports it as committed.
     by_leader: BTreeMap<Term, EntryId>,
 }
 

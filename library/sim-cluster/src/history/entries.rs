@@ -1,8 +1,8 @@
-//! A record of every entry that was ever created, with the term of its predecessor.
+//! A record of every log entry that was ever created, with the term of the preceding entry.
 
 use tenure_raft::{ClusterTime, Entry, EntryId, Index, Payload, Term};
 
-/// An entry as it was first observed, with the term of its predecessor.
+/// A log entry as it was first observed, with the term of the preceding entry.
 #[derive(Clone, Debug)]
 pub struct Known {
     /// The entry's term.

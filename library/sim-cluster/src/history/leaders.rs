@@ -12,7 +12,7 @@ use super::entries::Entries;
 /// The log of each term's leader at its election, represented by its last entry.
 #[derive(Clone, Default, Debug)]
 pub struct Leaders {
-    /// For each term, the last entry that its leader had from earlier terms.
+    /// For each term, the last entry in its leader's log at the time of the election.
     inherited: BTreeMap<Term, EntryId>,
 }
 
@@ -32,13 +32,14 @@ impl Leaders {
         self.inherited.insert(term, inherited_by(node, term));
     }
 
-    /// Creates a record from each leader's last entry of earlier terms, for testing a checker.
+    /// Creates a `Leaders` for testing a checker. The map gives, for each term, the last entry in
+    /// its leader's log at the time of the election.
     pub fn from_inherited(inherited: BTreeMap<Term, EntryId>) -> Leaders {
         Leaders { inherited }
     }
 
-    /// The terms after `term` that had a leader, each with the last entry that its leader had from
-    /// earlier terms.
+    /// The terms after `term` that had a leader, each with the last entry in that leader's log at
+    /// the time of its election.
     pub fn after(&self, term: Term) -> impl Iterator<Item = (Term, EntryId)> {
         self.inherited.range(term.next()..).map(|(term, inherited)| (*term, *inherited))
     }

@@ -122,8 +122,9 @@ fn fmt_envelope(envelope: &Envelope, f: &mut fmt::Formatter<'_>) -> fmt::Result 
     write!(f, "] commit {leader_commit}")
 }
 
-/// Returns a number for the kind of a message. The numbers are part of the trace's hash and
-/// determine the order of replays, so a change to them changes the runs of existing seeds.
+/// Returns a number for the kind of a message. The numbers are part of the run's hash, and
+/// determine the order in which old messages are redelivered, so changing them changes the runs of
+/// existing seeds.
 pub fn kind_of(message: &PeerMessage) -> isize {
     match message {
         PeerMessage::Raft(_) => 0,

@@ -157,7 +157,8 @@ pub enum Observation<'a, R: ?Sized, A> {
     CheckpointJobBegun {
         /// The member whose worker begins the job.
         member: MemberView<'a, R>,
-        /// The kind of the job, which is still the first in the replica's queue.
+        /// The kind of the job. The job itself is still at the front of the member's queue of
+        /// checkpoint jobs.
         job: CheckpointTask<'a>,
         /// The fixed part of the job's duration, in microseconds. Time in proportion to the
         /// processed bytes is added to it.
@@ -196,11 +197,11 @@ pub enum Observation<'a, R: ?Sized, A> {
         error: &'a MemberError,
         /// Whether the error occurred while the member was starting.
         is_starting: bool,
-        /// Whether the member's disk is full although the member had reserved space for that case.
-        /// The lack of space then does not normally justify the stop.
+        /// Whether the member's disk is full, and the member had reserved disk space for that case.
+        /// It is then normally expected to keep running.
         has_reserve: bool,
     },
-    /// A planned crash hits a member during its recovery.
+    /// An injected crash hits a member while it is recovering from its disks.
     RecoveryInterrupted {
         /// The member that crashes.
         member: NodeId,
@@ -360,7 +361,8 @@ pub enum Fault<'a> {
         /// The size of the forward jump, in microseconds.
         jump_us: u64,
     },
-    /// A disturbance of the member's link to a peer begins or ends.
+    /// The member's link to a peer starts or stops losing, delaying, duplicating or reordering
+    /// messages.
     Link {
         /// The peer at the receiving end of the link.
         to: NodeId,

@@ -1,4 +1,4 @@
-//! Read-only views of members for observations.
+//! Read-only views of running members, through which checkers inspect them.
 
 use std::fmt;
 use std::io;

@@ -14,8 +14,8 @@ use crate::plan::Plan;
 use crate::workload::{ClientResponse, Response};
 
 const CALM: &str = "calm";
-/// The maximum number of entries per follower that may be sent again because of one change of
-/// leader.
+/// The number of resent entries that the checker tolerates in a run without faults, per follower
+/// and change of leader.
 const MAX_HANDED_OVER: u64 = 8;
 
 /// Checks that a run without faults has no unnecessary elections or messages, and that its clients

@@ -52,7 +52,7 @@ pub(crate) struct ChangeProvenance {
     /// The time at which each member last accepted a message from each peer, by receiver and
     /// sender.
     heard_us: BTreeMap<(NodeId, NodeId), u64>,
-    /// The information that each member publishes about itself at every start.
+    /// The `MemberInfo`, such as the name, that each member proposes for itself at every start.
     said: BTreeMap<NodeId, MemberInfo>,
 }
 
@@ -321,8 +321,8 @@ fn infos(configuration: &Configuration) -> BTreeMap<NodeId, MemberInfo> {
     members.map(|id| (id, MemberInfo::from_configuration(configuration, id))).collect()
 }
 
-/// Whether `next` differs from `before` only by automatic promotions: joining learners become
-/// voters, with the votes that they were added with.
+/// Whether `next` differs from `before` only by automatic promotions of learners to voters. Each
+/// new voter must have the voting weight that was set when it was added.
 fn promotes(before: &Configuration, next: &Configuration) -> bool {
     let mut votes = votes_of(&before.voters);
     let mut learners = before.learners.clone();

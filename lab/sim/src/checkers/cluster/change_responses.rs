@@ -36,9 +36,8 @@ struct Asked {
     force: bool,
     /// Whether the request was forwarded to another member.
     is_sent: bool,
-    /// Whether a leader's decision on this request can have reached the member: a reply addressed
-    /// to the member's current process has arrived, or the member has itself been the leader since
-    /// the request.
+    /// Whether the member can know a leader's decision on this request. It can if a reply addressed
+    /// to its current process has arrived, or if it has itself been the leader since the request.
     has_response: bool,
     /// Whether the committed configuration already had the requested result at the time of the
     /// request.

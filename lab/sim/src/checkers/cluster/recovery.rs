@@ -17,7 +17,7 @@ const ENOSPC: i32 = 28;
 /// fault.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Recovery {
-    /// Whether any member has read a chunk of a checkpoint with a flipped bit in this run.
+    /// Whether the simulator has flipped a bit in any member's read of a checkpoint in this run.
     has_misread: bool,
 }
 

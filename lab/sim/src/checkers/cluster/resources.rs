@@ -19,7 +19,8 @@ const KEPT: &str = "acknowledged-is-kept";
 /// and each checkpoint queues a compaction.
 const MAX_COMPACTIONS: usize = 32;
 
-/// Checks the bounds on each member's queues and log, and that no member halts.
+/// Checks that each member's queues and log stay within their bounds, and that no replica reports
+/// that it must stop.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Resources;
 
@@ -50,8 +51,8 @@ impl Checker for Resources {
 struct Queued {
     log_jobs: usize,
     /// The number of queued log compactions, which `log_jobs` does not include. Each checkpoint
-    /// taken while the log's disk stalls adds one. The number is bounded, because the member
-    /// applies no entries that the stalled disk has not stored.
+    /// taken while the log's disk stalls adds one. The number is bounded: a new checkpoint needs
+    /// newly applied entries, and the member applies only entries that this disk has stored.
     compactions: usize,
     checkpoint_jobs: usize,
     /// The number of received snapshot chunks that wait to be stored, which `checkpoint_jobs` does

@@ -58,9 +58,9 @@ fn check_heard(member: &MemberView<'_>, message: &PeerMessage) -> Verdict {
     )
 }
 
-/// Checks the term `believed` that a member in the term `current` takes from a non-member's message
-/// with the term `named`. It may exceed `current` by only a bounded step, and must be `None` if no
-/// real cluster reaches `named`.
+/// Checks `believed`, the term that a member takes from a non-member's message. It may exceed the
+/// member's own term `current` by only a bounded step. It must be `None` if `named`, the term in
+/// the message, is higher than any real cluster reaches.
 ///
 /// The bounds are repeated here, since the constants of the code under test must not decide the
 /// check.

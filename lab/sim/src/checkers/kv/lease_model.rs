@@ -1,4 +1,5 @@
-//! A minimal reference model of leases, and of the lock claims that are attached to them.
+//! A minimal reference model of leases, and of the leased keys with which clients queue for an etcd
+//! lock.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,8 @@ struct Lease {
 pub(crate) enum Misplaced {
     /// No simulated client or member sends such a command.
     NobodySent,
-    /// A client writes the key that the lock protects, without holding the lock.
+    /// A client writes a key that is guarded by the workload's etcd lock, without holding that
+    /// lock.
     NotHolder {
         /// The client's fencing token.
         token: i64,
@@ -31,8 +33,8 @@ pub(crate) enum Misplaced {
     },
 }
 
-/// A reference model of the leases, and of the lock that clients acquire with them: it holds the
-/// create revision of each lease's key in the lock's queue.
+/// A reference model of the leases, and of the etcd lock for which clients contend. Each contender
+/// writes a key attached to its lease, and the model keeps that key's create revision.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct LeaseModel {
     leases: BTreeMap<i64, Lease>,
@@ -121,8 +123,8 @@ impl LeaseModel {
             .is_some_and(|lease| lease.owner.as_deref() != caller.and_then(name_of))
     }
 
-    /// Removes a lease, and its key in the lock's queue. Returns the number of revisions that this
-    /// creates: 1 if there was such a key, otherwise 0.
+    /// Removes a lease, and the key with which its client has queued for the etcd lock. Returns the
+    /// number of revisions that this creates: 1 if there was such a key, otherwise 0.
     fn end(&mut self, lease: i64) -> i64 {
         self.leases.remove(&lease);
         i64::from(self.claims.remove(&lease).is_some())

@@ -35,13 +35,13 @@ struct Held {
     ttl_s: i64,
     /// The time at which the client first learned that the lease exists.
     granted_at_us: Option<u64>,
-    /// The simulated time until which the lease must exist, plus the sum of all clock jumps before
-    /// its last successful grant or renewal was requested. Subtracting the current sum of jumps
-    /// gives the earliest allowed expiry.
+    /// The earliest simulated time at which the lease may expire, plus the total of all members'
+    /// forward clock jumps when its last successful grant or renewal was requested. The checker
+    /// subtracts the current total, so each later jump allows an earlier expiry.
     sure_until_us: u64,
-    /// Whether the client holds the lock, provided that its lease still exists.
+    /// Whether the client holds the workload's etcd lock, provided that its lease still exists.
     has_lock: bool,
-    /// The time of the client's last request to release the lock.
+    /// The time of the client's last request to release the etcd lock that it took with this lease.
     released_at_us: u64,
 }
 

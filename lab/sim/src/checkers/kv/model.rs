@@ -97,9 +97,9 @@ impl Model {
         }
     }
 
-    /// Records the serial number of a session's write, and returns whether the write is to be
-    /// executed. It is skipped if the number was seen before, or lags the session's highest number
-    /// by `SESSION_WINDOW` or more.
+    /// Deduplicates a client's retries: records a write's serial number within its session, and
+    /// returns whether the write is to be executed. It is skipped if the number was seen before, or
+    /// lags the session's highest number by `SESSION_WINDOW` or more.
     pub(crate) fn is_due(&mut self, (session, serial): (i64, u64)) -> bool {
         let serials = self.serials.entry(session).or_default();
         let latest = serials.last().copied().unwrap_or_default();
@@ -223,7 +223,8 @@ impl Model {
         outcome
     }
 
-    /// Writes the first key of a range if all keys in the range are as expected.
+    /// Executes a transaction that writes the key `first` if all existing keys in `first..=last`
+    /// meet the condition `expected`.
     fn compare_range(
         &mut self,
         first: u8,

@@ -338,7 +338,8 @@ impl Operations {
         Ok(())
     }
 
-    /// Compares all keys of a member's state, and all changes in its history, with the model.
+    /// Compares a member's store with the reference model: all current keys, and all changes in its
+    /// MVCC history.
     fn check_state(&self, member: NodeId, state: &Snapshot) -> Verdict {
         let range = Action::GetAll.to_range().expect("reads have a range");
         let since = state.compact_revision().max(1);

@@ -28,7 +28,7 @@ struct Decided {
 /// refused as its caller's permissions require.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Permissions {
-    /// The users and roles after each authorized user command, with the index of its entry.
+    /// The users and roles after each authorized auth command, with the log index of that command.
     states: Vec<(u64, UserModel)>,
     writes: BTreeMap<OperationId, Decided>,
 }

@@ -23,21 +23,23 @@ const ALIKE: &str = "quota-is-alike";
 const REFUSED: &str = "puts-need-space";
 const BOUNDED: &str = "quota-bounds-state";
 
-/// One member's knowledge of which members lack space, as of the last time that it had handled all
-/// its input.
+/// One member's view of which members are over the quota or low on disk space, recorded when it
+/// last finished handling its input.
 #[derive(Clone, Default, Debug)]
 struct Known {
-    /// Whether, as far as this member knew, too few members had space to form a commit quorum.
+    /// Whether, as far as this member knew, the members with free storage space were too few to
+    /// form a commit quorum.
     is_full: bool,
-    /// The members that were known to lack space.
+    /// The members that were known to be over the quota or low on disk space.
     short: Vec<NodeId>,
-    /// The unanswered puts that the member has received while `is_full` was set, since it last
-    /// finished handling its input.
+    /// The puts that the member should refuse, and has not responded to yet. They arrived in its
+    /// current batch of input, while it knew that no quorum had free storage space.
     taken: BTreeSet<OperationId>,
 }
 
-/// Checks that all members compute the same state size at the same index, that no put grows a state
-/// that exceeds the quota, and that a member refuses puts while it knows of no quorum with space.
+/// Checks three rules of the storage quota: all members compute the same state size at the same
+/// index, no put grows a state that exceeds the quota, and a member refuses puts while it knows
+/// that no quorum has free space.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Quota {
     sizes: BTreeMap<u64, u64>,

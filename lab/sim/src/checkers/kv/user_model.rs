@@ -28,7 +28,7 @@ pub(crate) struct UserModel {
     roles: BTreeMap<String, Vec<Permission>>,
 }
 
-/// The error of a user command that names a missing user or role. The command has no effect.
+/// The error of an auth command that names a missing user or role. The command has no effect.
 struct Impossible;
 
 impl UserModel {
@@ -123,7 +123,8 @@ impl UserModel {
 
     // ---- Changes --------------------------------------------------------------------------------
 
-    /// Executes a user command. A command that fails leaves the model unchanged.
+    /// Executes an auth command, such as adding a user or a role. A command that fails leaves the
+    /// model unchanged.
     pub(crate) fn execute(&mut self, command: &UserCommand) {
         let mut next = self.clone();
         if let Ok(true) = next.change(command) {
@@ -133,7 +134,7 @@ impl UserModel {
         }
     }
 
-    /// Applies a user command, and returns whether it succeeded and so counts as a change.
+    /// Applies an auth command, such as adding a user or a role, and returns whether it succeeded.
     fn change(&mut self, command: &UserCommand) -> Result<bool, Impossible> {
         let credential = self.changes + 1;
         Ok(match command {

@@ -16,8 +16,9 @@ use crate::plan::Plan;
 const KEPT: &str = "every-record-has-its-value";
 const BOUNDED: &str = "unsaved-values-are-bounded";
 
-/// Checks that every value stored in a file is readable, unless the simulation damages that
-/// member's files, and that the size of the values not yet saved to files stays within its bound.
+/// Checks the values that the store keeps in files instead of in memory. Each must be readable,
+/// unless the simulation damages that member's files. The total size of the values not yet saved to
+/// files must stay within its bound.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Values;
 

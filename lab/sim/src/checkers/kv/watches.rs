@@ -39,7 +39,8 @@ struct Watcher {
     is_created: bool,
     /// The member that serves the client's current watch.
     member: NodeId,
-    /// Whether it is a violation if a compaction cancels the client's current watch.
+    /// Whether the client's current watch must survive compactions. If so, the checker reports its
+    /// cancellation by a compaction as a violation.
     must_last: bool,
 }
 

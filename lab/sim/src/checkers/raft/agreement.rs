@@ -39,9 +39,9 @@ const UNKNOWN_PEERS_STEP: u64 = 1 << 20;
 #[derive(Clone, Default, Debug)]
 struct Shown {
     through: Index,
-    /// The appends that arrived before the entries that they follow, as pairs of the previous and
-    /// the last index. This is a set because a faulty leader may repeat an append millions of
-    /// times.
+    /// The appends that arrived out of order, before the preceding entries, each as its
+    /// `prevLogIndex` and its last index. This is a set because a faulty leader may repeat an
+    /// append millions of times.
     early: BTreeSet<(Index, Index)>,
 }
 

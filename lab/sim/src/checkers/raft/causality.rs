@@ -30,8 +30,9 @@ const STALE: &str = "stale-reply-ignored";
 /// A logical time: the number of observations so far. It orders the events of each machine.
 type Step = u32;
 
-/// One machine's matrix clock. For each pair of machines, a listener and a speaker, it holds the
-/// speaker's latest logical time that the listener is known to have learned of through messages.
+/// One machine's matrix clock: its knowledge of every machine's vector clock. The element for
+/// (listener, speaker) is the speaker's latest logical time that is known to have reached the
+/// listener through messages.
 #[derive(Clone, Debug)]
 struct Matrix {
     size: usize,
@@ -212,8 +213,9 @@ fn changes_node(member: &MemberView<'_>, envelope: &Envelope) -> bool {
     with != without
 }
 
-/// Whether `message` would make the member's replica emit a different number of jobs than a message
-/// without effect would. Both are tried on copies of the replica.
+/// Whether `message` would affect the member's replica. The message and a no-op message are each
+/// delivered to a copy of the replica, and the numbers of jobs (sends, disk writes, responses) that
+/// the copies emit are compared.
 fn causes_jobs(member: &MemberView<'_>, from: NodeId, message: &PeerMessage) -> bool {
     let jobs_after = |message| {
         let mut copy = member.replica.clone();

@@ -14,7 +14,8 @@ use crate::observation::{MemberView, Observation};
 
 const CHECKER: &str = "log-matching";
 
-/// Checks that an index and a term identify the same entry, with the same predecessor, in all logs.
+/// Checks that an index and a term identify the same entry, with the same preceding entry, in all
+/// logs.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct LogMatching;
 

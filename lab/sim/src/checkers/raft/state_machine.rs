@@ -18,8 +18,8 @@ use crate::observation::Observation;
 
 const CHECKER: &str = "state-machine-safety";
 const COMMITTED: &str = "only-committed-applied";
-/// The rule that no member has an alarm. Members raise one if they compare their states and find a
-/// difference, which must never happen in a simulated run.
+/// The name of the rule that no member has an etcd alarm. Members raise one if they compare their
+/// states and find a difference, which must never happen in a simulated run.
 const ALARMS: &str = "no-false-alarm";
 /// The rule that the revision which a member serves never decreases, even across restarts.
 const MONOTONIC: &str = "visible-revision-never-falls";

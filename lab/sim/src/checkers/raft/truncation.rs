@@ -73,9 +73,8 @@ fn check_needed(node: &Node, last_included: EntryId) -> Verdict {
     })
 }
 
-/// Checks that `change` removes no entry of the durable log `disk` that matches the leader's log.
-/// The leader is that of the term stored on `disk`, and `in_leaders_log` returns the term of its
-/// entry at an index.
+/// Checks that `change` removes only conflicting entries from `disk`, a member's durable log.
+/// `in_leaders_log` returns the term at an index in the log of the current term's leader.
 fn check_change(
     member: NodeId,
     disk: &DurableLog,

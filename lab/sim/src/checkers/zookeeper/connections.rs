@@ -45,8 +45,7 @@ struct Connection {
     handshake: Option<Result<(i64, i64), Refusal>>,
     session: Option<Session>,
     sent: VecDeque<Sent>,
-    /// The writes that the client has sent and the model has not executed yet. An executed write's
-    /// zxid is kept in `executed` until its response.
+    /// The writes that the client has sent and the checker's reference model has not executed yet.
     unexecuted: VecDeque<Write>,
     executed: VecDeque<i64>,
     /// The zxid of the last response on the connection. `events` holds the watch events sent since

@@ -73,8 +73,9 @@ pub(crate) fn ask_about_lease(
     world.wake(member);
 }
 
-/// Passes a member's response about a lease to the client that waits for it. Returns the number of
-/// a scripted client that has got its session, and must now act.
+/// Passes a member's response about a lease to the client that waits for it. If a scripted client
+/// has just been granted the lease that deduplicates its writes, returns that client's number, so
+/// that the caller can make it send its write.
 pub(crate) fn on_lease_completed(
     world: &mut World,
     member: usize,

@@ -1,4 +1,4 @@
-//! Faults and operator actions that a script requests, instead of the plan.
+//! Faults and operator actions that a script requests explicitly, as opposed to random ones.
 
 use tenure_disk::Crash;
 use tenure_raft::{RoleKind, Time};
@@ -32,7 +32,8 @@ impl<W: Workload> Cluster<W> {
         }
     }
 
-    /// Sets or clears the disturbance of links.
+    /// Makes links lose, delay, duplicate or reorder messages, as `how` says. `None` ends that
+    /// fault.
     pub fn disturb(&mut self, links: &[(usize, usize)], how: Option<Disturbance>) {
         for &(from, to) in links {
             if self.network.disturb(from, to, how) {
@@ -44,7 +45,7 @@ impl<W: Workload> Cluster<W> {
         }
     }
 
-    /// Removes all cuts and disturbances from links.
+    /// Restores links that were cut, or were made to lose, delay, duplicate or reorder messages.
     pub fn heal_links(&mut self, mut links: Vec<(usize, usize)>) {
         self.disturb(&links, None);
         loop {

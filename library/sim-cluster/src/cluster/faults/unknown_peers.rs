@@ -4,8 +4,7 @@
 //! While there is a leader, or was one recently, these messages must have no effect. A member that
 //! has had no leader for a long time may have to accept them (thesis §4.2.2), and cannot
 //! distinguish an impostor from a member that it does not know yet. To such a member the unknown
-//! peer sends only a candidate's messages, never a leader's
-//! (docs/internals/adr/0013-unknown-peers.md).
+//! peer sends only a candidate's messages, never a leader's.
 
 use bytes::Bytes;
 use tenure_raft::{
@@ -25,8 +24,8 @@ use crate::random::Random;
 /// The member id that the sender of forged messages claims. It would belong to the 64th machine,
 /// and no run has that many.
 const UNKNOWN_PEER: u64 = 64;
-/// The exclusive upper bound of the numbers by which forged replies refer to forwarded writes and
-/// membership requests. It exceeds the number of those that are ever pending.
+/// The exclusive upper bound of the request numbers in forged replies to forwarded writes and
+/// membership requests. It exceeds the number of such requests that are ever pending.
 const NUMBERS: u64 = 64;
 
 impl<W: Workload> Cluster<W> {

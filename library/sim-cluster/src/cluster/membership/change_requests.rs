@@ -28,8 +28,9 @@ impl<W: Workload> Cluster<W> {
         self.ask(member, &change, force);
     }
 
-    /// Whether an operator may force `change`. While the configuration has a lost member, only that
-    /// member's removal may be forced, since another forced change could leave no quorum.
+    /// Whether an operator may force `change`, which skips the check for a reachable quorum. While
+    /// a member is permanently down, only its removal may be forced, since another forced change
+    /// could leave no quorum.
     fn may_be_forced(&self, change: &MemberChange) -> bool {
         let current = self.history.configuration();
         let mut lost = self.members.iter().filter(|it| it.is_lost && current.is_member(it.id));

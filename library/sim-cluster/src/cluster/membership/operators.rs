@@ -10,7 +10,7 @@ use crate::hosted::AnyReplica;
 use crate::observation::Observation;
 use crate::random::{CERTAIN_PPM, Random};
 
-/// The maximum number of votes that operators give to one member.
+/// The maximum voting weight that simulated operators give to one member.
 const MAX_VOTES: u64 = 3;
 
 /// The voters and learners of a target configuration that is being drawn.
@@ -115,7 +115,8 @@ impl<W: Workload> Cluster<W> {
         self.wake(leader);
     }
 
-    /// Draws a target configuration to replace `current`. It never includes lost members.
+    /// Draws a target configuration to replace `current`. It never includes members that have
+    /// permanently lost their disks.
     fn draw_members(&mut self, current: &Configuration) -> Configuration {
         let there = self.members.iter().filter(|member| !member.is_lost);
         let available: Vec<NodeId> = there.map(|member| member.id).collect();
