@@ -52,8 +52,8 @@ impl Archive {
         Archive { bucket, encryption: Arc::new(encryption) }
     }
 
-    /// Lists the names and sizes of the objects in one timeline's directory, or in the whole bucket
-    /// if `directory` is `None`.
+    /// Lists the names and sizes of the objects in `directory`, or in the whole bucket if
+    /// `directory` is `None`.
     pub(crate) async fn list(
         &self,
         directory: Option<Directory>,

@@ -9,9 +9,9 @@ use tenure_raft::{ClusterTime, Term};
 
 use crate::point::Timestamp;
 
-/// The maximum difference, in microseconds, between how far a leader's wall clock and the cluster
-/// time have advanced that is attributed to scheduling delay, and not to an adjustment of the wall
-/// clock.
+/// The tolerance for scheduling delay, in microseconds, when a leader's wall clock is compared with
+/// the cluster time (the clock whose values log entries carry). A larger change in their offset
+/// counts as an adjustment of the wall clock.
 const MAX_JITTER_US: u64 = 100_000;
 /// The longest pause of the cluster time, which stands still while there is no leader, that is
 /// attributed to an election, in microseconds. A longer outage is indistinguishable from a new

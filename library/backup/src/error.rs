@@ -62,8 +62,9 @@ pub enum ArchiveError {
         /// The first restorable state after the target, if any.
         after: Option<Box<Moment>>,
     },
-    /// The target may refer to several histories of the cluster: the backup has several timelines
-    /// and none was chosen, or two copies of the cluster have written to the chosen timeline.
+    /// The restore target may refer to several histories of the cluster: the backup has several
+    /// timelines (directories) and none was chosen, or two diverged copies of the cluster have
+    /// written to the chosen one.
     #[error("the backup has several histories, so one must be chosen: {}", list(.0))]
     Ambiguous(Vec<Candidate>),
     /// The state at the target time cannot be determined, because a leader's clock was wrong or the
@@ -110,7 +111,8 @@ pub struct Candidate {
     pub cluster_id: u64,
     /// The history's newest state.
     pub end: Moment,
-    /// The point to which the target resolves in this history, if it is known without a replay.
+    /// The log position to which the restore target resolves in this history, if it is known
+    /// without replaying the log.
     pub point: Option<Point>,
 }
 

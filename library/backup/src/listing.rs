@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::names::{BaseId, BaseName, Directory, Lifetime, LogName, Name, Object, ReplayRecord};
 
-/// The time after which a snapshot's data objects are deleted if the bucket lists no manifest for
-/// them, in milliseconds of the backup's running time (`Lifetime::uptime_ms`). They may be from
-/// another leader, whose upload of the manifest may still take effect.
+/// The grace period after which the data objects of a snapshot are deleted if its manifest (the
+/// metadata object that is uploaded last) is missing. Until then, another leader's upload of the
+/// manifest may still complete. Measured in milliseconds of the backup's running time
+/// (`Lifetime::uptime_ms`).
 const ORPHAN_GRACE_MS: u64 = 24 * 3_600_000;
 
 /// The objects that a listing of the bucket has found in the directory of one timeline (one history
@@ -20,8 +21,8 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    /// Groups the names and sizes of a bucket's objects by timeline. Unrecognized names are
-    /// ignored.
+    /// Groups the names and sizes of a bucket's objects into one `Listing` per directory.
+    /// Unrecognized names are ignored.
     pub(crate) fn group(listed: impl IntoIterator<Item = (String, u64)>) -> Vec<Listing> {
         let mut directories = BTreeMap::<Directory, BTreeMap<Object, u64>>::new();
         for (name, bytes) in listed {
@@ -32,7 +33,7 @@ impl Listing {
         directories.into_iter().map(|(directory, objects)| Listing { directory, objects }).collect()
     }
 
-    /// The log objects, ordered by their last index.
+    /// The names of the listed objects that hold Raft log entries, ordered by their last index.
     pub(crate) fn log(&self) -> impl DoubleEndedIterator<Item = &LogName> {
         self.objects
             .keys()
@@ -58,8 +59,8 @@ impl Listing {
         log.map(|&log| self.objects[&Object::Log(log)]).sum()
     }
 
-    /// The index and the log hash of the timeline's newest state, or `None` if there is neither a
-    /// log object nor a complete base snapshot.
+    /// The last Raft index that the listed objects cover, and the hash of the log up to that index.
+    /// `None` if there is neither a log object nor a complete snapshot.
     pub(crate) fn end(&self) -> Option<(u64, u64)> {
         let log = self.log().next_back().map(|log| (log.last, log.log_hash));
         self.bases().map(|base| (base.index, base.log_hash)).chain(log).max()

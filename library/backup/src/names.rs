@@ -71,8 +71,8 @@ pub(crate) struct LogName {
     pub(crate) earliest: Timestamp,
     /// The maximum of `time` and the times of the object's entries.
     pub(crate) latest: Timestamp,
-    /// Whether, at the time of the upload, the archived log led back to a base snapshot without a
-    /// gap.
+    /// Whether this object's entries were restorable when it was uploaded: the backup had a
+    /// snapshot, and no gap in the log since that snapshot.
     pub(crate) has_base: bool,
     pub(crate) nonce: u32,
 }
@@ -103,15 +103,16 @@ pub(crate) struct BaseId {
     nonce: u32,
 }
 
-/// The recorded result of verifying a backup by replaying one timeline in full.
+/// The stored result of a test restore, which verifies a timeline (one directory of a backup) by
+/// replaying its whole log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ReplayRecord {
-    /// The index of the timeline's last entry at the time of the replay.
+    /// The index of the last backed-up entry at the time of the test restore.
     pub index: u64,
-    /// The time of the replay, by the clock of the machine that ran it.
+    /// The time of the test restore, by the clock of the machine that ran it.
     pub time: Timestamp,
-    /// Whether every restorable range of the timeline was replayed without an error. A gap between
-    /// two ranges is not an error of the replay.
+    /// Whether the test restore replayed all restorable entries without an error. A gap in the
+    /// backed-up log does not count as an error.
     pub is_ok: bool,
 }
 
@@ -125,7 +126,7 @@ pub(crate) enum Object {
     Replay(ReplayRecord),
 }
 
-/// The full name of an object: its timeline's directory, and its name within that directory.
+/// The full name of an object in the bucket: its directory, and its name within that directory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Name(pub(crate) Directory, pub(crate) Object);
 
@@ -144,8 +145,9 @@ impl Lifetime {
 }
 
 impl LogName {
-    /// The size in microseconds of the jump that this object records, if the leader's wall clock
-    /// has skipped `time` while the cluster was idle; otherwise 0.
+    /// Returns the size, in microseconds, of a forward jump of the leader's wall clock that skipped
+    /// `time`, or 0 if this object records no such jump. Only an object without entries records a
+    /// jump: from `self.earliest` to `self.time`.
     pub(crate) fn jump_over_us(&self, time: Timestamp) -> u64 {
         let is_skipped = self.after == self.last && (self.earliest..self.time).contains(&time);
         if is_skipped { self.time.0 - self.earliest.0 } else { 0 }

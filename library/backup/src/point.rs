@@ -34,11 +34,11 @@ pub struct Timeline(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Timestamp(pub u64);
 
-/// A restore point: the state after a given entry of a timeline. Formatted as
-/// `TIMELINE@INDEX-HASH`.
+/// A restore point: the state after a given log entry in a timeline (one directory of a backup).
+/// Formatted as `TIMELINE@INDEX-HASH`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Point {
-    /// The timeline that contains the entry.
+    /// The timeline (backup directory) that contains the log entry.
     pub timeline: Timeline,
     /// The index of the entry in the Raft log.
     pub index: u64,
@@ -71,8 +71,9 @@ pub enum Target {
     Latest,
     /// The state after all entries that were written up to this time.
     Time(Timestamp),
-    /// The first state whose [cursor](tenure_runtime::capability::Incremental::cursor) is at least
-    /// `first`. The target matches no state if that cursor exceeds `last`.
+    /// The first state whose [cursor](tenure_runtime::capability::Incremental::cursor) (the state
+    /// machine's own position, such as a revision) is at least `first`. The target matches no state
+    /// if that cursor exceeds `last`.
     Cursor {
         /// The lowest state machine cursor (such as a revision) that the restored state may have.
         first: u128,

@@ -13,9 +13,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-/// The weight of a connection that has not sent a request yet, when hosts are compared to choose a
-/// connection to evict. A connection that has sent a request weighs 1, and hardly any client has
-/// more of those than this number.
+/// The number of times that an idle connection (one that has not sent a request yet) counts when
+/// hosts are ranked for eviction. Other connections count once, and hardly any client has more than
+/// this many of them.
 const IDLE_WEIGHT: usize = 8;
 
 /// Tracks the connections of one port by remote host, and chooses which to evict. The port enforces

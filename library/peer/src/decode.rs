@@ -1,5 +1,5 @@
-//! Decodes frames into messages. Every field is validated: a decoded message may contain false
-//! claims, but it is well formed, and cannot break an invariant of the Raft core by its form.
+//! Decodes frames into messages. Every field is validated, so that no malformed message reaches the
+//! Raft core. Whether the content of a well-formed message is true is not checked.
 
 mod handshake;
 mod members;

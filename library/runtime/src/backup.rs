@@ -127,7 +127,8 @@ impl<M: StateMachine> Member<M> {
             .await
     }
 
-    /// Reports the progress of the continuous backup to the replica: see
+    /// Tells the replica how much of the log the continuous backup has uploaded, so that those
+    /// entries can be compacted: see
     /// [`Replica::on_archived`](tenure_replica::Replica::on_archived).
     #[doc(hidden)]
     pub async fn report_archived(&self, archived: BackupProgress) {

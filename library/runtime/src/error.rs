@@ -17,8 +17,8 @@ pub enum ProposeError {
     /// The command was not applied, and never will be. It is safe to propose it again.
     #[error("not executed: {0}")]
     NotExecuted(Failure),
-    /// The command was not applied because of its content. A retry fails too, at least until the
-    /// feature level rises.
+    /// The command was not applied, because it cannot be decoded or the cluster does not support
+    /// it. A retry fails too, at least until an upgrade raises the cluster's feature level.
     #[error("not executed: {failure}: {reason}")]
     Rejected {
         /// The kind of rejection: [`Failure::Unsupported`] or [`Failure::Undecodable`].
@@ -80,7 +80,7 @@ pub enum OptionsError {
         name: String,
         /// The names in `Options::initial_cluster`, separated by commas.
         known: String,
-        /// The option names for the message.
+        /// The names (such as command-line flags) by which the error message refers to options.
         names: &'static OptionNames,
     },
     /// The member's URLs in `Options::initial_cluster` differ from the URLs that it advertises.
@@ -96,7 +96,7 @@ pub enum OptionsError {
         in_cluster: String,
         /// The member's URLs in `Options::initial_advertise_peer_urls`.
         advertised: String,
-        /// The option names for the message.
+        /// The names (such as command-line flags) by which the error message refers to options.
         names: &'static OptionNames,
     },
     /// A peer URL appears twice in `Options::initial_cluster`.
@@ -107,7 +107,7 @@ pub enum OptionsError {
     DuplicateUrl {
         /// The duplicate URL.
         url: String,
-        /// The option names for the message.
+        /// The names (such as command-line flags) by which the error message refers to options.
         names: &'static OptionNames,
     },
     /// `Options::initial_cluster` cannot be parsed.
@@ -115,7 +115,7 @@ pub enum OptionsError {
     InitialCluster {
         /// A description of the syntax error.
         why: String,
-        /// The option names for the message.
+        /// The names (such as command-line flags) by which the error message refers to options.
         names: &'static OptionNames,
     },
     /// A setting is out of range, or conflicts with another setting. The text states the rule.
@@ -143,7 +143,7 @@ pub enum StartError {
         url: String,
         /// The underlying I/O error.
         r#source: io::Error,
-        /// The option names for the message.
+        /// The names (such as command-line flags) by which the error message refers to options.
         names: &'static OptionNames,
     },
     /// The data directory belongs to another state machine.
@@ -177,7 +177,8 @@ pub enum StartError {
         /// The data directory.
         data_dir: PathBuf,
     },
-    /// The member record in the data directory is missing or invalid, or cannot be read or written.
+    /// The file that stores the member's identity is missing or invalid, or cannot be read or
+    /// written.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The data directory cannot be opened.
@@ -215,7 +216,7 @@ pub enum StartError {
     DiskFull {
         /// The message of the error that the full disk caused.
         why: String,
-        /// The option names for the message.
+        /// The names (such as command-line flags) by which the error message refers to options.
         names: &'static OptionNames,
     },
     /// The member cannot join: the cluster is unreachable, does not list the member, or reports
@@ -230,19 +231,20 @@ pub enum StartError {
         names.force_new_cluster
     )]
     OthersRun {
-        /// The names and addresses of the members that may be running, each with the evidence.
+        /// The names and addresses of the members that may be running, each with the reason why it
+        /// appears to be.
         members: String,
-        /// The option names for the message.
+        /// The names (such as command-line flags) by which the error message refers to options.
         names: &'static OptionNames,
     },
     /// An earlier start found that the data directory is no longer valid for its member.
     #[error("{}. (An earlier start on {data_dir} detected this.)", fault.message(names))]
     Refused {
-        /// The fault that the earlier start detected.
+        /// The reason why an earlier start found the data directory invalid.
         fault: IdentityFault,
         /// The data directory.
         data_dir: PathBuf,
-        /// The option names for the message.
+        /// The names (such as command-line flags) by which the error message refers to options.
         names: &'static OptionNames,
     },
     /// The configured name and peer URLs belong to a different member than the data directory does.
@@ -260,7 +262,7 @@ pub enum StartError {
         owner: String,
         /// The name and the id of the member that the options describe.
         named: String,
-        /// The option names for the message.
+        /// The names (such as command-line flags) by which the error message refers to options.
         names: &'static OptionNames,
     },
 }
@@ -283,9 +285,10 @@ pub enum StopError {
     /// cannot be restarted on that directory.
     #[error("{}", fault.message(names))]
     Refused {
-        /// The fault that the peer has revealed.
+        /// The reason why the data directory is invalid, for example that it was wiped or rolled
+        /// back.
         fault: IdentityFault,
-        /// The option names for the message.
+        /// The names (such as command-line flags) by which the error message refers to options.
         names: &'static OptionNames,
     },
     /// The disk, the state machine or another essential component has failed. The message tells the

@@ -23,7 +23,7 @@ pub(crate) struct InitialCluster {
     members: BTreeMap<String, Vec<Url>>,
     token: String,
     own_name: String,
-    /// The option names for errors and warnings.
+    /// The names (such as command-line flags) by which errors and warnings refer to options.
     names: &'static OptionNames,
 }
 

@@ -83,7 +83,8 @@ pub struct Options {
     /// The time that proposals and reads may take in addition to two election timeouts, before they
     /// time out; 5 s by default.
     pub request_timeout: Duration,
-    /// Whether a follower starts an election early when regular heartbeats stop.
+    /// Whether a follower starts an election before its election timeout when the leader's regular
+    /// heartbeats stop.
     pub suspect_silent_leader: bool,
     /// Whether a member that has just started campaigns after only one or two heartbeat intervals
     /// without a leader, instead of a full election timeout.

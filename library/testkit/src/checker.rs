@@ -1,4 +1,5 @@
-//! Checks a run against the [references](crate::reference) of its releases.
+//! Checks a simulation run against a [reference](crate::reference), a fault-free instance of the
+//! state machine, for each release under test.
 //!
 //! The log gives the order in which the operations took effect, so checking linearizability needs
 //! no search. The history is linearizable if every response equals the reference's at the same

@@ -21,7 +21,9 @@ type Process = tenure_sim_cluster::Process<dyn AnyReplica, FrontEnd>;
 
 /// The state machine under test, with its clients and its checker.
 pub(crate) trait Application {
-    /// Starts a member. With `may_roll_back`, it runs either release at the old feature level.
+    /// Starts a member. With `may_roll_back`, the member runs the old or the new release of the
+    /// state machine at random, and is limited to the old release's feature level. Otherwise it
+    /// runs the new release.
     fn start(
         &mut self,
         launch: Launch,
@@ -30,7 +32,8 @@ pub(crate) trait Application {
     ) -> Result<Process, RecoveryError>;
     /// Begins a linearizable read.
     fn read(&mut self, process: &mut Process, now: Time);
-    /// Proposes a random command, or retries the command of a session.
+    /// Proposes a random command, or retries a command that was proposed earlier in a client
+    /// session.
     fn propose(
         &mut self,
         process: &mut Process,
@@ -45,15 +48,18 @@ pub(crate) trait Application {
         reply: AnyReply,
         index: Index,
     ) -> Result<(), Violation>;
-    /// Checks the entries that a member has committed, its state, and that it has not halted.
+    /// Checks a member's committed entries and its state against a fault-free instance of the state
+    /// machine, and checks that the member has not halted.
     fn check_member(&mut self, process: &mut Process, history: &History) -> Result<(), Violation>;
-    /// Checks that no timer is overdue, and that an upgrade has raised the feature level.
+    /// Checks the conditions for ending a run: the state machine has no overdue timer and, in an
+    /// upgrade test, the cluster has reached the new release's feature level.
     fn check_at_rest(&self) -> Result<(), Violation>;
     /// The statistics of the run.
     fn report(&mut self) -> &mut Report;
 }
 
-/// The test's state in a running member.
+/// The test's bookkeeping for one running member: its release, its pending client requests, and the
+/// last index at which its state was checked.
 #[derive(Default)]
 pub(crate) struct FrontEnd {
     /// Whether the member runs the old release.
@@ -76,7 +82,8 @@ struct Pending {
     is_old: bool,
 }
 
-/// The clients of the release `New` and, in a run that tests an upgrade, of the release `Old`.
+/// The simulated clients, which send requests to the state machine `New` and check the responses.
+/// In an upgrade test, they also use its previous release, `Old`.
 pub(crate) struct Clients<'a, Old: Testable, New: Testable> {
     checker: Checker<'a, Old, New>,
     /// The encoded commands that were proposed in a session, and so may be retried.
@@ -318,7 +325,9 @@ fn propose<M: Testable>(
     Ok(downcast::<M>(&mut *process.replica).propose_if(now, &command, conditions))
 }
 
-/// Compares a member's state with the reference's, unless the state is unchanged or with a worker.
+/// Compares a member's state with that of `reference`, the fault-free instance of the state
+/// machine. Does nothing if the member's applied index was already checked, or a background job is
+/// using its state machine.
 fn check_state<M: Testable>(
     process: &mut Process,
     reference: &Reference<'_, M>,

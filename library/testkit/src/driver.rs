@@ -33,7 +33,8 @@ enum Event {
     Upgrade(usize),
 }
 
-/// The workload that connects an application to the simulated cluster.
+/// The simulated cluster's `Workload`: sends client requests to the state machine under test, and
+/// records the first failed check.
 struct Driver<'a> {
     application: &'a mut dyn Application,
     random: Random,
@@ -46,7 +47,8 @@ struct Driver<'a> {
     full_disks: BTreeSet<NodeId>,
 }
 
-/// Runs one seed until the cluster has recovered from the faults, or a rule is violated.
+/// Runs the simulation for one seed, until the cluster has recovered from the injected faults or a
+/// check fails.
 pub(crate) fn run(
     application: &mut dyn Application,
     seed: u64,
@@ -90,8 +92,8 @@ fn play_until(cluster: &mut Cluster<Driver<'_>>, until_us: u64) -> Result<(), Vi
     cluster.workload.violation.take().map_or(Ok(()), Err)
 }
 
-/// Whether the application has no more work, and every member's state was checked at the last
-/// committed entry.
+/// Whether the run can end: no timer of the state machine is overdue, any upgrade is complete, and
+/// every member's state was checked at the last committed entry.
 fn has_converged(cluster: &Cluster<Driver<'_>>) -> bool {
     let last = cluster.history.committed.last_index();
     let is_current = |member: usize| {
@@ -125,7 +127,8 @@ fn send_request(cluster: &mut Cluster<Driver<'_>>) {
 }
 
 impl Driver<'_> {
-    /// Keeps the first violation.
+    /// Records the error in `result` as the run's failure, unless an earlier one is already
+    /// recorded.
     fn record(&mut self, result: Result<(), Violation>) {
         self.violation = self.violation.take().or(result.err());
     }
@@ -150,8 +153,9 @@ impl Driver<'_> {
         }
     }
 
-    /// Whether an injected disk fault explains that `member` has stopped. The error itself cannot
-    /// show that, since `save` and `load` may wrap it. Each injected error explains one stop.
+    /// Whether a stop of `member` is expected, because its disk is full or an I/O error was
+    /// injected. Each injected error excuses only one stop. The member's own error is not
+    /// inspected, since the state machine's `save` and `load` may wrap it.
     fn explain_stop(&mut self, member: NodeId) -> bool {
         if self.full_disks.contains(&member) {
             return true;

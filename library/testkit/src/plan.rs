@@ -1,4 +1,4 @@
-//! Draws the cluster and the faults of a run from its seed.
+//! Generates the cluster and the faults of a simulation run from its seed.
 
 use tenure_replica::Options;
 use tenure_sim_cluster::{ClusterPlan, DiskPlan, FaultPlan, NetworkPlan, Random};
@@ -7,7 +7,9 @@ pub(crate) const ELECTION_TIMEOUT_US: u64 = 100_000;
 pub(crate) const REQUEST_TIMEOUT_US: u64 = 7 * ELECTION_TIMEOUT_US;
 const HEARTBEAT_INTERVAL_US: u64 = ELECTION_TIMEOUT_US / 5;
 
-/// Draws the plan of a seed. `is_upgrade` says whether the run tests a rolling upgrade.
+/// Generates the random parameters of a simulation run from `seed`: the cluster's size and options,
+/// its network, its disks and its faults. `is_upgrade` says whether the run tests a rolling
+/// upgrade.
 pub(crate) fn draw(seed: u64, is_upgrade: bool) -> ClusterPlan {
     let random = &mut Random::new(seed).split();
     let calm = ClusterPlan::without_faults(seed, random.pick(&[3, 3, 5]), options(random));

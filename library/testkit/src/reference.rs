@@ -104,8 +104,9 @@ impl<'a, M: Testable> Reference<'a, M> {
         }
     }
 
-    /// Applies the next entry, and checks the invariants and, periodically, the snapshot. `before`
-    /// is the configuration in force before the entry.
+    /// Applies the next entry, and checks the state machine's invariants. Periodically also checks
+    /// that the state survives `save` and `load`. `before` is the membership in force before the
+    /// entry.
     pub(crate) fn apply(&mut self, entry: Entry, before: &Configuration) -> Result<(), Violation> {
         let index = entry.id.index;
         let time = entry.time;
@@ -161,8 +162,8 @@ impl<'a, M: Testable> Reference<'a, M> {
         }
     }
 
-    /// Checks that `machine`, a member's state after the entry at `index`, equals the reference's
-    /// state at that index.
+    /// Checks that `machine`, a member's state after the entry at `index`, equals the state that
+    /// this fault-free instance had at that index.
     pub(crate) fn check_state(
         &self,
         member: NodeId,
@@ -183,7 +184,8 @@ impl<'a, M: Testable> Reference<'a, M> {
         }
     }
 
-    /// Checks that a member's output for the entry at `index` equals the reference's output.
+    /// Checks that a member's output for the entry at `index` equals the output of this fault-free
+    /// instance.
     pub(crate) fn check_output(
         &self,
         member: NodeId,
@@ -219,9 +221,9 @@ impl<'a, M: Testable> Reference<'a, M> {
             .is_some_and(|at| self.steps.last().is_some_and(|last| at <= last.time))
     }
 
-    /// In an upgrade test, returns the command that the timer of the `newer` release would propose,
-    /// if this older release could not accept it. Returns `None` unless both releases have a timer
-    /// set.
+    /// Checks, in an upgrade test, whether this older release accepts the command that the `newer`
+    /// release proposes when its timer fires. Returns the command if it would be rejected. The
+    /// check is skipped unless both state machines have a timer set.
     pub(crate) fn refused_timer_of<N: Testable>(
         &self,
         newer: &Reference<'_, N>,

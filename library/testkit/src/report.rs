@@ -63,8 +63,8 @@ impl Report {
     }
 }
 
-/// A violation of a rule, found in a run. Each field `entry` describes a log entry by its index and
-/// command, and each field `diff` is a unified diff of two values.
+/// A correctness failure that a simulation run has found. Each field `entry` describes a log entry
+/// by its index and command, and each field `diff` is a unified diff of two values.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Violation {
@@ -98,7 +98,8 @@ pub enum Violation {
         /// The diff between the states before and after the entry that broke the invariant.
         diff: String,
     },
-    /// A timer stays expired, so the leader would propose its command forever.
+    /// A timer of the state machine is still expired at the end of the run, so the leader would
+    /// propose the timer's command forever.
     #[error("the timer does not advance: `next_timer` is still in the past after {entry}")]
     Timer {
         /// The last committed entry.

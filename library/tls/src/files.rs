@@ -144,8 +144,9 @@ pub fn revoked_serial_numbers(file: &Path) -> Result<BTreeSet<Vec<u8>>, TlsError
 mod tests {
     use super::*;
 
-    /// The PEM blocks are of the kinds that `openssl pkcs12` and `openssl x509 -trustout` write.
-    /// etcd 3.7.3 accepts both.
+    /// Checks that a `TRUSTED CERTIFICATE` block (from `openssl x509 -trustout`) is loaded even
+    /// next to an encrypted key (from `openssl pkcs12`), as in etcd 3.7.3. Loading the key itself
+    /// fails with an error that mentions the password.
     #[test]
     fn trusted_certificate_label_and_adjacent_encrypted_key_are_accepted() {
         let der =

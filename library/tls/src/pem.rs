@@ -46,7 +46,8 @@ pub fn to_pem(label: &str, contents: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    /// The second block is found in exactly the cases in which etcd 3.7.3 trusts a second CA.
+    /// Appends an unusual or malformed PEM block to a valid one, and checks that the parser accepts
+    /// it in exactly the cases in which etcd 3.7.3 accepts it in a CA file.
     #[test]
     fn pem_blocks_are_parsed_as_in_go() {
         let block = "-----BEGIN A B-----\nYW\nJj\n-----END A B-----\n";

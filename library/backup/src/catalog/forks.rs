@@ -15,8 +15,8 @@ use crate::error::ObjectError;
 use crate::listing::Listing;
 use crate::names::{BaseName, Directory, LogName};
 
-/// A cache of log hashes, by log object and index. Computing the hash at an index inside an object
-/// requires downloading the object.
+/// A cache of the running hash of the Raft log, keyed by an uploaded log object and an index within
+/// it. Computing such a hash requires downloading the object.
 pub(crate) type HashCache = BTreeMap<(LogName, u64), u64>;
 
 /// A position in the log: an index, and the hash of the log up to that index.
@@ -33,9 +33,9 @@ struct Draft {
 }
 
 impl Archive {
-    /// Groups the objects of a timeline into branches: linear histories, of which there are several
-    /// only if two copies of the cluster have written to the timeline. Fails only if a request to
-    /// the bucket fails.
+    /// Groups the objects of one backup directory into branches (linear histories of the Raft log).
+    /// There are several branches only if two diverged copies of the cluster have written to the
+    /// directory. Fails only if a request to the bucket fails.
     pub(crate) async fn branches(
         &self,
         listing: &Listing,
@@ -117,9 +117,10 @@ impl Archive {
 
 impl Draft {
     /// Adds to this branch the log objects that lead up to `end`, an index and a log hash, by
-    /// following their hashes backwards. `all` has the timeline's log objects, ordered by their
-    /// last index. With `is_known`, the branch already has the state `end`, and the objects whose
-    /// entries it has are recorded as duplicates. Earlier objects may still fill a gap.
+    /// following their hash chain backwards. `all` has the candidates, ordered by their last index.
+    ///
+    /// `is_known` says that the branch's log already includes `end`. In that case, an object that
+    /// adds no new entries is recorded as a duplicate.
     fn add_chain(&mut self, all: &[LogName], end: State, is_known: bool) {
         let mut known = if is_known { self.log.clone() } else { Vec::new() };
         known.sort_unstable();

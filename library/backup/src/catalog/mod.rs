@@ -21,17 +21,17 @@ pub struct Catalog {
     branches: Vec<Branch>,
 }
 
-/// One linear history in a timeline. A timeline has several branches only if two copies of a
-/// cluster have written to it.
+/// One linear history of a cluster in a backup. A timeline (one directory of the backup) has
+/// several branches only if two diverged copies of the cluster have written to it.
 #[derive(Clone, Debug)]
 pub struct Branch {
     /// The ranges of restorable states, oldest first.
     pub ranges: Vec<Range>,
-    /// The result of the last verification that replayed this branch's timeline in full, if one was
-    /// recorded.
+    /// The result of the last test restore that replayed this branch's whole timeline (backup
+    /// directory), if one was recorded.
     pub last_replay: Option<ReplayRecord>,
-    /// Whether two copies of the cluster have written to this branch's timeline, so that it has
-    /// other branches. If so, `last_replay` may describe one of them.
+    /// Whether this branch shares its backup directory with other branches, because two diverged
+    /// copies of the cluster have written there. If so, `last_replay` may describe another branch.
     has_siblings: bool,
     pub(crate) directory: Directory,
     /// The names of the objects that hold the branch's log entries, ordered by their last index.
@@ -52,8 +52,8 @@ pub struct Range {
     /// The snapshots from which a restore in this range can start, oldest first. There is at least
     /// one.
     pub(crate) bases: Vec<BaseName>,
-    /// The log objects, ordered by their last index. Objects that different members uploaded may
-    /// overlap.
+    /// The names of the objects that hold the range's log entries, ordered by their last index.
+    /// Objects that different members uploaded may overlap.
     pub(crate) log: Vec<LogName>,
 }
 
@@ -67,9 +67,10 @@ pub struct Gap {
 }
 
 impl Archive {
-    /// Lists the bucket, and returns the catalog of all timelines.
+    /// Lists the bucket, and returns the catalog of all states that can be restored from it.
     ///
-    /// Without the encryption key, a timeline that has forked may appear as one branch.
+    /// Without the encryption key, the histories of two diverged copies of a cluster may appear as
+    /// one branch.
     ///
     /// # Errors
     ///
@@ -106,19 +107,20 @@ impl Archive {
 }
 
 impl Catalog {
-    /// The branches of all timelines, ordered by the time of their last uploads.
+    /// All branches (linear histories of the cluster) in the backup, ordered by the time of their
+    /// last uploads.
     pub fn branches(&self) -> &[Branch] {
         &self.branches
     }
 
-    /// The ranges of all branches.
+    /// All contiguous ranges of restorable states in the backup.
     pub fn ranges(&self) -> impl DoubleEndedIterator<Item = &Range> {
         self.branches.iter().flat_map(|branch| &branch.ranges)
     }
 }
 
 impl Branch {
-    /// The timeline to which the branch belongs.
+    /// The id of the timeline (backup directory) that holds the branch's objects.
     pub fn timeline(&self) -> Timeline {
         self.directory.timeline
     }
@@ -182,15 +184,16 @@ impl Branch {
         gaps
     }
 
-    /// Whether the branch has a complete base snapshot, or one of its log objects records that it
-    /// once had one.
+    /// Whether this history of the cluster has ever had a complete snapshot to restore from: either
+    /// the bucket still has one, or a log object was uploaded while one existed
+    /// (`LogName::has_base`).
     pub(crate) fn has_had_base(&self) -> bool {
         !self.ranges.is_empty() || self.log.iter().any(|log| log.has_base)
     }
 
-    /// Returns the record of the last verification replay, if that replay reached entries that the
-    /// bucket no longer has. No object refers to its successor, so such a record is the only
-    /// evidence that the newest objects were deleted.
+    /// Returns the stored result of the last test restore, if that restore replayed entries beyond
+    /// the current end of the backup. Such a result is the only evidence that the newest objects
+    /// were deleted, because no object refers to its successor.
     pub(crate) fn replay_beyond_end(&self) -> Option<ReplayRecord> {
         self.last_replay
             .filter(|replay| !self.has_siblings && replay.index > self.uploaded().point.index)
@@ -204,13 +207,14 @@ impl Branch {
 }
 
 impl Range {
-    /// The states of the range's base snapshots, oldest first. A replay can begin at any of them.
+    /// The position and time of each snapshot in this range, oldest first. A restore can load any
+    /// of them, and replay the log from there.
     pub fn bases(&self) -> impl Iterator<Item = Moment> {
         self.bases.iter().map(|base| base.moment(self.directory.timeline))
     }
 
-    /// Builds the ranges of one branch from its base snapshots and log objects, both in ascending
-    /// order.
+    /// Groups the snapshots and log objects of one history into contiguous ranges of restorable
+    /// states. `bases` and `log` must be in ascending order.
     fn from_objects(listing: &Listing, bases: &[BaseName], log: &[LogName]) -> Vec<Range> {
         assert!(bases.is_sorted_by_key(|base| base.index), "bases are ordered by index");
         let directory = listing.directory;
@@ -238,10 +242,12 @@ impl Range {
     }
 }
 
-/// The state of a range's first base, with the earliest time that the range covers.
+/// Returns the oldest state of a restorable range, given the range's first snapshot, `base`, and
+/// its log objects.
 ///
-/// After a gap, only the base and the log object that ends at the same index can date the state. If
-/// they disagree, one of their clocks may have been behind, so the later time counts.
+/// The state has the snapshot's timestamp. If the first log object ends at the snapshot's index and
+/// its `earliest` time is later, that time is used, because the snapshot may have been dated by a
+/// clock that was behind.
 fn start_of_run(base: &BaseName, log: &[LogName], timeline: Timeline) -> Moment {
     let time = match log.first() {
         Some(first) if first.last == base.index => base.time.max(first.earliest),

@@ -188,7 +188,8 @@ impl Archive {
 /// bounds can differ because the times of entries are estimates.
 struct Cut {
     time: Timestamp,
-    /// The lowest reading that a leader's clock may have shown at `time`.
+    /// The target `time`, minus the largest forward jump with which a leader's wall clock skipped
+    /// it. Before the jump, that clock may have been behind by as much.
     min_time: Timestamp,
     /// The lower bound: the index before the first entry that may have been written after `time`.
     certain: Option<u64>,

@@ -32,7 +32,8 @@ pub struct Plan {
     base: usize,
     /// Whether to fall back to an earlier base snapshot if the chosen one is unusable.
     may_fall_back: bool,
-    /// The point at which the replay ends. For a `Target::Cursor`, this is only an upper bound.
+    /// The log position at which the replay ends. For a `Target::Cursor` (such as a revision), this
+    /// is only an upper bound.
     last: Point,
     target: Target,
     /// The replay writes a checkpoint to free memory when the state machine holds this many bytes
@@ -80,9 +81,9 @@ impl Plan {
         }
     }
 
-    /// Returns one plan for each base snapshot of a range. Each plan ends at the next base
-    /// snapshot, or at the end of the range. These plans never fall back to an earlier base
-    /// snapshot.
+    /// Splits the replay of `range` into one plan per snapshot. Each plan loads its snapshot, and
+    /// replays the log up to the next snapshot or the end of the range. A plan fails if its
+    /// snapshot is unusable, instead of falling back to an earlier one.
     pub fn stages(range: &Range) -> impl Iterator<Item = Plan> {
         (0..range.bases.len()).map(|base| {
             let last = range
@@ -107,7 +108,8 @@ impl Plan {
         self.range.bases[self.base]
     }
 
-    /// The log objects that have entries between the base snapshot and the plan's last point.
+    /// The names of the objects that hold the log entries to replay: those after the plan's
+    /// snapshot, up to `self.last`.
     fn log(&self) -> Vec<LogName> {
         let is_needed =
             |log: &&LogName| log.after.max(self.base().index) < log.last.min(self.last.index);

@@ -117,9 +117,9 @@ impl<M: StateMachine> Writer<'_, M> {
 
     // ---- Checks -------------------------------------------------------------------------------
 
-    /// Lists this timeline's objects, and checks that they form a single history, that none was
-    /// lost, and that the log is contiguous from a base snapshot to the newest upload. Updates
-    /// `survey` and the metrics.
+    /// Lists the backup directory that this member uploads to, and checks that its objects form a
+    /// single history, that none was lost, and that the log is contiguous from a snapshot to the
+    /// newest upload. Updates `survey` and the metrics.
     async fn survey(&self, survey: &mut Survey) -> io::Result<()> {
         let context = self.context;
         let tail = self.await_tail(|_| true).await;

@@ -59,9 +59,9 @@ impl<M: StateMachine> Writer<'_, M> {
         }
     }
 
-    /// Restarts the backed-up log at the position `mark`, after a gap or in a new timeline, and
-    /// requests a new base snapshot. Returns a placeholder for the last uploaded object, which the
-    /// next upload continues.
+    /// Starts the backed-up log afresh at the applied index in `mark`, because there is no earlier
+    /// upload to continue, and requests a new snapshot. Returns a placeholder that the next upload
+    /// uses as its preceding log object.
     fn begin_at(&self, mark: &Mark) -> Tail {
         assert!(mark.is_confirmed(), "only a leader with a quorum restarts the backed-up log");
         self.progress().gap_end = mark.index();
@@ -158,9 +158,11 @@ impl<M: StateMachine> Writer<'_, M> {
     }
 }
 
-/// Finishes a log object whose last entry is the newest one that a linearizable read has seen.
-/// `mark` has the cluster time and wall-clock time of that read, and is used to update `log.clock`.
-/// Returns the wall-clock time up to which the backed-up log is then complete.
+/// Returns the wall-clock time up to which the backup is complete once `log` is uploaded, and
+/// updates `log.clock`.
+///
+/// `log` must end at the last entry that a linearizable read has seen. `mark` has the cluster time
+/// and the wall-clock time of that read.
 fn close(log: &mut Log, mut mark: ClockSample) -> Timestamp {
     if let Some((entry, span)) = log.entries.last() {
         // The mark's read may include entries that were written after the read was requested.

@@ -25,7 +25,7 @@ use crate::point::Timeline;
 /// damaged object, but each member has only one log upload in flight.
 const MAX_UNREADABLE: usize = 8;
 
-/// The timeline and position at which a member resumes the uploads.
+/// The backup directory and log position at which a member resumes the uploads.
 pub(super) struct Start {
     pub(super) directory: Directory,
     /// The log object to continue from, or `None` if the archived log restarts at the member's
@@ -44,12 +44,12 @@ enum Ancestry {
     Unknown,
 }
 
-/// The name of an unreadable object that prevents this member from continuing its timeline, and the
+/// The name of an unreadable object that prevents this member from continuing the backup, and the
 /// error.
 type Unreadable = (Name, ObjectError);
 
-/// Determines where a new leader resumes the uploads. Retries while the bucket or the timeline
-/// cannot be read.
+/// Determines where a new leader resumes the uploads. Retries while the existing backup cannot be
+/// listed or read.
 pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
     loop {
         let known = Name::parse(&context.archived().await.object);
@@ -136,11 +136,10 @@ pub(super) fn new_timeline<M: StateMachine>(context: &Context<M>, mark: &Mark, w
     Start { directory, tail: None, uptime_ms: 0 }
 }
 
-/// Returns the directory name for a new timeline of the cluster's current history, with a random
-/// timeline id.
+/// Returns the name of a new backup directory for this cluster, with a random id (its `Timeline`).
 ///
-/// Even a cluster's first timeline gets a random id: an empty listing may come from a file system
-/// that is not mounted yet, and hide an older timeline.
+/// Even a cluster's first directory gets a random id. A fixed id could collide with an older backup
+/// that the listing missed, for example on a file system that is not mounted yet.
 fn new_directory<M: StateMachine>(context: &Context<M>, mark: &Mark) -> Directory {
     Directory {
         timeline: Timeline(context.member.host().random()),
@@ -149,8 +148,9 @@ fn new_directory<M: StateMachine>(context: &Context<M>, mark: &Mark) -> Director
     }
 }
 
-/// Lists all timelines in descending order of their last index, retrying until the listing
-/// succeeds. Adds the object `known`, since a listing may lack the newest objects.
+/// Lists the bucket, retrying until that succeeds. Returns one listing per directory, in descending
+/// order of their last log index. Adds `known`, an object that is known to have been uploaded,
+/// since a listing may lack the newest objects.
 async fn list<M: StateMachine>(context: &Context<M>, known: Option<Name>) -> Vec<Listing> {
     loop {
         match context.list(None).await {
@@ -215,8 +215,8 @@ async fn ancestry<M: StateMachine>(
     }
 }
 
-/// Determines where to resume the uploads to the timeline in `listing`: after its newest intact log
-/// object. `Start::tail` is `None` if no such object is found.
+/// Determines where to resume the uploads to the backup directory in `listing`: after its newest
+/// intact log object. `Start::tail` is `None` if no such object is found.
 async fn continue_timeline<M: StateMachine>(
     context: &Context<M>,
     listing: &Listing,
@@ -243,13 +243,13 @@ async fn continue_timeline<M: StateMachine>(
     Ok(start)
 }
 
-/// Returns the clock sample (a leader's reading of the cluster time and its wall clock) for dating
-/// the entries that follow the log object `name`. This is the sample stored in that object, with
-/// its term reset to 0 unless the backed-up log ends in a command.
+/// Returns the clock sample (a leader's reading of the cluster time and its wall clock) that is
+/// stored in the log object `name`, for estimating when later entries were written.
 ///
-/// Only a command identifies the leader that took the sample. A cluster that was rolled back reuses
-/// a term, and begins it with the same no-op entry as the leader before the rollback did. That
-/// earlier leader's sample would date the new leader's entries too early.
+/// Unless the backed-up log ends in a command, the sample's term is reset to 0 (unknown leader).
+/// The reason is that a cluster that was rolled back can reuse a term, and begin it with an
+/// identical no-op entry. The old leader's sample would then pass for the new leader's, and date
+/// the new entries too early.
 async fn inherited_sample<M: StateMachine>(
     context: &Context<M>,
     name: &LogName,

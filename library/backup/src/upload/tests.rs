@@ -124,8 +124,8 @@ async fn a_new_leader_that_cannot_list_the_bucket_uploads_the_log_and_raises_an_
     assert_eq!(restored_count(&archive).await, 50);
 }
 
-/// Starts a single-member cluster with a backup, and counts to fifty. Returns the member, its
-/// bucket and its archive.
+/// Starts a single-member cluster with a continuous backup, and increments its counter fifty times.
+/// Returns the member, its bucket and its archive.
 async fn single_member() -> (Member<Counter>, Arc<Memory>, Archive) {
     let bucket = Arc::new(Memory::default());
     let archive = Archive::new(bucket.clone(), Encryption::none());
@@ -217,8 +217,8 @@ async fn a_running_member_that_is_reverted_to_before_the_oldest_object_begins_a_
     assert!(matches!(latest, Err(ArchiveError::Ambiguous(_))), "{latest:?}");
 }
 
-/// Starts a single-member cluster with a backup, counts to fifty, and crashes the member. Returns
-/// the cluster, its bucket and its archive.
+/// Starts a single-member cluster with a continuous backup, increments its counter fifty times, and
+/// crashes the member. Returns the cluster, its bucket and its archive.
 async fn crashed_member() -> (Cluster, Arc<Memory>, Archive) {
     let cluster = Cluster::new(1, 1);
     let bucket = Arc::new(Memory::default());

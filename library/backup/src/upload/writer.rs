@@ -22,8 +22,8 @@ pub(super) struct Tail {
     /// The reading of the cluster time and the wall clock that is stored in this log object. See
     /// [`Log::clock`](crate::format::Log::clock).
     pub(super) clock: ClockSample,
-    /// The newest reading of both clocks. It differs from `clock` if the wall clock was adjusted
-    /// while the cluster was idle.
+    /// The newest reading of the cluster time and the leader's wall clock. It differs from `clock`
+    /// if the wall clock was adjusted while the cluster was idle.
     pub(super) newest_clock: ClockSample,
 }
 
@@ -54,8 +54,8 @@ pub(super) struct Progress {
     pub(super) archived: BackupProgress,
     /// The newest log object that was uploaded and verified.
     pub(super) tail: Option<LogName>,
-    /// The index at which this member last restarted the backed-up log, after a gap or in a new
-    /// timeline; 0 if it never has.
+    /// The log index at which this member last started the backed-up log afresh, because it had no
+    /// earlier upload to continue; 0 if it never has.
     pub(super) gap_end: u64,
     /// The newest base snapshot, and its size in bytes.
     pub(super) base: Option<(BaseName, u64)>,

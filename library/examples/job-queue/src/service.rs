@@ -45,8 +45,9 @@ pub async fn main() -> Fallible<()> {
     Ok(member.shutdown().await?)
 }
 
-/// Periodically enqueues a report job, unless the queue already has one. The proposal is valid only
-/// in this leader's term, so no other leader can enqueue a report after the read.
+/// Periodically enqueues a report job, unless the queue already has one. The proposal is applied
+/// only in this leader's term, so another leader cannot enqueue a report between the check and the
+/// proposal.
 async fn schedule_reports(leader: Leader<Queue>) {
     let period = env::var("REPORT_SECONDS").ok().and_then(|it| it.parse().ok()).unwrap_or(3600);
     loop {

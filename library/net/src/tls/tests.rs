@@ -158,8 +158,8 @@ fn every_crl_in_a_file_is_applied() {
     assert!(Rules::read(&TlsSettings { crl_file, ..TlsSettings::default() }).is_err());
 }
 
-/// A reload can fail for a temporary reason, such as a lack of file descriptors. It must be retried
-/// even though the files have not changed again.
+/// Checks that a failed reload of the TLS files is retried even if they have not changed again. The
+/// cause may have been temporary, such as a lack of file descriptors.
 #[test]
 fn failed_reload_is_retried() {
     let directory = TempDir::new().expect("a directory");
@@ -179,8 +179,9 @@ fn failed_reload_is_retried() {
     assert!(!Arc::ptr_eq(&before, &tls.contents()));
 }
 
-/// Tests a client that has no certificate of its own and trusts the server's CA. The server's
-/// certificate is for `localhost`.
+/// Checks that a client without its own certificate rejects a server certificate from a trusted CA
+/// if it is revoked or does not match the expected name. `server_name` overrides the URL's host as
+/// that name.
 #[tokio::test]
 async fn a_client_without_a_certificate_verifies_the_name_and_the_crl() {
     let directory = TempDir::new().expect("a directory");

@@ -18,7 +18,7 @@ pub(crate) struct Directories {
     pub(crate) log: PathBuf,
     pub(crate) checkpoints: PathBuf,
     host: Host,
-    /// The option names for errors.
+    /// The names (such as command-line flags) by which error messages refer to options.
     names: &'static OptionNames,
 }
 
@@ -51,7 +51,8 @@ impl Directories {
         self.host.open_disk(&self.checkpoints, false)
     }
 
-    /// Calls [`prepare_log`] on the log directory, and gives its error this member's option names.
+    /// Creates the log of a new member, or checks that an existing member still has its log: see
+    /// [`prepare_log`]. `has_record` says whether the member's metadata file exists.
     pub(crate) fn prepare_log(
         &self,
         has_record: bool,

@@ -42,8 +42,8 @@ pub(crate) struct Endpoint {
     pub(crate) tls: Arc<Tls>,
 }
 
-/// Removes all other members from the configuration, and returns the state after the whole log.
-/// Fails with `StartError::OthersRun` if any other member may still be running.
+/// Removes all other members from the configuration, and returns `state` with the whole log
+/// applied. Fails with `StartError::OthersRun` if any other member may still be running.
 pub(super) async fn remove_other_members<M: StateMachine>(
     options: &Options,
     directories: &Directories,

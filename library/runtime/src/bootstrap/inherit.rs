@@ -20,8 +20,9 @@ use super::open::{log_options, new_record};
 use crate::error::StartError;
 use crate::options::Options;
 
-/// Writes `state` as the member's only checkpoint. If the member has run before, `state` must
-/// include all entries that the member has applied.
+/// Writes `state`, which was imported from another Raft implementation, as the member's only
+/// checkpoint. If the member has run before, `state` must include all entries that the member has
+/// applied.
 pub fn write_state<M: StateMachine>(
     options: &Options,
     state: InheritedState<M>,

@@ -37,9 +37,10 @@ pub(super) fn check(
     Err(RecoveryError::Mismatch(why).into())
 }
 
-/// Durably marks the log directory as belonging to `identity`, by naming an empty file after the
-/// data directory's id and the number of this start. Must be called before the start is saved in
-/// the `MemberRecord`, or a crash between the two would make the log look like an old copy.
+/// Durably marks the log directory as belonging to `identity`, with an empty file whose name has
+/// the data directory's id and the member's start count. Must be called before the new start count
+/// is saved in the member's metadata, or a crash in between would make the log look like an old
+/// copy.
 pub(super) fn record(log: &impl Disk, identity: Identity) -> Result<(), StartError> {
     let Identity { directory_id, incarnation, .. } = identity;
     let name = format!("{LOG_OWNER_PREFIX}{directory_id:016x}-{incarnation}");

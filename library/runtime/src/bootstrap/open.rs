@@ -277,8 +277,8 @@ pub(crate) async fn open<M: StateMachine>(
     Ok(Opened { started, member_disk })
 }
 
-/// Checks that the member that `record` describes may be started. The record takes precedence over
-/// the bootstrap options; differences are only logged.
+/// Checks that a member may be started, given `record`, the metadata in its data directory.
+/// Bootstrap options that differ from the stored ones are ignored with a warning.
 fn check(
     options: &Options,
     record: &MemberRecord,

@@ -95,8 +95,9 @@ impl Backup {
         let _ = self.entry_replies.pop_front().expect("each job has its reply").send(Some(entries));
     }
 
-    /// Returns the job that reads the requested chunk, once a suitable checkpoint exists. Also
-    /// releases the checkpoint of a reader that was dropped.
+    /// Returns the disk job that reads the checkpoint chunk requested by a backup, once a recent
+    /// enough checkpoint exists. If the backup's `CheckpointReader` was dropped, allows its
+    /// checkpoint to be deleted again.
     pub(super) fn poll<M: StateMachine>(
         &mut self,
         replica: &mut Replica<M>,

@@ -15,8 +15,8 @@ use crate::input::HandshakeStep;
 pub(super) struct Handshakes(Vec<(NodeId, oneshot::Sender<Result<(), String>>)>);
 
 impl Handshakes {
-    /// Executes one step of a handshake. The requesting task may have timed out, so a response that
-    /// cannot be sent is dropped.
+    /// Executes one step of a peer handshake on behalf of a connection's task. That task may have
+    /// timed out, so a response that cannot be sent is dropped.
     pub(super) fn on_step<M: StateMachine>(
         &mut self,
         replica: &mut Replica<M>,

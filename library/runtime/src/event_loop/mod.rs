@@ -89,8 +89,8 @@ struct EventLoop<M: StateMachine> {
     proposals: BTreeMap<RequestId, Proposer<M::Output>>,
     reads: BTreeMap<RequestId, Box<dyn Query<M>>>,
     changes: BTreeMap<RequestId, oneshot::Sender<Result<ChangeApplied, ChangeFailure>>>,
-    /// Local queries that wait for the end of the batch, or for a worker to return the state
-    /// machine.
+    /// Pending queries of the local replica (`Request::Inspect`). They run after the current batch
+    /// of inputs, or later if a worker thread is using the state machine.
     inspections: Vec<Box<dyn Query<M>>>,
     elections: Elections,
     /// The version of the membership that was last published to the transport.
@@ -249,8 +249,9 @@ impl<M: StateMachine> EventLoop<M> {
         self.run_inspections();
     }
 
-    /// Dispatches the jobs that the batch has produced, publishes the new status, and then sends
-    /// the responses. Returns an error if the replica has halted.
+    /// Ends a turn of the event loop: dispatches the replica's jobs (such as disk writes and
+    /// messages), publishes the new status, and then responds to callers. Returns an error if the
+    /// replica has halted.
     fn finish_batch(&mut self) -> Result<(), Stop> {
         if let Some(job) = self.backup.poll(&mut self.replica) {
             self.context.workers.checkpoints.submit(job);
@@ -432,8 +433,9 @@ impl<M: StateMachine> EventLoop<M> {
         }
     }
 
-    /// Counts the messages of a peer input in the metrics, and passes the responses among them to
-    /// the replica, ahead of the rest of the batch. The other messages stay in `input`.
+    /// If `input` holds messages from a peer, passes the responses among them to the replica now,
+    /// so that they are handled before all other inputs. The other messages stay in `input`. Also
+    /// counts all the messages in the metrics.
     fn take_responses(&mut self, now: Time, input: &mut Input) {
         let Input::Peer { from, messages, bytes, .. } = input else { return };
         let from = *from;

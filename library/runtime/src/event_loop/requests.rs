@@ -23,16 +23,19 @@ const MAX_BATCH: usize = 1024;
 /// Maximum batches of requests that are queued for the event loop.
 const MAX_BATCHES: usize = 8;
 
-/// A request to the event loop. Inputs from peers and disks are handled first.
+/// A request from a `Member` handle to the event loop. Requests have a lower priority than inputs
+/// from peers and disks.
 pub(crate) enum Request<M: StateMachine> {
     Propose(M::Command, Proposer<M::Output>),
     ProposeIf(M::Command, Box<Conditions>, oneshot::Sender<Result<M::Output, ProposeError>>),
     /// A linearizable read. The query runs after a ReadIndex round.
     Read(Box<dyn Query<M>>),
-    /// A command that postpones timers of the state machine, without waiting for a disk write. The
-    /// query runs once the command is guaranteed to take effect: see `Replica::extend_timers`.
+    /// A command that postpones timers of the state machine, such as a lease renewal, without
+    /// waiting for a disk write. The `Query` responds to the caller once the command is guaranteed
+    /// to take effect: see `Replica::extend_timers`.
     ExtendTimers(M::Command, Box<dyn Query<M>>),
-    /// A query of the local replica, which runs at the end of the batch.
+    /// A query of the local replica, without a ReadIndex round. The query runs after the event
+    /// loop's current batch of inputs.
     Inspect(Box<dyn Query<M>>),
     Chunk(Box<ChunkRequest>),
     Entries(Box<EntriesRequest>),

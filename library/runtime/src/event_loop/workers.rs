@@ -26,7 +26,7 @@ use crate::observer::Dropper;
 
 /// The name of the thread that writes the log, on which all durability depends.
 pub(crate) const LOG_THREAD: &str = "log";
-/// The number of bytes of the next log segment that the idle log thread prepares in one step.
+/// The number of bytes of the next log segment that the idle log thread preallocates in one step.
 const PREPARE_BYTES: u64 = 1 << 20;
 
 /// The interval at which the threads that write the log and the member's metadata retry on a full
@@ -55,8 +55,8 @@ pub(crate) struct Ended {
     pub(crate) result: Result<(), String>,
 }
 
-/// The result of a checkpoint job or an apply job. Both kinds may hand the state machine back to
-/// the event loop.
+/// The result of a worker thread's checkpoint job or apply job. If the state machine was moved to
+/// the worker for the job, the result carries it back to the event loop.
 pub(crate) enum Returned<M: StateMachine> {
     Checkpoint(CheckpointOutcome<M>),
     Apply(ApplyDone<M>),
@@ -190,9 +190,9 @@ impl LogThread {
         }
     }
 
-    /// Waits for a job, and prepares the next segment in the meantime. On a full disk it also
-    /// returns after `SPACE_RETRY`, so that the caller can retry a blocked job. Returns false once
-    /// the queue is closed.
+    /// Waits for a job, and preallocates the next log segment in the meantime. On a full disk it
+    /// also returns after `SPACE_RETRY`, so that the caller can retry a blocked job. Returns false
+    /// once the queue is closed.
     async fn await_jobs(&mut self) -> Result<bool, WalError> {
         loop {
             match self.queue.try_recv() {

@@ -47,8 +47,8 @@ pub(crate) enum Work {
     EventLoop,
     /// Sending entries and snapshots, and TLS handshakes, which take milliseconds of CPU time.
     Bulk,
-    /// Writes to the log, which commits wait for, and to the member's metadata, which new
-    /// connections wait for.
+    /// Writes to the log and to the member's metadata. Both are urgent: commits wait for the log,
+    /// and new peer connections wait for the metadata.
     Log,
     /// Snapshots and slow commands, which may take minutes.
     Background,

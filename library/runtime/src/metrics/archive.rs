@@ -27,8 +27,8 @@ pub struct ArchiveMetrics {
     /// The number of gaps in the backup. A gap occurs when entries are compacted before they are
     /// uploaded, objects disappear from the bucket, or the cluster is rolled back.
     pub gaps: Counter,
-    /// Whether the backup's current timeline has a gap (0 or 1). Set only on the leader, regardless
-    /// of which member caused or first detected the gap.
+    /// Whether the backup directory in use has a gap, a period whose states cannot be restored (0
+    /// or 1). Set only on the leader, regardless of which member caused or first detected the gap.
     pub has_gap: Gauge,
     /// Whether this member cannot read the backup's newest object (0 or 1), for example because it
     /// is configured with a different key or bucket.
@@ -56,10 +56,11 @@ pub struct ArchiveAges {
 }
 
 impl ArchiveMetrics {
-    /// Returns how old the backup's last upload, read-back and full replay are at `unix_time`, or
-    /// `None` if there is no continuous backup. An unknown time counts as the start of the backup
-    /// task. A time in the future means that a clock is wrong, so its distance from `unix_time`
-    /// counts as its age.
+    /// Returns the ages of `uploaded_us`, `verified_us` and `replayed_us` at `unix_time`, or `None`
+    /// if there is no continuous backup.
+    ///
+    /// An unknown timestamp is replaced by the start time of the backup task. Ages are absolute
+    /// differences, so that a future timestamp from a wrong clock does not look fresh.
     pub fn ages(&self, unix_time: Duration) -> Option<ArchiveAges> {
         let known = |gauge: &Gauge| Some(gauge.get() as u64).filter(|&time_us| time_us != 0);
         let fallback_us = known(&self.started_us).or(known(&self.uploaded_us))?;

@@ -38,8 +38,8 @@ pub struct Metrics {
     pub commit_index: Gauge,
     /// The index of the last applied entry.
     pub applied_index: Gauge,
-    /// The cluster's feature level as of the last applied entry; 0 until the first leader has set
-    /// the level.
+    /// The cluster's feature level (the version of the state machine's behaviour that is in force)
+    /// as of the last applied entry; 0 until the first leader has set the level.
     pub feature_level: Gauge,
     /// The number of proposals and membership changes that failed or timed out.
     pub proposals_failed: Counter,

@@ -219,9 +219,9 @@ struct Connection {
 }
 
 impl Connection {
-    /// Forwards the peer's messages to the event loop until the connection ends, or the log shows
-    /// that the peer was removed or has another data directory. Then reports the peer as
-    /// unreachable.
+    /// Forwards the peer's messages to the event loop, and then reports the peer as unreachable.
+    /// Forwarding stops when the connection ends, when the peer is removed from the cluster, or
+    /// when the member list shows another data directory id for the peer than its handshake did.
     async fn receive(mut self, transport: Arc<TransportContext>) {
         let RemotePeer { from, directory_id, .. } = self.peer;
         let messages = read_messages(&mut self.stream, &mut self.decoder, &self.peer, &transport);

@@ -147,7 +147,8 @@ async fn another_state_machine_is_refused_as_a_peer_and_on_the_disk() {
     assert!(matches!(error, StartError::OtherStateMachine { .. }), "{error}");
 }
 
-/// A command that serde can serialize without its first element, but cannot then deserialize.
+/// A command that does not survive a round trip if its first field is `None`: serde then omits that
+/// field, and cannot deserialize the result.
 #[derive(Serialize, Deserialize)]
 struct Sparse(#[serde(skip_serializing_if = "Option::is_none")] Option<u8>, u8);
 

@@ -11,8 +11,9 @@ use tenure_runtime::{Context, Member, StateMachine};
 use crate::cluster::{eventually, in_time, propose, propose_until_compacted, read};
 use crate::upgrades::{options, start, start_all};
 
-/// Defines a module for one release, given its feature level, the fields of `Sample`, the variants
-/// of `Event`, and additional methods of the state machine.
+/// Defines a module with one release of the test state machine `Journal`, given its feature level,
+/// the fields of `Sample` and the variants of `Event` (two types in its commands), and additional
+/// methods.
 macro_rules! release {
     ($name:ident $level:literal {$($fields:tt)*} {$($variants:tt)*} {$($methods:tt)*}) => {
         mod $name {

@@ -138,8 +138,9 @@ fn an_output_that_a_retry_cannot_decode_is_found() {
     );
 }
 
-/// A sum with a handwritten encoding. The second release (`LEVEL` 2) widens the command and the
-/// state from one byte to two. `BUG` selects a deliberate mistake.
+/// A state machine that adds up its commands, and has a handwritten encoding. The second release
+/// (`LEVEL` 2) widens the command and the state from one byte to two. `BUG` selects a deliberate
+/// mistake.
 #[derive(Clone, PartialEq, Default, Debug)]
 struct Sum<const LEVEL: u8, const BUG: u8 = 0>(u16);
 
@@ -213,8 +214,8 @@ fn types_that_are_encoded_by_hand_follow_the_level_themselves() {
     mistake(sum::<1, 0>(), sum::<2, UNGATED_SNAPSHOT>(), "`save` must write the old format");
 }
 
-/// Defines a module for one release of a state machine with a timer, whose command is the variant
-/// `$fired`.
+/// Defines a module with one release of a test state machine that has a timer. `$fired` is the
+/// command variant that is proposed when the timer fires.
 macro_rules! alarm {
     ($name:ident $level:literal $($variant:ident)* => $fired:ident) => {
         mod $name {
@@ -256,8 +257,8 @@ fn a_timer_must_not_need_the_new_level() {
     mistake(first::simulation(), hasty::simulation(), "`on_timer` must return an old command");
 }
 
-/// Defines a module for one release whose command is a tagged enum, given the command's fields and
-/// the body of `command_level`.
+/// Defines a module with one release of a test state machine whose command is a serde tagged enum,
+/// given the command's fields and the body of `StateMachine::command_level`.
 macro_rules! tagged {
     ($name:ident $level:literal $($field:ident)* => $command_level:expr) => {
         mod $name {
