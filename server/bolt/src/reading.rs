@@ -73,7 +73,7 @@ pub fn len_bytes(file: &dyn Source) -> Result<u64, BoltError> {
     Ok(Pages::open(file)?.len_bytes)
 }
 
-/// Visits all buckets in name order, and their pairs in key order.
+/// Visits all buckets in name order, and their key-value pairs in key order.
 ///
 /// For each bucket, `take` is called with the bucket's name and `None`, and then with the name and
 /// each pair.
@@ -179,9 +179,9 @@ impl<'a> Pages<'a> {
         Ok(Pages { file, page_bytes, len_bytes, root })
     }
 
-    /// Visits the pairs of a bucket, given the bucket's value in the root tree and the file offset
-    /// of that value. A small bucket has no pages of its own: its leaf is stored inline in the
-    /// value.
+    /// Visits the key-value pairs of a bucket, given the bucket's value in the root tree and the
+    /// file offset of that value. A small bucket has no pages of its own: its leaf is stored inline
+    /// in the value.
     fn walk_bucket(
         &self,
         (bucket, offset): &(Bytes, u64),
@@ -199,7 +199,7 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// Visits the pairs of the tree whose root is page `id`.
+    /// Visits the key-value pairs of the tree whose root is page `id`.
     ///
     /// `seen` sums up the bytes of the visited pages. The walk fails if the sum exceeds the size of
     /// the database, since the pages of a corrupt file may overlap or form a cycle.
@@ -251,7 +251,7 @@ fn kind_and_count(page: &[u8]) -> Option<(u16, usize)> {
     Some((word as u16, (word >> 16) as usize))
 }
 
-/// Visits the pairs of a leaf page. Returns `None` if the page is corrupt.
+/// Visits the key-value pairs of a leaf page. Returns `None` if the page is corrupt.
 ///
 /// The total size of the pairs must not exceed that of the page: overlapping pairs could otherwise
 /// yield many times as much data.

@@ -17,8 +17,8 @@ pub type Pairs = Box<dyn Iterator<Item = (Bytes, Bytes)>>;
 pub struct Bucket {
     /// The bucket's name.
     pub name: &'static str,
-    /// Returns the bucket's pairs. It is called once to lay out the file and again to write it, and
-    /// must yield the same keys and value lengths each time.
+    /// Returns the bucket's key-value pairs. It is called once to lay out the file and again to
+    /// write it, and must yield the same keys and value lengths each time.
     pub pairs: Box<dyn Fn() -> Pairs + Send>,
 }
 

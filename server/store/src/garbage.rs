@@ -4,7 +4,7 @@ use std::any::Any;
 use std::fmt;
 
 /// Unused memory that is freed when this value is dropped, which may happen on any thread. Freeing
-/// a hundred thousand records takes some tens of milliseconds, too long for the apply loop.
+/// a hundred thousand MVCC records takes some tens of milliseconds, too long for the apply loop.
 pub struct Garbage {
     unused: Vec<Box<dyn Any + Send>>,
 }

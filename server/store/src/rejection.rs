@@ -14,7 +14,7 @@ pub enum Rejection {
     #[error("a key is empty")]
     EmptyKey,
     /// `ignore_value` or `ignore_lease` is set for a missing key, or an operation of a transaction
-    /// is unset.
+    /// has no request set.
     #[error("the key does not exist")]
     KeyNotFound,
     /// A value is provided although `ignore_value` is set.

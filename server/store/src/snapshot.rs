@@ -70,7 +70,8 @@ impl Snapshot {
         range::range(self.keys(), self.keys().revision(), request, Extent::Whole)
     }
 
-    /// Reads a range as [`Snapshot::range`] does, but without creating the pairs yet.
+    /// Reads a range as [`Snapshot::range`] does, but builds the response's key-value pairs only on
+    /// demand.
     pub fn select(&self, request: &RangeRequest) -> Result<Selection, Rejection> {
         let selection = self.select_within(request, Budget::UNLIMITED)?;
         Ok(selection.expect("without a limit nothing is given up"))
@@ -86,7 +87,8 @@ impl Snapshot {
         range::select(self.keys(), self.keys().revision(), request, Extent::Whole, budget)
     }
 
-    /// Returns the pairs of a range up to the request's limit, and whether there are more.
+    /// Returns the key-value pairs of a range up to the request's limit, and whether there are
+    /// more.
     ///
     /// If the pairs are sorted by key, this takes time in proportion to the limit, whereas
     /// [`Snapshot::range`] counts to the end of the range. It fails in the same cases.
@@ -140,8 +142,9 @@ impl Snapshot {
         self.state.tables.is_heavy(command, keys, false)
     }
 
-    /// Returns the values in files that applying the command may read, in this state or after a few
-    /// more commands. Does no I/O, but may take as long as the comparisons of a transaction.
+    /// Returns the on-disk values that applying the command may read. Both branches of a
+    /// transaction count, since other commands may be applied first. Does no I/O, but may take as
+    /// long as the comparisons of a transaction.
     pub fn needed_values(&self, command: &Command) -> Vec<StoredValue> {
         self.state.tables.needed_values(command)
     }
@@ -160,15 +163,16 @@ impl Snapshot {
         if let Value::Stored(stored) = self.values().get(error.value) { Some(stored) } else { None }
     }
 
-    /// Describes the puts at `revisions`, whose values are lost, oldest first. Revisions that this
-    /// state no longer has are skipped. Takes time proportional to the state.
+    /// Describes the puts at `revisions`, oldest first. The caller has found their values to be
+    /// lost: no member can read them. Revisions that this state no longer has are skipped. Takes
+    /// time proportional to the state.
     pub fn lost_values(&self, revisions: &BTreeSet<Revision>) -> Vec<LostValue> {
         self.keys().lost_values(revisions)
     }
 
-    /// Returns a copy of this state without its [lost values](Self::lost_values), for a backup.
-    /// Keys whose current value is lost are deleted in a new revision, and the history is compacted
-    /// as far as needed.
+    /// Returns a copy of this state without its [lost values](Self::lost_values), which no member
+    /// can read, for a backup. Keys whose current value is lost are deleted in a new revision, and
+    /// the history is compacted as far as needed.
     #[must_use]
     pub fn without_values(&self, lost: &[LostValue]) -> Snapshot {
         let mut state = State::clone(&self.state);
@@ -182,8 +186,8 @@ impl Snapshot {
         &self.keys().values
     }
 
-    /// Returns the hash that etcd would return for the same history; see [`HashKv`]. A `revision`
-    /// of 0 is the latest. Takes time proportional to the state.
+    /// Returns the response that etcd's HashKV would give for the same MVCC history; see
+    /// [`HashKv`]. A `revision` of 0 is the latest. Takes time proportional to the state.
     ///
     /// # Errors
     ///
@@ -225,16 +229,16 @@ impl Snapshot {
         self.keys().changes()
     }
 
-    /// Returns all records that clients can read, with their revisions, oldest first: the puts that
-    /// compaction has retained from before the compact revision, then all changes from that
-    /// revision on.
+    /// Returns all versions of keys that clients can read, with their revisions, oldest first: the
+    /// puts that compaction has retained from before the compact revision, then all changes from
+    /// that revision on.
     pub fn records(&self) -> impl Iterator<Item = (Revision, Event)> + use<> {
         let values = self.values().clone();
         records(self.keys().clone()).map(move |record| (record.revision(), event(&record, &values)))
     }
 
-    /// Returns the revision of the first record that no longer matches its hash, which indicates
-    /// memory corruption. Takes time proportional to the state.
+    /// Returns the revision of the first MVCC record (a version of a key) that no longer matches
+    /// its hash, which indicates memory corruption. Takes time proportional to the state.
     pub fn damaged_record(&self) -> Option<i64> {
         let damaged = records(self.keys().clone()).find(|record| !record.is_intact());
         damaged.map(|record| record.revision().main)
@@ -321,17 +325,17 @@ impl Snapshot {
         self.keys().live_bytes()
     }
 
-    /// Whether [`checkpoint::Writer::part`](crate::checkpoint::Writer::part) can write the changes
-    /// after `since`. This requires that the store still remembers all deletes after `since`,
-    /// including the compacted deletes.
+    /// Whether [`checkpoint::Writer::part`](crate::checkpoint::Writer::part) can write an
+    /// incremental checkpoint of the changes after `since`. This requires that the store still
+    /// remembers all deletes after `since`, including the compacted deletes.
     pub fn can_build_on(&self, since: impl Into<Cursor>) -> bool {
         let since = since.into().revision;
         (1..=self.revision()).contains(&since)
             && self.keys().compacted_tombstones().reaches_back_to(since, self.compact_revision())
     }
 
-    /// The approximate size of a checkpoint part with the changes after `since`, in bytes. Takes
-    /// time in proportion to that size, unless a compaction has passed `since`.
+    /// The approximate size of an incremental checkpoint of the changes after `since`, in bytes.
+    /// Takes time in proportion to that size, unless a compaction has passed `since`.
     pub fn part_bytes(&self, since: impl Into<Cursor>) -> u64 {
         self.state.part_bytes(since.into())
     }

@@ -39,7 +39,7 @@ impl State {
     }
 
     /// Advances the applied index to `index`. Panics unless it is the next index: entries are
-    /// applied in order, each once (behaviour M1).
+    /// applied in order, each once.
     pub(crate) fn advance_applied_index(&mut self, index: u64) {
         let expected = self.applied_index + 1;
         assert!(
@@ -63,7 +63,7 @@ impl State {
         self.tables.size_bytes()
     }
 
-    /// The approximate size of a checkpoint part with the changes after `since`, in bytes.
+    /// The approximate size of an incremental checkpoint of the changes after `since`, in bytes.
     pub(crate) fn part_bytes(&self, since: Cursor) -> u64 {
         self.tables.all().into_iter().map(|(_, table)| table.part_bytes(since)).sum()
     }

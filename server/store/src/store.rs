@@ -91,9 +91,9 @@ impl Store {
     /// leases get their full TTL, since a renewal may be among the lost writes. ZooKeeper sessions
     /// cannot be resumed, and keep their ephemeral znodes for one more timeout.
     pub fn begin_timeline(&mut self, term: u64) {
-        /// The lower bound on the clock value that the revision jumps to, in case the wall clock
-        /// has not been set. etcd's documentation recommends a revision bump of this size for a
-        /// restore.
+        /// The minimum revision after a restore or a forced new cluster. The revision then jumps to
+        /// a number taken from the wall clock, which would be too low if the clock had not been
+        /// set. etcd's documentation recommends a revision bump of this size for a restore.
         const MIN_JUMP: u64 = 1_000_000_000;
         /// The ratio of the new zxid to the new revision when both jump after a restore. The new
         /// zxid must also exceed any zxid imported from ZooKeeper, which is large because it has
@@ -123,8 +123,8 @@ impl Store {
     /// Applies the command of the entry at `index`, which must be the applied index plus one.
     ///
     /// The result depends only on the state and the entry, so that members that apply the same
-    /// entries stay equal (behaviour M1). A rejected command changes only the applied index (and
-    /// its session, if it has one); so does a command that should not be in the log at all (see
+    /// entries stay equal. A rejected command changes only the applied index (and its session, if
+    /// it is an exactly-once write); so does a command that should not be in the log at all (see
     /// [`check()`](crate::check())).
     ///
     /// This method never reads from a disk, and panics if it would have to. If values are in files,
@@ -288,9 +288,9 @@ impl Store {
         self.state.keys().changes()
     }
 
-    /// Discards the compacted deletes up to `revision`, which the store remembers only for
-    /// incremental checkpoints. Call it once no future checkpoint part will begin before that
-    /// revision. This does not affect the state hash.
+    /// Discards the tombstones up to `revision` that the store has kept after their compaction,
+    /// only so that incremental checkpoints can contain them. Call it once no future incremental
+    /// checkpoint will begin before that revision. This does not affect the state hash.
     pub fn forget_compacted_tombstones(&mut self, revision: i64) {
         self.state.tables.keys.compacted_tombstones_mut().forget_through(revision);
     }
@@ -387,15 +387,15 @@ impl Store {
             .map(|record| (record.revision(), record.value()))
     }
 
-    /// The size of the index in bytes: the size of the state without the values that [may be in
-    /// files](crate::is_movable), plus room for a tombstone of each key. This approximates the data
-    /// that must be in memory, and is the same on all members.
+    /// The approximate size of the data that must be in memory, in bytes: the state without the
+    /// values that [may be in files](crate::is_movable), plus room for a tombstone of each key. The
+    /// same on all members.
     pub fn index_bytes(&self) -> u64 {
         self.state.tables.index_bytes()
     }
 
-    /// The limit on [`Self::index_bytes`] beyond which puts are rejected; `None` if no member has a
-    /// memory budget.
+    /// The limit on the data that must be in memory ([`Self::index_bytes`]), beyond which puts are
+    /// rejected; `None` if no member has a memory budget.
     pub fn index_limit_bytes(&self) -> Option<u64> {
         self.state.cluster().index_limit_bytes()
     }

@@ -10,11 +10,11 @@ use crate::tables::znodes::Outcome;
 use crate::wire::Reader;
 use crate::{Cursor, Rejection};
 
-/// A table of the state. A clone must only increment a few reference counts, and later changes of
-/// the original do not affect it.
+/// One component of the replicated state, such as the keys, the leases or the users. A clone must
+/// only increment a few reference counts, and later changes of the original do not affect it.
 pub(crate) trait Table {
-    /// The table's hash, which covers all data that members compare. Must be cheap, whatever the
-    /// size of the table.
+    /// The table's hash, which covers all data that members compare to detect divergence. Must be
+    /// cheap, whatever the size of the table.
     fn hash(&self) -> u64;
 
     /// The approximate size of the table in memory, in bytes. It is the same on all members, and
@@ -127,8 +127,8 @@ impl Applying {
     /// values that puts with `ignore_value` copy.
     ///
     /// The last accepted write may exceed the quota by the size of its log entry, but never by
-    /// more. So copied bytes must fit within the quota: a copy of any size takes only ten bytes in
-    /// the log.
+    /// more. A copied value is not in the log entry, and may be far larger than the entry, so it
+    /// must fit within the quota.
     pub(crate) fn admit_puts(&self, copied_bytes: u64) -> Result<(), Rejection> {
         if self.space_bytes.is_some_and(|space| copied_bytes <= space) {
             Ok(())

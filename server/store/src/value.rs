@@ -203,10 +203,11 @@ impl<T: Into<Bytes>> From<T> for Value {
     }
 }
 
-/// A borrowed view of a record's value.
+/// A borrowed view of a key's value: its bytes, or only its length and checksum if it is stored out
+/// of line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ValueView<'a> {
-    /// The bytes of a value that the record holds itself.
+    /// The bytes of a value that is in memory.
     Loaded(&'a [u8]),
     /// A value that is stored apart from its key, usually in a file; the view has only its length
     /// and checksum.
@@ -252,7 +253,7 @@ impl From<ValueRef> for ValueView<'_> {
     }
 }
 
-/// A response that may have values in files.
+/// A response whose values may still be on disk, and must be loaded before it is sent.
 pub trait HasValues {
     /// Calls `visit` for each value that is [in a file](Value::Stored), and perhaps for values in
     /// memory too. A transaction's deferred reads, which are not executed yet, are left out.

@@ -13,7 +13,7 @@ use crate::tables::znodes::Tree;
 use crate::wire::Reader;
 use crate::{Alarm, ClusterCommand, Event, Lease, Permission, Revision, Store, Users};
 
-/// The content of a backup other than its keys.
+/// The content of a backup other than its key-value pairs: leases, users, roles, alarms and znodes.
 ///
 /// The content is loaded without the validation that requests get: those checks change from version
 /// to version, and a running cluster may well have exceeded their limits.

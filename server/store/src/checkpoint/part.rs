@@ -1,4 +1,5 @@
-//! The header and footer of a part, and the progress of reading one.
+//! The header and footer of a checkpoint part (the full state, or a later increment), and the
+//! progress of reading a part.
 
 use std::collections::BTreeMap;
 
@@ -131,8 +132,9 @@ pub(crate) struct Progress {
     /// The changes of keys that were read so far, and are bulk-loaded into the table of keys when
     /// the checkpoint part ends.
     pub(crate) gathered: Vec<Record>,
-    /// The next changes in the history of keys, which a verifier expects to find next in the
-    /// checkpoint part. Unused when restoring.
+    /// An iterator over the changes of keys that the verifier expects to find next in the
+    /// checkpoint, taken from the MVCC history of the snapshot being written. Unused when
+    /// restoring.
     pub(crate) expected: Option<Run>,
     /// The zxid that the tree of znodes had before the current checkpoint part was applied.
     pub(crate) known_zxid: i64,
@@ -166,12 +168,13 @@ impl Progress {
         self.since == 0
     }
 
-    /// The position of the next item among the items of its table, from 0.
+    /// The position of the next checkpoint item among the items of its table, from 0.
     pub(crate) fn position(&self) -> usize {
         self.position as usize
     }
 
-    /// Notes that the next item belongs to `table`. Fails if the tables are out of order.
+    /// Notes that the next checkpoint item belongs to `table`. Fails if the tables are out of
+    /// order.
     pub(super) fn enter(&mut self, table: u8) -> Result<(), CheckpointError> {
         let is_in_order = self.counts.last_table().is_none_or(|last| last <= table);
         require(is_in_order, "tables are out of order")?;

@@ -31,7 +31,8 @@ pub struct Reader {
     part_crc: u32,
     /// The state being restored; `None` until the first header has been read.
     restoring: Option<Restoring>,
-    /// The state given to [`Reader::onto`], until the first header has been read.
+    /// The existing state to which an incremental checkpoint is applied, as given to
+    /// [`Reader::onto`]. Held here until the first header has been read.
     base: Option<State>,
     /// The first error, which all later calls return.
     failure: Option<CheckpointError>,

@@ -60,8 +60,9 @@ impl Restoring {
         self.state.tables.all_mut().into_iter().for_each(|(_, table)| table.begin_part(header));
     }
 
-    /// Restores the next item. An incomplete item gives [`DecodeError::Truncated`], and can be
-    /// retried with more bytes.
+    /// Decodes the next item of the checkpoint, such as a lease or a version of a key, and restores
+    /// it to its table. An incomplete item gives [`DecodeError::Truncated`], and can be retried
+    /// with more bytes.
     pub(super) fn take_item(&mut self, reader: &mut Reader<'_>) -> Result<(), CheckpointError> {
         let number = reader.byte("table")?;
         let table =

@@ -15,7 +15,8 @@ use crate::{
     PutRequest, Rejection, RequestOp, ResponseOp, SessionCommand, TxnRequest, TxnResponse,
 };
 
-/// The access that a request needs, for requests that are not commands.
+/// The kind of access to authorize, for requests that are checked outside the apply loop, such as
+/// reads.
 #[derive(Debug, Clone, Copy)]
 pub enum Access<'a> {
     /// An operation that any authenticated user may perform.
@@ -272,8 +273,8 @@ impl Authorizer<'_> {
         })
     }
 
-    /// Checks that all keys attached to `lease` lie within `spans`. Takes time in proportion to the
-    /// number of spans, however many keys there are.
+    /// Checks that all keys attached to `lease` lie within `spans`, the key ranges that the user
+    /// may access. Takes time in proportion to the number of spans, however many keys there are.
     fn covers_lease(&self, spans: &Spans, lease: i64) -> Verdict {
         let mut next = self.tables.keys.leased_key_from(lease, &[]);
         while let Some(key) = next {

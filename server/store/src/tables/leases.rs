@@ -61,9 +61,9 @@ impl Lease {
         Lease { id, ttl_s: ttl_s.min(MAX_TTL_S), end_us: end_of(ttl_s, 0), owner: RESTORED }
     }
 
-    /// Returns this lease fenced: it cannot be renewed, and expires whatever its client does. After
-    /// writes were lost, that is the only way to notify the client that a lock which it holds may
-    /// be among the lost writes.
+    /// Returns this lease fenced: it cannot be renewed, and expires whatever its client does. When
+    /// a cluster has lost writes, the key of a client's lock may be among them, and ending the
+    /// lease is the only way to notify that client.
     #[must_use]
     pub fn fenced(self) -> Lease {
         Lease { owner: FENCED, ..self }

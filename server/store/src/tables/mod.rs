@@ -50,8 +50,8 @@ pub(crate) const KEYS: u8 = 2;
 const LEASES: u8 = 3;
 const SESSIONS: u8 = 4;
 const USERS: u8 = 5;
-/// The byte that takes the place of the table number in an encoded command that names its caller.
-/// No table has this number.
+/// The tag of an encoded command that is wrapped with its caller's identity. The tag takes the
+/// place of the byte that otherwise says which table a command is for, so no table has this number.
 const CALLER: u8 = 6;
 const ZNODES: u8 = 7;
 
@@ -67,7 +67,8 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    /// Every table with its number, in the order of the numbers.
+    /// Every table with the number that identifies it in commands and checkpoints, in the order of
+    /// the numbers.
     pub(crate) fn all(&self) -> [(u8, &dyn Table); 6] {
         [
             (CLUSTER, &self.cluster),
@@ -280,7 +281,7 @@ impl Tables {
         }
     }
 
-    /// Returns the values in files that the command may read: see
+    /// Returns the on-disk values that the command may read: see
     /// [`Snapshot::needed_values`](crate::Snapshot::needed_values).
     pub(crate) fn needed_values(&self, command: &Command) -> Vec<StoredValue> {
         let (caller, command) = command.split_caller();

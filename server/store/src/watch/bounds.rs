@@ -21,17 +21,18 @@ pub struct WatchBounds {
     /// The maximum size of a fragment, in bytes, for watches that allow fragments. A fragment has
     /// at least one event.
     pub fragment_bytes: usize,
-    /// The number of changes that one pass over the history reads for watches that are behind. The
-    /// pass then stops at the end of the current revision.
+    /// The number of changes that one pass over the MVCC history reads for watches that are behind.
+    /// The pass then stops at the end of the current revision.
     pub pass_records: usize,
-    /// The number of responses that a stream with a non-empty queue sends before it reads the
+    /// The number of responses that a stream with a non-empty queue sends before it reads the MVCC
     /// history again for its watches that are behind.
     pub pass_interval: usize,
     /// The number of changes above which a revision counts as large. All watches share one copy of
     /// a large revision's changes, instead of each getting its own list of events.
     pub revision_changes: usize,
-    /// The number of matching (watch, change) pairs at which matching a revision change by change
-    /// is abandoned. The revision then counts as large: all watches share one copy of its changes.
+    /// The limit on the (watch, change) matches that are collected for one revision. When it is
+    /// reached, all watches share one copy of the revision's changes, instead of each getting its
+    /// own list of events.
     pub revision_pairs: usize,
 }
 

@@ -14,7 +14,7 @@ use crate::tables::keys::record::Record;
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     history: History,
-    /// The superseded puts from before the compact revision, for events with the previous pair.
+    /// The superseded puts from before the compact revision, for the `prev_kv` of events.
     bases: Bases,
     pub(super) values: Values,
     revision: i64,

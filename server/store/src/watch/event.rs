@@ -8,11 +8,11 @@ use crate::{HasValues, KeyValue, KeyValueRef, Value, Values};
 /// A watch event: one change of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WatchEvent {
-    /// The pair after a put. For a delete, only the key and `mod_revision` are set.
+    /// The key-value pair after a put. For a delete, only the key and `mod_revision` are set.
     pub kv: KeyValue,
     /// Whether the key was deleted.
     pub is_delete: bool,
-    /// The previous pair, if it was requested, existed, and has not been compacted.
+    /// The previous key-value pair, if it was requested, existed, and has not been compacted.
     pub prev_kv: Option<KeyValue>,
 }
 
@@ -77,7 +77,7 @@ impl<'a> From<&'a WatchEvent> for EventRef<'a> {
 pub(super) struct SharedEvent {
     pub(super) record: Record,
     plain: Arc<WatchEvent>,
-    /// The event with the previous pair, if there is such a pair and some watch wants it.
+    /// The event with the previous key-value pair, if there is such a pair and some watch wants it.
     full: Option<Arc<WatchEvent>>,
 }
 

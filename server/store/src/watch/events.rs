@@ -75,9 +75,9 @@ impl Events {
         }
     }
 
-    /// This response's share of the memory of a revision with many changes, which watches share:
-    /// the revision's bytes divided by the number of responses that now refer to it. `None` if the
-    /// response has its own list of events.
+    /// The memory to attribute to this response if its events refer to a large revision, whose
+    /// changes are stored once for all watches: the revision's size in bytes, divided by the number
+    /// of responses that now refer to it. `None` if the response has its own list of events.
     pub fn share_of_large_revision(&self) -> Option<usize> {
         self.parts().1.map(|view| view.kept_bytes() / view.holders())
     }

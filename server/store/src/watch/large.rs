@@ -16,14 +16,14 @@ use crate::tables::keys::record::Record;
 #[derive(Debug)]
 pub(super) struct LargeRevision {
     records: Vec<Record>,
-    /// For each change, the put that it superseded; empty if no watch wants previous pairs.
+    /// For each change, the put that it superseded; empty if no watch wants `prev_kv`.
     previous: Vec<Option<Record>>,
     /// The indexes in `records` of the puts, and of the deletes, each sorted by key.
     by_key: [Vec<u32>; 2],
     /// Whether `records` itself is sorted by key, as after a range delete.
     is_sorted: bool,
-    /// The storage of the values that are kept apart from their records, such as in files. Empty
-    /// unless one of the records has such a value, because the storage keeps memory and files
+    /// The storage from which large values, such as those in files, are fetched. Left empty if this
+    /// revision's events have no such value, because a clone of the storage keeps memory and files
     /// alive.
     values: Values,
     bytes: usize,
@@ -125,19 +125,22 @@ impl View {
         &self.revision.values
     }
 
-    /// Removes the changes from a position on, and returns them.
+    /// Splits this watch's events at `position`, an index into the revision's changes: keeps the
+    /// earlier events, and returns the rest.
     pub(super) fn split_off(&mut self, position: usize) -> View {
         let rest = View { span: position..self.span.end, ..self.clone() };
         self.span.end = position;
         rest
     }
 
-    /// The size of the whole revision, which the view keeps in memory, in bytes.
+    /// The size of all changes of the revision, in bytes. The view keeps all of them in memory,
+    /// even those that its watch does not match.
     pub(super) fn kept_bytes(&self) -> usize {
         self.revision.bytes
     }
 
-    /// The number of views that now share the revision.
+    /// The number of views, including this one, that now share the same copy of the revision's
+    /// changes.
     pub(super) fn holders(&self) -> usize {
         Arc::strong_count(&self.revision)
     }

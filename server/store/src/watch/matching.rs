@@ -50,8 +50,9 @@ impl<'a, T: Copy + Ord> Matches<'a, T> {
     }
 }
 
-/// A cache of the revisions with many changes that responses still refer to. A watch that reaches
-/// such a revision later then shares the same copy of its changes.
+/// A cache of large revisions (those with many changes), each held only as long as a watch response
+/// refers to it. A watch that reaches such a revision later then shares the same copy of its
+/// changes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LargeRevisions(BTreeMap<i64, Weak<LargeRevision>>);
 

@@ -57,7 +57,7 @@ pub struct WatchRequest {
     pub progress_notify: bool,
     /// The kinds of events to omit.
     pub filter: WatchFilter,
-    /// Whether each event includes the previous pair.
+    /// Whether each event includes the previous key-value pair.
     pub prev_kv: bool,
     /// Whether a large response may be split into fragments.
     pub fragment: bool,

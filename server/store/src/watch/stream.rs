@@ -12,12 +12,14 @@ use super::{
     ALL_WATCHES, Changes, WatchBody, WatchBounds, WatchFilter, WatchRequest, WatchResponse,
 };
 
-/// The position of a watch in the history, and its mode of delivery.
+/// The revision from which a watch continues, and whether the watch is up to date or is catching up
+/// from the MVCC history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Position {
     /// The watch receives changes as they are applied, from this revision on.
     Live { from: i64 },
-    /// The watch is behind, and reads the history from this revision on when its stream has space.
+    /// The watch is behind, and reads the MVCC history from this revision on when its stream's
+    /// response queue has space.
     Cursor { next: i64 },
 }
 
@@ -95,8 +97,8 @@ pub(super) enum Turn {
     Idle,
     /// The stream is in the ready queue, and `next_ready` will return it.
     InLine,
-    /// `next_ready` has returned the stream, and the caller takes its responses until there are
-    /// none.
+    /// The stream is being drained: `Watches::next_ready` has returned it, and the caller takes its
+    /// responses until there are none.
     Served,
 }
 
@@ -232,7 +234,7 @@ impl Stream {
         self.add((watch_id, form), revision, Events(event), bounds);
     }
 
-    /// Whether any watch of the stream wants previous pairs in its events.
+    /// Whether any watch of the stream wants `prev_kv` in its events.
     pub(super) fn wants_previous(&self) -> bool {
         self.watches.values().any(Watch::wants_previous)
     }

@@ -106,12 +106,13 @@ struct Run {
     store: Store,
     index: u64,
     watches: Watches,
-    /// All changes so far, each as an event with the previous pair, and with its revision.
+    /// All changes so far, each as an event with the previous key-value pair, and with its
+    /// revision.
     changes: Vec<(WatchEvent, i64)>,
     /// The create requests that have no response yet, by stream.
     created: [Vec<WatchRequest>; 2],
     clients: [BTreeMap<i64, Client>; 2],
-    /// The largest compact revision that the watches have received.
+    /// The largest compact revision that has been passed to `Watches` so far.
     compacted: i64,
 }
 

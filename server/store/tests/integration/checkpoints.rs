@@ -15,8 +15,8 @@ fn put(key: &str, value: Vec<u8>) -> Command {
     })
 }
 
-/// Returns a store with a little of everything: a quota, history, records retained by a compaction,
-/// and a tombstone at the compact revision.
+/// Returns a store with a little of everything: a quota, history, old puts retained by a
+/// compaction, and a tombstone at the compact revision.
 fn small_store() -> Store {
     let commands = [
         "put k=a v=1",
@@ -38,7 +38,7 @@ fn small_store() -> Store {
     store
 }
 
-/// Returns a store with many pairs, and with some values that each fill several blocks.
+/// Returns a store with many key-value pairs, and with some values that each fill several blocks.
 fn large_store() -> Store {
     let mut store = Store::new();
     for at in 0..3000_u64 {

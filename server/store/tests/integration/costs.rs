@@ -15,8 +15,8 @@ const KEYS: usize = 3_000;
 const LARGE_KEYS: usize = 16;
 const LARGE_BYTES: usize = 256 << 10;
 const LEASE: i64 = 7;
-/// The size that the state counts for a record besides its key and value, plus an allowance for the
-/// key.
+/// An upper bound on the bytes that one change of a key adds to the state besides its value: the
+/// fixed overhead, plus an allowance for the key.
 const RECORD_BYTES: u64 = 200;
 
 fn key(number: usize) -> Bytes {

@@ -19,7 +19,8 @@ struct Part {
     bytes: Vec<u8>,
 }
 
-/// A store, all commands it has received, and the parts of its checkpoint.
+/// A simulated member: a store, all commands it has received, and the parts of its checkpoint (the
+/// full state, then increments).
 struct Machine {
     store: Store,
     commands: Vec<Command>,
@@ -204,8 +205,9 @@ proptest! {
         }
     }
 
-    /// Simulates a leader and a follower. The follower applies the same commands later, writes
-    /// parts at other times, and receives the parts of the leader's checkpoint that it lacks.
+    /// Checks that a lagging follower reaches the state of the leader's checkpoint by receiving
+    /// only the checkpoint parts (increments) that it lacks, although the two write their parts at
+    /// different times.
     #[test]
     fn p3_missing_parts_bring_a_follower_to_the_leaders_state(
         steps in vec((any::<bool>(), step(), 0..9_u8), 1..150),
@@ -252,8 +254,8 @@ proptest! {
         Machine::new().receive_from(&leader);
     }
 
-    /// Corrupts a byte of a checkpoint part, and recomputes the checksums so that the reader parses
-    /// it.
+    /// Checks that a corrupt byte in a checkpoint gives an error or a valid store, never a panic.
+    /// The checksums are recomputed after the corruption, so that the reader parses the byte.
     #[test]
     fn no_part_makes_the_reader_panic(
         part in any::<Index>(), block in any::<Index>(), at in any::<Index>(), flip in 1..=u8::MAX,
@@ -349,7 +351,8 @@ fn p3_discarded_tombstones_prevent_an_incremental_part() {
     machine.compare();
 }
 
-/// Returns a checkpoint of three parts, with a compacted delete between any two of them.
+/// Returns a checkpoint of three parts: the full state and two increments. Before each increment, a
+/// compaction drops a tombstone.
 fn three_parts() -> [Vec<u8>; 3] {
     let mut machine = Machine::new();
     machine.run_all(&["put k=a v=1", "put k=b v=1", "quota gib=1"]);
@@ -431,7 +434,8 @@ fn already_applied_parts_are_skipped() {
     }
 }
 
-/// Covers two checkpoint parts with the same revision, which differ only in the applied index.
+/// Checks that a repeated increment of a checkpoint is skipped even if it changes no key, and so
+/// has the same revision as the part before it.
 #[test]
 fn a_duplicate_part_without_records_is_skipped() {
     let mut machine = Machine::new();

@@ -97,7 +97,7 @@ proptest! {
     }
 
     /// Checks that a store restored from a checkpoint taken at any point stays equal to the
-    /// original as both apply the same commands (behaviours M1 and P2).
+    /// original as both apply the same commands.
     #[test]
     fn a_replica_restored_from_any_checkpoint_stays_equal(
         commands in vec(command(), 1..60),

@@ -44,8 +44,8 @@ fn an_entry_without_a_command_moves_only_the_index() {
     assert_eq!((store.applied_index(), store.revision(), store.state_hash()), (1, 1, before));
 }
 
-/// The store must copy keys and values: a slice of the entry would keep alive the whole buffer in
-/// which the entry arrived.
+/// Checks that the store copies keys and values: a slice of the log entry would keep alive the
+/// whole buffer in which the entry arrived.
 #[test]
 fn keys_and_values_are_copied_out_of_the_entry() {
     let entry = Bytes::from(vec![7_u8; 1000]);
@@ -76,7 +76,8 @@ fn transactions_are_nested_to_a_bound_and_not_deeper() {
     assert_eq!(Command::decode(&bytes.into()), Err(DecodeError::TooDeep));
 }
 
-/// Decoding this many nested transactions would overflow the stack if there were no limit.
+/// Checks that decoding a million nested transactions fails with `TooDeep`, instead of overflowing
+/// the stack.
 #[test]
 fn a_million_nested_transactions_are_rejected() {
     let mut bytes = vec![2, 2, 3];
@@ -84,7 +85,8 @@ fn a_million_nested_transactions_are_rejected() {
     assert_eq!(Command::decode(&bytes.into()), Err(DecodeError::TooDeep));
 }
 
-/// Decodes a transaction that claims four billion comparisons, but has none.
+/// Checks that a transaction that claims four billion comparisons, but has none, fails to decode as
+/// truncated.
 #[test]
 fn an_oversized_list_length_is_rejected_without_allocating() {
     let bytes = Bytes::from_static(&[2, 2, 3, 0xff, 0xff, 0xff, 0xff, 0x0f]);
@@ -96,8 +98,9 @@ fn a_command_of_a_later_format_reports_an_unknown_version() {
     assert_eq!(Command::decode(&Bytes::from_static(&[3, 1])), Err(DecodeError::UnknownVersion(3)));
 }
 
-/// etcd serves a transaction with only comparisons from local state, although the client did not
-/// ask for that; Tenure does not.
+/// Checks that a transaction is serializable only if it has operations, and all are serializable
+/// reads. etcd also serves a transaction with only comparisons from local state, although the
+/// client did not ask for that.
 #[test]
 fn a_comparison_only_transaction_is_not_a_serializable_read() {
     assert!(TxnRequest::default().is_read_only());
@@ -121,8 +124,8 @@ fn a_snapshot_runs_no_transaction_that_writes() {
     let _ = Store::new().snapshot().read_txn(&txn);
 }
 
-/// Members with different versions of Tenure compare the hash, so the hash of a given state must
-/// never change unnoticed.
+/// Checks the state hashes of two fixed states against constants. Members with different versions
+/// of Tenure compare the hash, so it must never change unnoticed.
 #[test]
 fn the_state_hash_is_the_same_in_every_version() {
     assert_eq!(Store::new().state_hash().to_string(), "b44b7751d462a3d9");
@@ -140,8 +143,8 @@ fn the_state_hash_is_the_same_in_every_version() {
     assert_eq!(machine.store.state_hash().to_string(), "46bf72485090048c");
 }
 
-/// Members of etcd 3.4.16 hash one password with different salts. After a migration their states
-/// must still be equal.
+/// Checks that two bcrypt hashes of a user's password give the same state hash. Each member of etcd
+/// 3.4.16 uses its own salt, and after a migration their states must still be equal.
 #[test]
 fn the_state_hash_does_not_depend_on_the_salt_of_a_password() {
     let hash = |password: Option<&'static str>| {
@@ -154,8 +157,9 @@ fn the_state_hash_does_not_depend_on_the_salt_of_a_password() {
     assert_ne!(hash(Some("$2a$04$one")), hash(None));
 }
 
-/// Reads the history of a key with so many changes that reads at old revisions use the skip links
-/// (milestones), with deletes in between, and across a compaction.
+/// Checks that a read at each old revision returns the right value of a key with a thousand puts
+/// and deletes, enough for reads to use skip links. Repeats the check after a compaction and after
+/// a restore.
 #[test]
 fn every_value_of_a_key_that_changed_a_thousand_times_is_found() {
     let mut store = Store::new();
@@ -258,8 +262,8 @@ fn a_deferred_read_sees_the_state_at_its_position_in_the_transaction() {
     assert_eq!(reads, 3);
 }
 
-/// A transaction that requests a billion pairs must not create them: no response is built if no
-/// client waits, and otherwise the reads are deferred.
+/// A transaction that requests a billion key-value pairs must not create them: no response is built
+/// if no client waits, and otherwise the reads are deferred.
 #[test]
 fn a_transaction_with_many_large_ranges_does_not_materialize_them() {
     let mut store = with_keys(10_000);
@@ -309,8 +313,8 @@ fn a_writing_transaction_compares_a_limited_number_of_keys() {
     );
 }
 
-/// Covers the bulk delete of many keys, which takes a different code path than a delete of a few.
-/// The remaining keys and the history must be the same.
+/// Checks that a range delete of many keys, which takes a bulk code path, removes exactly the keys
+/// of its range, and leaves them readable at the previous revision.
 #[test]
 fn a_delete_of_many_keys_does_what_deletes_of_each_do() {
     const KEYS: u64 = 3_000;
@@ -340,8 +344,8 @@ fn a_delete_of_many_keys_does_what_deletes_of_each_do() {
     }
 }
 
-/// Compares with the hashes that etcd 3.7.3 returned after the same commands, while it still cached
-/// the hashes of its compactions.
+/// Checks that the HashKV computed at each compaction equals the hash that etcd 3.7.3 cached for
+/// that compaction after the same commands.
 #[test]
 fn compaction_hash_matches_etcd() {
     let delete = |key: &'static str| {
@@ -383,8 +387,8 @@ fn compaction_hash_matches_etcd() {
     assert_eq!(compact(&mut apply, 15), (3_473_955_865, 14));
 }
 
-/// A member that has imported the database of an older etcd lacks the tombstones at the compact
-/// revision, so they must not affect the state hash.
+/// Checks that tombstones at the compact revision do not affect the state hash. A member that has
+/// imported the database of an older etcd lacks them.
 #[test]
 fn members_do_not_compare_a_tombstone_at_the_compact_revision() {
     let hashes = ["a", "b"].map(|key| {

@@ -24,7 +24,8 @@ fn verify(
     verifier.finish()
 }
 
-/// Returns a snapshot with a single put, which bypasses the checks of requests as a bug could.
+/// Returns a snapshot with a single put. The put is written directly to the table of keys, without
+/// request validation, so that tests can build the invalid states that a bug could cause.
 fn state_of(
     revision: Revision,
     key: &'static [u8],

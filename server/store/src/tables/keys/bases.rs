@@ -26,7 +26,7 @@ pub(crate) struct Bases {
 }
 
 impl Bases {
-    /// Creates the set from records that ascend by revision.
+    /// Creates the set from superseded puts, which must be sorted by revision.
     pub(super) fn from_sorted(bases: Vec<Base>) -> Bases {
         Bases { sorted: Arc::new(bases), single: OrdMap::new() }
     }
@@ -38,7 +38,7 @@ impl Bases {
         }
     }
 
-    /// Returns all records of the set, ascending by revision.
+    /// Returns all superseded puts of the set, ascending by revision.
     pub(super) fn values(&self) -> impl Iterator<Item = &Record> {
         let mut sorted = self.sorted.iter().peekable();
         let mut single = self.single.iter().peekable();
@@ -54,9 +54,9 @@ impl Bases {
         self.single.insert(revision, record);
     }
 
-    /// Adds records given in any order. The `sorted` array is rebuilt only if their number is at
-    /// least a quarter of its length, so that the cost of copying it is amortized; fewer records go
-    /// into the map `single`.
+    /// Adds superseded puts, given in any order. The `sorted` array is rebuilt only if their number
+    /// is at least a quarter of its length, so that the cost of copying it is amortized; fewer puts
+    /// go into the map `single`.
     pub(super) fn insert_all(&mut self, mut bases: Vec<Base>) {
         let is_merged = bases.len() >= self.sorted.len() / 4;
         if is_merged {

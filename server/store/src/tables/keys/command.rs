@@ -105,7 +105,8 @@ impl HasValues for KeyResponse {
 }
 
 /// Whether executing a read-only transaction may wait for a disk, not counting the loading of the
-/// response's values. Examines about `count` keys at most.
+/// response's values. Examines about `count` keys at most, and assumes the worst for a larger
+/// transaction.
 pub(crate) fn reads_from_disk(keys: &Keys, request: &TxnRequest, count: usize) -> bool {
     fn needs_values(request: &TxnRequest) -> bool {
         request.compare.iter().any(|compare| matches!(compare.operand, Operand::Value(_)))
@@ -192,17 +193,17 @@ struct Allowance<'a> {
 }
 
 impl Allowance<'_> {
-    /// Subtracts the work for `count` keys from `self.left`. Returns false if less than that was
-    /// left.
+    /// Charges the work for `count` keys to the remaining budget, `self.left`. Returns false if the
+    /// budget is exceeded.
     fn takes(&mut self, count: usize) -> bool {
         let is_enough = count <= self.left;
         self.left = self.left.saturating_sub(count);
         is_enough
     }
 
-    /// Subtracts the work for a range from `self.left`: its keys, and the bytes that are copied or
-    /// compared, which `bytes` gives for each record. A request for a single key is free. Returns
-    /// false if too little was left.
+    /// Charges a key range to the remaining work budget: its keys, and the bytes that are copied or
+    /// compared, which `bytes` gives for each key. A request for a single key is free. Returns
+    /// false if the budget is exceeded.
     fn takes_range(
         &mut self,
         key: &[u8],
@@ -245,8 +246,8 @@ impl Allowance<'_> {
             && !(are_read && request.revision > 0)
     }
 
-    /// Subtracts the work for a delete from `self.left`, including the bytes of its keys, which the
-    /// tombstones copy. Returns false if too little was left, or if the delete may read from a
+    /// Charges a delete to the remaining work budget, including the bytes of its keys, which the
+    /// tombstones copy. Returns false if the budget is exceeded, or if the delete may read from a
     /// disk.
     fn takes_delete(&mut self, request: &DeleteRangeRequest) -> bool {
         self.takes_range(&request.key, &request.range_end, |record| record.key().len())
@@ -267,8 +268,8 @@ impl Allowance<'_> {
             )
     }
 
-    /// Subtracts the work for both branches of a transaction from `self.left`. Returns false if too
-    /// little was left, or if a disk may be needed. Each comparison or operation after the first
+    /// Charges both branches of a transaction to the remaining work budget. Returns false if the
+    /// budget is exceeded, or if a disk may be needed. Each comparison or operation after the first
     /// also counts as a key, because nested transactions may have a hundred thousand operations.
     fn takes_txn(&mut self, request: &TxnRequest) -> bool {
         let TxnRequest { compare, success, failure } = request;

@@ -6,7 +6,7 @@ use super::state::Keys;
 use crate::{Rejection, Revision};
 
 impl Keys {
-    /// Discards the records that no read at or above `revision` can see.
+    /// Discards the versions of keys that no read at or above `revision` can see.
     ///
     /// This takes time proportional to the changes since the last compaction: one pass over them,
     /// which looks up only the tombstones that are dropped. The memory is freed with the last
@@ -46,9 +46,12 @@ impl Keys {
             tombstones.fold(0, |sum, record| sum.wrapping_add(record.hash()));
     }
 
-    /// Returns the revisions, sorted, of the records before `revision` that were superseded after
-    /// it, which reads at `revision` still need. Also subtracts from the totals every record before
-    /// `revision` that was superseded at or after it.
+    /// Finds the versions of keys that were written before `revision` and superseded after it, and
+    /// returns their revisions, sorted. Reads at `revision` still see these versions after a
+    /// compaction.
+    ///
+    /// Also subtracts these versions, and the older ones superseded exactly at `revision`, from the
+    /// table's size totals.
     fn predecessors_across(&mut self, revision: i64) -> Vec<Revision> {
         let mut needed = Vec::new();
         for record in self.history.iter_from(revision) {
@@ -66,9 +69,10 @@ impl Keys {
         needed
     }
 
-    /// Subtracts the history below `revision` from the size and hash totals, and removes its
-    /// tombstones from `dead`. Returns the superseded puts whose revisions are in `needed`: reads
-    /// at `revision` still see them, so the caller adds them to the totals again.
+    /// For a compaction at `revision`, subtracts the older changes from the table's size and hash
+    /// totals, and removes their tombstones from the tree of deleted keys. Returns the superseded
+    /// puts whose revisions are in `needed`: reads at `revision` still see them, so the caller adds
+    /// them to the totals again.
     fn forget_below(&mut self, revision: i64, needed: Vec<Revision>) -> Bases {
         let mut needed = needed.into_iter().peekable();
         let mut bases = Vec::new();
@@ -102,8 +106,9 @@ impl Keys {
         Bases::from_sorted(bases)
     }
 
-    /// Drops the current put of a key that changed again at or before the compact revision, so that
-    /// no read can see the put any more. Used when an incremental checkpoint is restored.
+    /// Drops the current put of `key` while an incremental checkpoint is restored. Called when the
+    /// checkpoint has a newer change of the key at or below the compact revision, so that no read
+    /// can see the put any more.
     pub(crate) fn drop_compacted(&mut self, key: &[u8]) {
         let Some(old) = self.live.remove(key) else { return };
         self.detach(&old);

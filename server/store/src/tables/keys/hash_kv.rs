@@ -23,7 +23,7 @@ use crate::{Rejection, Revision, ValueView};
 /// The response to a HashKV request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HashKv {
-    /// CRC-32C of all records up to `hash_revision`.
+    /// CRC-32C of all MVCC records up to `hash_revision`.
     pub hash: u32,
     /// The oldest readable revision at the time of the computation; -1 before the first compaction.
     /// Two hashes can be compared only if their compact revisions are equal.
@@ -88,12 +88,12 @@ fn hash_records(keys: &Keys, revision: i64, finds_one: bool) -> u32 {
     crc
 }
 
-/// Returns the revisions of the records up to the compact revision that a later change up to
-/// `revision` has superseded.
+/// Returns the revisions of the key versions that HashKV at `revision` leaves out: each is at or
+/// below the compact revision, and was superseded at or before `revision`.
 ///
-/// If etcd finds nothing to keep at `revision` (`finds_one` is false), it treats that as "never
-/// compacted", and leaves out only what the compaction has removed: records superseded by another
-/// change in the compact revision itself.
+/// `finds_one` says whether etcd finds any key that exists at `revision`. If it finds none, it
+/// treats the store as "never compacted", and leaves out only what the compaction has removed:
+/// records superseded by another change in the compact revision itself.
 fn superseded_at(keys: &Keys, revision: i64, finds_one: bool) -> BTreeSet<Revision> {
     let compact_revision = keys.compact_revision();
     if revision < compact_revision {
@@ -126,8 +126,8 @@ fn is_found(record: &Record, revision: i64) -> bool {
     record.revision().main < revision || !follows_a_delete_in(revision)
 }
 
-/// Extends `crc` with the bytes that etcd stores for a record: the revision as the key, and the
-/// pair as the value. `out` is a scratch buffer.
+/// Extends `crc` with the bytes that etcd stores for an MVCC record: the revision as the key, and
+/// the pair as the value. `out` is a scratch buffer.
 fn append_record(mut crc: u32, record: &Record, out: &mut Vec<u8>) -> u32 {
     out.clear();
     out.extend_from_slice(&record.revision().main.to_be_bytes());

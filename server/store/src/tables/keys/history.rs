@@ -10,19 +10,19 @@ use imbl::OrdMap;
 use super::record::Record;
 use crate::Revision;
 
-/// The number of records in a full block. It is small because a write after a snapshot copies the
-/// last block's pointers, but large enough that the map of blocks takes only a hundredth of the
+/// The number of MVCC records in a full block. It is small because a write after a snapshot copies
+/// the last block's pointers, but large enough that the map of blocks takes only a hundredth of the
 /// records' memory.
 const BLOCK_RECORDS: usize = 64;
 
 type Block = Arc<Vec<Record>>;
 
-/// An append-only sequence of records, ascending by revision, whose beginning can be dropped.
+/// An append-only sequence of MVCC records, ascending by revision, whose beginning can be dropped.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct History {
-    /// Full blocks, by the revision of their first record.
+    /// Full blocks, by the revision of their first MVCC record.
     sealed: OrdMap<Revision, Block>,
-    /// The newest block of records, to which records are appended; never full.
+    /// The newest block of MVCC records, to which records are appended; never full.
     tail: Block,
 }
 
@@ -60,7 +60,7 @@ impl History {
         Some(&block[at])
     }
 
-    /// Returns the records whose main revision is at least `main`, in order.
+    /// Returns the MVCC records whose main revision is at least `main`, in order.
     pub(crate) fn iter_from(&self, main: i64) -> impl Iterator<Item = &Record> {
         let start = Revision { main, sub: 0 };
         // The block that begins before `start` may hold it, or may end before it.
@@ -73,8 +73,8 @@ impl History {
             .skip_while(move |record| record.revision() < start)
     }
 
-    /// Returns the first record at or after `start`, together with the rest of its block; `None` if
-    /// there is no such record.
+    /// Returns the first MVCC record at or after `start`, together with the rest of its block;
+    /// `None` if there is no such record.
     pub(crate) fn run_from(&self, start: Revision) -> Option<Run> {
         let before = self.sealed.get_prev(&start).map(|(_, block)| block);
         let after = self.sealed.get_next(&start).map(|(_, block)| block);
@@ -84,7 +84,8 @@ impl History {
         })
     }
 
-    /// Drops the blocks that end below `main`. Up to one block of records below it may stay.
+    /// Drops the blocks whose changes are all below the revision `main`. Up to one block of changes
+    /// below that revision may stay.
     pub(crate) fn drop_blocks_below(&mut self, main: i64) {
         while let Some((first, block)) = self.sealed.get_min() {
             let last = block.last().expect("a sealed block is full");
@@ -100,17 +101,18 @@ impl History {
     }
 }
 
-/// An iterator over consecutive records of one block. It stays valid even if the history drops the
-/// block.
+/// An iterator over consecutive changes of keys within one block of the MVCC history. It stays
+/// valid even if a compaction drops the block.
 #[derive(Debug)]
 pub(crate) struct Run {
-    /// The block of the history whose records are iterated over; never empty.
+    /// The block of the MVCC history whose records are iterated over; never empty.
     block: Block,
     next: usize,
 }
 
 impl Run {
-    /// The revision just after the run's last record, from which the next run can be requested.
+    /// The revision just after this iterator's last change. Passing it to `History::run_from`
+    /// continues with the next block of the history.
     pub(crate) fn end(&self) -> Revision {
         let last = self.block.last().expect("it was found in the block").revision();
         Revision { sub: last.sub + 1, ..last }

@@ -63,7 +63,7 @@ fn check_dead(keys: &Keys) {
     }
 }
 
-/// Checks that `bases` contains exactly the superseded records that reads at the compact revision
+/// Checks that `keys.bases` contains exactly the superseded puts that reads at the compact revision
 /// need.
 fn check_bases(keys: &Keys) {
     let compact_revision = keys.compact_revision();

@@ -49,8 +49,9 @@ impl Keys {
         lost
     }
 
-    /// Deletes the keys whose current value is lost, and compacts just far enough to drop all lost
-    /// values. Omitting only their records would make reads at old revisions return older values.
+    /// Removes the `lost` values, which no member can read: deletes the keys whose current value is
+    /// lost, and compacts just far enough to drop all lost values. Simply omitting those puts would
+    /// make reads at old revisions return older values.
     pub(crate) fn drop_values(&mut self, lost: &[LostValue]) {
         let mut writer = Writer::new(self, Responses::None);
         for LostValue { key, .. } in lost.iter().filter(|it| it.is_current) {

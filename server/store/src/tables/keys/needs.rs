@@ -41,8 +41,9 @@ impl Use<'_> {
         matches!(self, Use::Previous(..) | Use::Range(_))
     }
 
-    /// Whether this use may have to read a value from a file. An equality test with a short operand
-    /// never does, since values in files are longer.
+    /// Whether this operation may have to read a stored value from a file. An equality comparison
+    /// with a short operand never does: all values in files are longer, so the lengths already
+    /// differ.
     pub(crate) fn may_read_file(self) -> bool {
         let Use::Compare(compare, operand) = self else { return true };
         !matches!(compare.relation, Relation::Equal | Relation::NotEqual)
@@ -95,7 +96,7 @@ fn uses_of_txn<'a>(request: &'a TxnRequest, visit: &mut dyn FnMut(Use<'a>)) {
     }
 }
 
-/// A collector of the values in files that one command may need.
+/// A collector of the on-disk values that applying one command may have to read.
 pub(crate) struct Needs<'a> {
     keys: &'a Keys,
     /// The maximum total size of the values that applying a command loads for its response, in

@@ -1,4 +1,4 @@
-//! The compact in-memory encoding of a record's integer fields.
+//! The compact in-memory encoding of an MVCC record's integer fields.
 //!
 //! Each field is a varint, and trailing zeros are omitted. Together the fields take about 18 bytes
 //! instead of 72, and four for the first put of a key (ADR 26). These bytes never leave the memory
@@ -6,8 +6,8 @@
 
 use crate::wire::put_varint;
 
-/// An integer field of a record, in encoding order: the most frequently read fields come first, and
-/// the fields that are usually 0 last.
+/// An integer field of an MVCC record, in encoding order: the most frequently read fields come
+/// first, and the fields that are usually 0 last.
 #[derive(Clone, Copy)]
 pub(super) enum Number {
     KeyBytes,
@@ -15,7 +15,7 @@ pub(super) enum Number {
     Sub,
     /// The key's version with its lowest bit flipped: 0 for the first put, 1 for a tombstone.
     Version,
-    /// The record's main revision minus the key's create revision.
+    /// The MVCC record's main revision minus the key's create revision.
     SinceCreation,
     /// The distance in revisions to the key's previous change, plus one; 0 if no previous change is
     /// known.
@@ -30,7 +30,7 @@ pub(super) enum Number {
     Lease,
 }
 
-/// The decoded integer fields of a record.
+/// The decoded integer fields of an MVCC record.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Numbers([u64; Number::Lease as usize + 1]);
 
@@ -59,7 +59,8 @@ impl Numbers {
 }
 
 impl Number {
-    /// Decodes this field from a record's encoded fields, without decoding the fields after it.
+    /// Decodes this field from an MVCC record's encoded fields, without decoding the fields after
+    /// it.
     #[inline]
     pub(super) fn read(self, mut bytes: &[u8]) -> u64 {
         // Each number takes a byte at least, and most records end early.

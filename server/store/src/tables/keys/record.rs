@@ -19,7 +19,8 @@ use crate::{KeyValue, Revision, Value, ValueRef, ValueView, is_movable};
 #[derive(Clone)]
 pub(crate) struct Record(ThinArc<Head, u8>);
 
-/// The fixed header of a record's allocation. There are millions of records, so every byte counts.
+/// The fixed header of an MVCC record's allocation. There are millions of records, so every byte
+/// counts.
 ///
 /// The header is followed by one byte with the length of the record's [`Numbers`], these numbers,
 /// the key, and the value. If the length byte has the bit [`IS_STORED`], the value is replaced by
@@ -30,31 +31,32 @@ struct Head {
     hash: u64,
 }
 
-/// The bit of a record's first byte that says that the value is stored elsewhere, so that the
+/// The bit of an MVCC record's first byte that says that the value is stored elsewhere, so that the
 /// record has only its length and checksum.
 const IS_STORED: u8 = 0x80;
 const _: () = assert!(Numbers::MAX_BYTES + PREVIOUS_BYTES < IS_STORED as usize);
 
-/// The number of bytes that a record reserves for adding its link to the key's previous change (a
-/// [`Previous`]) later. The encoded link seldom needs more.
+/// The number of bytes that an MVCC record reserves for adding its link to the key's previous
+/// change (a [`Previous`]) later. The encoded link seldom needs more.
 const PREVIOUS_BYTES: usize = 11;
 
-/// A record's link to the previous change of its key, whose record a compaction may have dropped.
-/// The link only speeds up lookups, and is not part of the state that members compare.
+/// A link from one change of a key to the key's previous change, which a compaction may have
+/// dropped. The link only speeds up lookups, and is not covered by the state hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Previous {
     pub(crate) revision: Revision,
     /// The length of the previous record's key and value; 0 for a tombstone. Stored here so that a
     /// compaction can subtract that record's size without a lookup.
     data_bytes: u32,
-    /// Whether the previous record has only a reference to its value, which is stored elsewhere.
+    /// Whether the value of the key's previous version is stored out of line, usually in a value
+    /// file.
     is_stored: bool,
     has_lease: bool,
-    /// The number of changes of the key before the previous record.
+    /// The number of changes that the key had before the change that this link points to.
     changes_before: u32,
-    /// The revision of the key's latest milestone, up to and including the previous record. One in
-    /// every [`MILESTONE_CHANGES`] changes of a key is a milestone; a read at an old revision jumps
-    /// to it to skip many changes at once.
+    /// A skip link: the revision of the key's latest milestone at or before its previous change.
+    /// One in every [`MILESTONE_CHANGES`] changes of a key is a milestone; a read at an old
+    /// revision jumps to it to skip many changes at once.
     pub(crate) milestone: Revision,
 }
 
@@ -63,15 +65,15 @@ pub(crate) struct Previous {
 /// so that it stays fast for keys that change all the time.
 const MILESTONE_CHANGES: u32 = 128;
 
-/// The content of a record besides its key and revision: the fields of a put, or a delete.
+/// The content of an MVCC record besides its key and revision: the fields of a put, or a delete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Change<'a> {
     Put { create_revision: i64, version: i64, lease: i64, value: ValueView<'a> },
     Delete,
 }
 
-/// The approximate memory of a record besides its key and value, in bytes: its numbers, its entries
-/// in the tree and the history, and the allocator's overhead.
+/// The approximate memory of an MVCC record besides its key and value, in bytes: its numbers, its
+/// entries in the tree and the history, and the allocator's overhead.
 pub(crate) const RECORD_OVERHEAD_BYTES: u64 = 160;
 
 impl Change<'_> {
@@ -93,13 +95,13 @@ impl Change<'_> {
 }
 
 impl Previous {
-    /// The number of bytes that the previous record added to `Totals::superseded_bytes` when it was
-    /// superseded; 0 for a tombstone, which is counted there from its creation.
+    /// The number of bytes that the key's previous version added to `Totals::superseded_bytes` when
+    /// it was superseded; 0 for a tombstone, which is counted there from its creation.
     pub(crate) fn superseded_bytes(&self) -> u64 {
         if self.data_bytes == 0 { 0 } else { u64::from(self.data_bytes) + RECORD_OVERHEAD_BYTES }
     }
 
-    /// The size of the previous record's value, given the length of its key.
+    /// The size of the key's previous value, given the length of the key.
     pub(super) fn value_bytes(&self, key_bytes: usize) -> ValueBytes {
         ValueBytes::new(
             (self.data_bytes as usize).saturating_sub(key_bytes),
@@ -108,7 +110,8 @@ impl Previous {
         )
     }
 
-    /// Writes this link into the `numbers` of a record whose main revision is `main`.
+    /// Stores this link to a key's previous change in `numbers`, the integer fields of the key's
+    /// next record. `main` is the main revision of that next record.
     fn enter(&self, main: i64, numbers: &mut Numbers) {
         let Previous { revision, data_bytes, is_stored, has_lease, changes_before, milestone } =
             *self;
@@ -135,8 +138,8 @@ impl Record {
         Self::with_space(revision, key, change, previous, 0)
     }
 
-    /// Creates a record without a link to its predecessor, but with spare bytes so that
-    /// [`Self::follow`] can usually add the link in place.
+    /// Creates a record without a link to the previous change of its key, but with spare bytes so
+    /// that [`Self::follow`] can usually add the link in place.
     pub(super) fn unlinked(revision: Revision, key: &[u8], change: Change<'_>) -> Self {
         let is_first = matches!(change, Change::Put { version: 1, .. });
         Self::with_space(revision, key, change, None, if is_first { 0 } else { PREVIOUS_BYTES })
@@ -242,7 +245,8 @@ impl Record {
         self.0.slice[0] & IS_STORED != 0
     }
 
-    /// The reference to the record's value; `None` if the record holds the value itself.
+    /// The reference to a value that is stored out of line, usually in a file; `None` if the record
+    /// holds its value inline.
     #[inline]
     pub(crate) fn reference(&self) -> Option<ValueRef> {
         let mut bytes = self.is_stored().then(|| &self.data()[self.key().len()..])?;
@@ -383,13 +387,13 @@ impl Record {
         self.data().len() as u64 + RECORD_OVERHEAD_BYTES
     }
 
-    /// The size of the record's key and value in a response, in bytes.
+    /// The size of the MVCC record's key and value in a response, in bytes.
     pub(crate) fn pair_bytes(&self, keys_only: bool) -> usize {
         if keys_only { self.key().len() } else { self.data_bytes() }
     }
 
-    /// Returns the pair that a put created, without copying its key or value; `None` for a
-    /// tombstone.
+    /// Returns the key-value pair that a put created, without copying its key or value; `None` for
+    /// a tombstone.
     pub(crate) fn key_value(&self, values: &Values) -> Option<KeyValue> {
         self.key_value_with(|reference| values.get(reference))
     }
@@ -406,7 +410,8 @@ impl Record {
         Some(KeyValue { key, create_revision, mod_revision, version, value, lease })
     }
 
-    /// Returns the pair for a watch event. For a delete, only the key and `mod_revision` are set.
+    /// Returns the key-value pair for a watch event. For a delete, only the key and `mod_revision`
+    /// are set.
     pub(crate) fn changed_pair(&self, values: &Values) -> KeyValue {
         self.key_value(values).unwrap_or_else(|| KeyValue {
             key: Bytes::copy_from_slice(self.key()),
@@ -424,13 +429,13 @@ pub(super) fn read_ahead<'a>(records: impl IntoIterator<Item = &'a Record>) {
 }
 
 /// Two totals over a set of values, in bytes: the values that are eligible to be in files, and the
-/// values that this member does store outside their records.
+/// values that this member actually stores out of line (in files, or waiting to be written to one).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct ValueBytes {
     /// The size of the values that are long enough to be moved to files, whether they were moved or
     /// not; the same on all members.
     pub(super) movable: u64,
-    /// The size of the values that this member stores outside their records: in files, or waiting
+    /// The size of the values that this member stores apart from their keys: in files, or waiting
     /// to be written to one.
     pub(super) stored: u64,
 }

@@ -15,7 +15,7 @@ pub struct PutRequest {
     pub value: Bytes,
     /// The lease to attach the key to; 0 is none.
     pub lease: i64,
-    /// Whether the response contains the previous pair.
+    /// Whether the response contains the previous key-value pair.
     pub prev_kv: bool,
     /// Whether to keep the key's current value; the key must then exist.
     pub ignore_value: bool,
@@ -30,7 +30,7 @@ pub struct DeleteRangeRequest {
     pub key: Bytes,
     /// The end of the range; see [`RangeRequest::range_end`].
     pub range_end: Bytes,
-    /// Whether the response contains the previous pairs.
+    /// Whether the response contains the previous key-value pairs.
     pub prev_kv: bool,
 }
 
@@ -42,7 +42,7 @@ pub struct RangeRequest {
     /// The end of the range, exclusive. If it is empty, the range is `key` alone. If it is one zero
     /// byte, the range has all keys from `key` on.
     pub range_end: Bytes,
-    /// The maximum number of pairs in the response; 0 or less is no limit.
+    /// The maximum number of key-value pairs in the response; 0 or less is no limit.
     pub limit: i64,
     /// The revision to read at; 0 or less is the latest.
     pub revision: i64,
@@ -138,7 +138,7 @@ pub struct Compare {
     pub range_end: Bytes,
     /// The required relation between the stored value and the given one.
     pub relation: Relation,
-    /// The field of the stored pair to compare, with the given value.
+    /// The field of the stored key-value pair to compare, with the given value.
     pub operand: Operand,
 }
 
@@ -157,7 +157,7 @@ pub enum Relation {
     Unknown,
 }
 
-/// The field of a pair that a comparison tests, with the value to compare it to.
+/// The field of a key-value pair that a comparison tests, with the value to compare it to.
 ///
 /// etcd's message names the field, and has the value in a separate `oneof`. If the two do not
 /// match, the conversion from protobuf uses 0 or the empty value.

@@ -27,7 +27,7 @@ pub struct KeyValue {
 pub struct PutResponse {
     /// The revision of the write, for the response header.
     pub revision: i64,
-    /// The previous pair, if requested and if there was one.
+    /// The previous key-value pair, if requested and if there was one.
     pub prev_kv: Option<KeyValue>,
 }
 
@@ -39,7 +39,7 @@ pub struct DeleteRangeResponse {
     pub revision: i64,
     /// The number of deleted keys.
     pub deleted: i64,
-    /// The previous pairs, if requested.
+    /// The previous key-value pairs, if requested.
     pub prev_kvs: Vec<KeyValue>,
 }
 
@@ -50,7 +50,7 @@ pub struct RangeResponse {
     pub revision: i64,
     /// The key-value pairs that were read.
     pub kvs: Vec<KeyValue>,
-    /// Whether there are more pairs than the `limit`.
+    /// Whether there are more key-value pairs than the `limit`.
     pub more: bool,
     /// The number of keys in the range at the requested revision, regardless of the limit and the
     /// filters.
@@ -81,8 +81,9 @@ impl HasValues for RangeResponse {
     }
 }
 
-/// The nominal size of a key-value pair besides its key and value, in bytes. It affects which
-/// responses the replicated state keeps for retries, so it must not depend on the build.
+/// The nominal size of a key-value pair besides its key and value, in bytes. The size of a response
+/// decides whether it is kept for retries, and all members must decide alike, so this number must
+/// not depend on the build.
 const PAIR_BYTES: usize = 96;
 
 fn pairs_bytes(pairs: &[KeyValue]) -> usize {
@@ -124,6 +125,6 @@ pub enum EventKind {
 pub struct Event {
     /// Whether the key was put or deleted.
     pub kind: EventKind,
-    /// The pair after a put. For a delete, only the key and `mod_revision` are set.
+    /// The key-value pair after a put. For a delete, only the key and `mod_revision` are set.
     pub kv: KeyValue,
 }

@@ -53,18 +53,18 @@ const MIN_BULK_DELETE_KEYS: usize = 1024;
 /// All keys and their history.
 #[derive(Debug, Clone)]
 pub(crate) struct Keys {
-    /// The newest record of each present key, a put.
+    /// The newest MVCC record of each present key, a put.
     pub(super) live: Tree,
-    /// The newest record of each deleted key, a tombstone; none below the compact revision.
+    /// The newest MVCC record of each deleted key, a tombstone; none below the compact revision.
     pub(super) dead: Tree,
     /// For each key that has changed after the compact revision, its newest put before that
     /// revision. Reads at the compact revision still need these puts.
     pub(super) bases: Bases,
-    /// All records from the compact revision on, and up to one block of older ones that are no
-    /// longer part of the state.
+    /// The MVCC history: all changes from the compact revision on. Compaction drops whole blocks of
+    /// changes, so up to one block of older ones may remain, which are no longer part of the state.
     pub(super) history: History,
     /// The deletes that compactions have dropped, remembered because the next incremental
-    /// checkpoint must contain them. Not part of the state that members compare.
+    /// checkpoint must contain them. Local to this member, and not covered by the state hash.
     pub(super) compacted_tombstones: CompactedTombstones,
     /// The present keys that are attached to a lease, by lease. Derived from `live`.
     pub(super) leased: OrdSet<(i64, Bytes)>,
@@ -116,7 +116,7 @@ impl Keys {
         self.compact_revision
     }
 
-    /// Makes the changes written under `revision() + 1` the latest.
+    /// Increments the latest revision, after a command has written its changes at `revision() + 1`.
     pub(crate) fn advance_revision(&mut self) {
         self.revision += 1;
     }
@@ -125,7 +125,7 @@ impl Keys {
         self.live.len()
     }
 
-    /// The number of records, including superseded puts and tombstones.
+    /// The number of MVCC records, including superseded puts and tombstones.
     pub(crate) fn record_count(&self) -> u64 {
         self.live.len() as u64 + self.totals.superseded_records
     }
@@ -146,7 +146,7 @@ impl Keys {
         self.totals.values.movable
     }
 
-    /// The size of the values that this member stores outside their records, in files or waiting to
+    /// The size of the values that this member stores apart from their keys, in files or waiting to
     /// be written to one, in bytes.
     pub(crate) fn stored_value_bytes(&self) -> u64 {
         self.totals.values.stored
@@ -173,20 +173,20 @@ impl Keys {
 /// `None` for a small delete, which updates the table key by key.
 pub(super) struct Tombstones(Option<(Vec<Record>, Vec<Base>)>);
 
-/// The newest record of each key, present or deleted.
+/// The newest MVCC record of each key, present or deleted.
 pub(super) struct NewestRecords {
     live: Tree,
     dead: Tree,
 }
 
 impl NewestRecords {
-    /// Returns the newest records of the present and the deleted keys together, in key order.
+    /// Returns the newest MVCC records of the present and the deleted keys together, in key order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Record> {
         MergeByKey { left: self.live.iter().peekable(), right: self.dead.iter().peekable() }
     }
 }
 
-/// An iterator that merges two iterators over records, which ascend by key and have no key in
+/// An iterator that merges two iterators over MVCC records, which ascend by key and have no key in
 /// common.
 struct MergeByKey<L: Iterator, R: Iterator> {
     left: Peekable<L>,
@@ -215,8 +215,8 @@ impl Keys {
         self.live.get(key)
     }
 
-    /// Returns the current records of the keys in `interval`, in key order. The iterator knows its
-    /// length without a scan.
+    /// Returns the current MVCC records of the keys in `interval`, in key order. The iterator knows
+    /// its length without a scan.
     pub(crate) fn iter_latest(&self, interval: &Interval<'_>) -> tree::Range<'_> {
         self.live.range(interval)
     }
@@ -226,8 +226,8 @@ impl Keys {
         self.live.walk(interval)
     }
 
-    /// Returns the current records of the keys in `interval` whose create revision is in `created`,
-    /// sorted by create revision.
+    /// Returns the current MVCC records of the keys in `interval` whose create revision is in
+    /// `created`, sorted by create revision.
     pub(crate) fn iter_by_creation(
         &self,
         interval: &Interval<'_>,
@@ -237,8 +237,8 @@ impl Keys {
         self.live.by_creation(interval, order, created)
     }
 
-    /// Returns the records that were current at revision `main` for the keys in `interval`, in key
-    /// order.
+    /// Returns the MVCC records that were current at revision `main` for the keys in `interval`, in
+    /// key order.
     pub(crate) fn iter_at<'a>(
         &'a self,
         interval: &Interval<'_>,
@@ -248,8 +248,8 @@ impl Keys {
         self.iter_before(interval, Revision { main: main + 1, sub: 0 })
     }
 
-    /// Like [`Self::iter_at`], but for the state just before `change`, which may be in the middle
-    /// of a revision.
+    /// Like [`Self::iter_at`], but for the state just before the sub-revision `change`, which may
+    /// be in the middle of a transaction.
     pub(super) fn iter_before<'a>(
         &'a self,
         interval: &Interval<'_>,
@@ -262,7 +262,8 @@ impl Keys {
             .filter(|record| !record.is_tombstone())
     }
 
-    /// Follows a key's changes back to the newest one before `change`.
+    /// Walks back from `newest` through the versions of its key, and returns the latest version
+    /// before the revision `change`, if any.
     fn as_of<'a>(&'a self, newest: &'a Record, change: Revision) -> Option<&'a Record> {
         let mut record = newest;
         while record.revision() >= change {
@@ -273,7 +274,7 @@ impl Keys {
         Some(record)
     }
 
-    /// Returns the record at `revision`, from the history or from the superseded puts that
+    /// Returns the MVCC record at `revision`, from the history or from the superseded puts that
     /// compaction has retained (`bases`). Returns `None` if it is in neither, for example after a
     /// compaction.
     pub(crate) fn find(&self, revision: Revision) -> Option<&Record> {
@@ -295,20 +296,20 @@ impl Keys {
         )
     }
 
-    /// Returns every change from `main` on, in order; or from the compact revision on, if that is
-    /// later.
+    /// Returns every change from the revision `main` on, in order; or from the compact revision on,
+    /// if that is later.
     pub(crate) fn changes_from(&self, main: i64) -> impl Iterator<Item = &Record> {
         self.history.iter_from(main.max(self.compact_revision))
     }
 
-    /// Returns the changes from `start` to the end of a block of the history. `start` must not be
-    /// below the compact revision.
+    /// Returns the next batch of the MVCC history, which is stored in blocks: the first change at
+    /// or after `start`, and the rest of its block. `start` must not be below the compact revision.
     pub(crate) fn run_from(&self, start: Revision) -> Option<Run> {
         self.history.run_from(start)
     }
 
-    /// Returns the records after `since` that compaction has retained from before the compact
-    /// revision, in no particular order. These are each key's newest put below the compact
+    /// Returns the puts after the revision `since` that compaction has retained from before the
+    /// compact revision, in no particular order. These are each key's newest put below the compact
     /// revision, unless the key changed again at that revision itself.
     ///
     /// Scans every present key, unless no revision lies between `since` and the compact revision.
@@ -318,9 +319,10 @@ impl Keys {
         both.into_iter().flatten().filter(move |record| between.contains(&record.revision().main))
     }
 
-    /// Drops the trees `live` and `dead` from this copy of the table, if the history alone suffices
-    /// for an incremental checkpoint of the changes after `since`. While a copy shares the trees,
-    /// each write copies nodes, so a long checkpoint would double their memory.
+    /// Drops the copy-on-write trees of present and of deleted keys from this copy of the table, if
+    /// the MVCC history alone suffices for an incremental checkpoint of the changes after `since`.
+    /// While a copy shares the trees, each write copies nodes, so a long checkpoint would double
+    /// their memory.
     pub(crate) fn keep_for_part(&mut self, since: i64) {
         if since >= self.compact_revision {
             self.take_newest();
@@ -344,7 +346,8 @@ impl Keys {
         self.remember(record);
     }
 
-    /// Makes `record` the newest record of its key, without adding it to the history.
+    /// Makes `record` the newest version of its key in the key index, without adding it to the
+    /// revision-ordered history.
     pub(super) fn place(&mut self, record: &Record) {
         if record.is_tombstone() {
             let old = self.live.remove(record.key());
@@ -362,8 +365,9 @@ impl Keys {
         }
     }
 
-    /// Updates the fields `totals`, `bases` and `leased` for `record`, which supersedes `before`.
-    /// Used during a bulk load, which builds the trees `live` and `dead` separately.
+    /// Does the bookkeeping for `record`, a new version of a key that supersedes `before`: updates
+    /// the size and hash totals, the superseded puts retained in `bases`, and the index of leased
+    /// keys. Used during a bulk load, which builds the trees of keys separately.
     pub(super) fn account_for(&mut self, record: &Record, before: Option<&Record>) {
         if let Some(before) = before.filter(|before| !before.is_tombstone()) {
             self.supersede(before);
@@ -382,8 +386,8 @@ impl Keys {
         NewestRecords { live: mem::take(&mut self.live), dead: mem::take(&mut self.dead) }
     }
 
-    /// Builds the trees from the newest records of the present and of the deleted keys, each in key
-    /// order.
+    /// Builds the B+ trees of present and of deleted keys from the newest version of each key. Both
+    /// lists must be in key order.
     pub(super) fn set_newest(&mut self, live: Vec<Record>, dead: Vec<Record>) {
         (self.live, self.dead) = (Tree::from_sorted(live), Tree::from_sorted(dead));
     }
@@ -408,8 +412,8 @@ impl Keys {
         Some(mem::replace(&mut self.live, stays))
     }
 
-    /// Begins a batch for the tombstones of `count` keys that were [taken out](Self::take_out). The
-    /// tombstones must be appended in key order.
+    /// Begins a batch for the tombstones of `count` keys that [`Self::take_out`] has removed from
+    /// the tree of present keys. The tombstones must be appended in key order.
     pub(super) fn begin_tombstones(&self, count: usize) -> Tombstones {
         let is_bulk = count >= MIN_BULK_DELETE_KEYS && count >= self.dead.len() / 4;
         Tombstones(is_bulk.then(|| (Vec::with_capacity(count), Vec::new())))
@@ -454,16 +458,16 @@ impl Keys {
         }
     }
 
-    /// Panics unless `record` is a valid successor of `old`, as the reader of a checkpoint
-    /// requires. Up to the compact revision there is no check, since the predecessor may have been
-    /// dropped.
+    /// Panics unless `record` is a valid successor of `old`, the current put of its key, as the
+    /// reader of a checkpoint requires. Up to the compact revision there is no check, since the
+    /// predecessor may have been dropped.
     fn check_follows(&self, record: &Record, old: Option<&Record>) {
         let is_so = record.revision().main <= self.compact_revision
             || record.change().follows(record.revision(), old);
         assert!(is_so, "a record follows from the one before it: {record:?} after {old:?}");
     }
 
-    /// Adds a record to the history, unless it is below the compact revision.
+    /// Adds a change of a key to the MVCC history, unless it is below the compact revision.
     pub(super) fn remember(&mut self, record: Record) {
         if record.revision().main >= self.compact_revision {
             self.totals.history_hash = self.totals.history_hash.wrapping_add(record.hash());
@@ -471,16 +475,16 @@ impl Keys {
         }
     }
 
-    /// Adds the key of a new put to `leased`, if the put has a lease. [`Self::detach`] removes the
-    /// entry of the key's previous put, before or after this call.
+    /// Adds the key of a new put to the index of keys by lease, if the put has a lease.
+    /// [`Self::detach`] removes the entry of the key's previous put, before or after this call.
     fn attach(&mut self, record: &Record) {
         if let Some(lease) = record.lease() {
             self.leased.insert((lease, Bytes::copy_from_slice(record.key())));
         }
     }
 
-    /// Removes the key of the superseded put `old` from `leased`, unless the key is still attached
-    /// to the same lease.
+    /// Removes the key of the superseded put `old` from the index of keys by lease, unless the key
+    /// is still attached to the same lease.
     pub(super) fn detach(&mut self, old: &Record) {
         let Some(lease) = old.lease() else { return };
         let newest = self.live.get(old.key()).and_then(Record::lease);
@@ -513,9 +517,9 @@ impl Keys {
         }
     }
 
-    /// Updates `totals` and `leased` for the put `old`, which has been superseded. If the put is
-    /// from before the compact revision, returns it with its revision, for the caller to keep in
-    /// `bases`.
+    /// Updates the size and hash totals and the index of leased keys for the put `old`, which has
+    /// been superseded. If the put is from before the compact revision, reads at that revision
+    /// still need it, so it is returned for the caller to keep in `bases`.
     fn retire(&mut self, old: &Record) -> Option<Base> {
         self.detach(old);
         self.totals.remove_live(old);
@@ -526,7 +530,7 @@ impl Keys {
         Some((revision, old.clone()))
     }
 
-    /// The newest record of a key, present or deleted.
+    /// The newest MVCC record of a key, present or deleted.
     pub(crate) fn newest(&self, key: &[u8]) -> Option<&Record> {
         self.live.get(key).or_else(|| self.dead.get(key))
     }

@@ -4,12 +4,13 @@ use super::bases::Bases;
 use super::record::{Record, ValueBytes};
 use super::tree::Tree;
 
-/// Sums over the records, updated with every change.
+/// The running totals of the hashes and sizes of all stored versions of keys, updated with every
+/// change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
     pub(super) live_hash: u64,
     pub(super) bases_hash: u64,
-    /// The hash of the records from the compact revision on.
+    /// The sum of the hashes of all changes of keys from the compact revision on.
     pub(super) history_hash: u64,
     pub(super) live_bytes: u64,
     pub(super) live_key_bytes: u64,
@@ -17,7 +18,8 @@ pub(crate) struct Totals {
     pub(super) superseded_bytes: u64,
     /// The number of tombstones and superseded puts.
     pub(super) superseded_records: u64,
-    /// The size of the values of all records.
+    /// The total sizes of the values, current and superseded, that are in files or may be moved
+    /// there.
     pub(super) values: ValueBytes,
 }
 
@@ -70,8 +72,8 @@ impl Totals {
 }
 
 impl Totals {
-    /// Computes the sums from the records themselves. `superseded` has the records that are not the
-    /// newest put of their key.
+    /// Recomputes the hash and size totals from all stored versions of keys. `superseded` yields
+    /// the tombstones and the puts that are no longer current.
     pub(super) fn from_scratch<'a>(
         live: &'a Tree,
         bases: impl Iterator<Item = &'a Record>,

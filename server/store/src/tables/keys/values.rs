@@ -1,5 +1,5 @@
-//! This member's storage for the values that its records hold by reference. It is not part of the
-//! state that members compare.
+//! This member's storage for the values that are kept apart from their keys, usually in files.
+//! Where a value is kept does not affect the state hash.
 //!
 //! A new large value is *unsaved*: it stays in memory, as a slice of its log entry, until a
 //! checkpoint has written it to a file.
@@ -19,10 +19,10 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Values {
     /// The size in bytes from which a new value is kept in this storage, to be written to a file,
-    /// instead of in its key's record.
+    /// instead of inline with its key.
     threshold_bytes: usize,
     /// The memory use of the keys and their history, in bytes, below which new values shorter than
-    /// `LARGE_VALUE_BYTES` stay in their records instead of going to files.
+    /// `LARGE_VALUE_BYTES` stay inline with their keys instead of going to files.
     small_state_bytes: u64,
     unsaved: OrdMap<ValueRef, Bytes>,
     unsaved_bytes: u64,
@@ -32,7 +32,7 @@ pub struct Values {
     pub(crate) forbid_reads: bool,
 }
 
-/// By default, all values stay in their keys' records, and none goes to a file.
+/// By default, all values stay inline with their keys, and none goes to a file.
 impl Default for Values {
     fn default() -> Values {
         Values {
@@ -48,7 +48,7 @@ impl Default for Values {
 
 impl Values {
     /// Sets the size in bytes from which a new value is kept in this storage, to be written to a
-    /// file, instead of in its key's record. The value of a key with a lease must also be at least
+    /// file, instead of inline with its key. The value of a key with a lease must also be at least
     /// [`LARGE_VALUE_BYTES`] long.
     pub fn set_threshold(&mut self, bytes: usize) {
         self.threshold_bytes = bytes;
@@ -104,10 +104,11 @@ impl Values {
         }
     }
 
-    /// Replaces this storage by `fork`, the storage of a copy of the store at `revision`. The
-    /// values of later revisions that are still unsaved (not yet in a file) are kept.
+    /// Replaces this value storage by `fork`, which belongs to a copy of the store taken at
+    /// `revision`. Values that were put after `revision` and are not yet in a file are carried
+    /// over.
     ///
-    /// Takes time in proportion to the values that stay unsaved. To free the other values on
+    /// Takes time in proportion to the values that are carried over. To free the other values on
     /// another thread, keep a clone and drop it there.
     pub fn adopt(&mut self, fork: &Values, revision: i64) {
         let before = std::mem::replace(self, fork.clone());
@@ -131,7 +132,7 @@ impl Values {
         )
     }
 
-    /// Decides where a new value is kept. Returns the bytes if the value stays in its record.
+    /// Decides where a new value is kept. Returns the bytes if the value stays inline with its key.
     /// Otherwise keeps the value here until it is written to a file, and returns a reference.
     /// `resident_bytes` is the memory that the keys and their history take.
     pub(super) fn put<'a>(
@@ -157,8 +158,8 @@ impl Values {
         self.unsaved.contains_key(&reference)
     }
 
-    /// Reads a value that the store itself needs. Panics if the value is in a file and
-    /// `forbid_reads` is set.
+    /// Reads a value that the state machine itself needs, for example for a comparison. Panics if
+    /// the value is in a file and `forbid_reads` is set.
     pub(crate) fn read(&self, value: &Value) -> Result<Bytes, ValueError> {
         let is_loaded = matches!(value, Value::Loaded(_));
         assert!(is_loaded || !self.forbid_reads, "a command that reads from a disk is heavy");

@@ -22,8 +22,8 @@ use crate::{
 /// reads are deferred. Reads beyond this are executed only when their response is needed.
 pub(super) const IMMEDIATE_READ_BUDGET: Budget = Budget { keys: 1024, bytes: 256 << 10 };
 
-/// The number of records that a delete prefetches at a time. The records are scattered in memory,
-/// so this lets their cache misses overlap.
+/// The number of MVCC records that a delete prefetches at a time. The records are scattered in
+/// memory, so this lets their cache misses overlap.
 const PREFETCH_RECORDS: usize = 64;
 
 /// An executor for the operations of one command, whose changes all get the next revision.
@@ -116,8 +116,8 @@ impl<'a> Writer<'a> {
         )
     }
 
-    /// Gives the deferred reads the state at the end of the transaction, so that they can be
-    /// executed.
+    /// Hands the state at the end of the transaction to its deferred reads: the large reads that
+    /// are executed later, when their response is needed.
     pub(crate) fn release_reads(&mut self) {
         if let Some(end) = self.end.take() {
             let mut keys = self.keys.clone();
@@ -188,8 +188,8 @@ impl<'a> Writer<'a> {
         self.discard(doomed);
     }
 
-    /// Adds a long list of deleted records to `self.garbage`, so that it can be freed on another
-    /// thread. A short list, the usual case, is dropped at once.
+    /// Adds a long list of deleted MVCC records to `self.garbage`, so that it can be freed on
+    /// another thread. A short list, the usual case, is dropped at once.
     fn discard(&mut self, doomed: Vec<Record>) {
         if doomed.len() > IMMEDIATE_READ_BUDGET.keys {
             self.garbage.push(Box::new(doomed));

@@ -36,8 +36,8 @@ pub const SESSION_WINDOW: u64 = 32;
 /// limit that always held would let one client with many sessions lock out all other clients.)
 const MAX_RESPONSES: usize = 1 << 20;
 /// The limit on the total size of the responses kept for retries, in bytes. Once it is reached,
-/// only short responses are kept. All rejections are short, which matters because a rejected write
-/// must not appear to have succeeded.
+/// only short responses are kept. All rejections are short, and so are still kept; otherwise the
+/// retry of a rejected write would appear to have succeeded.
 const MAX_RESPONSES_BYTES: u64 = 64 << 20;
 /// The maximum size of a response that is still kept for retries once all kept responses together
 /// have reached [`MAX_RESPONSES_BYTES`].
@@ -55,7 +55,8 @@ pub struct SessionCommand {
 }
 
 impl SessionCommand {
-    /// Checks that the serial number is not 0, and that sessions support the wrapped command.
+    /// Checks that the serial number is not 0, and that the wrapped command is of a kind that can
+    /// be executed exactly once.
     pub(crate) fn check(&self) -> Result<(), Rejection> {
         let is_write = match &*self.command {
             Command::Keys(command) => !matches!(command, KeyCommand::Compact { .. }),
@@ -90,7 +91,7 @@ pub(crate) struct Sessions {
     kept: OrdMap<(i64, u64), Kept>,
     /// The total size of the encoded responses, in bytes.
     response_bytes: u64,
-    /// The sum of the hashes of the kept results.
+    /// The sum of the hashes of the write results that are kept for retries.
     hash: u64,
 }
 
@@ -213,9 +214,9 @@ impl Items for SessionItems {
 
 /// The approximate memory of a response that is kept for retries, besides its encoded bytes.
 const KEPT_BYTES: u64 = 128;
-/// The maximum size of a response's checkpoint item besides the encoded response.
+/// The maximum checkpoint overhead of one response that is kept for retries, in bytes.
 const ITEM_BYTES: u64 = 40;
-/// The minimum size of a response's checkpoint item besides the encoded response.
+/// The minimum checkpoint overhead of one response that is kept for retries, in bytes.
 const SHORT_ITEM_BYTES: u64 = 5;
 
 impl Table for Sessions {

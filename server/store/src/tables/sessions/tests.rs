@@ -149,8 +149,8 @@ fn a_response_of_many_small_parts_can_be_too_long_to_be_kept() {
     assert_eq!(client.once(1, Command::txn(txn)), Err(Rejection::ResponseNotKept { revision: 2 }));
 }
 
-/// Checks that rejections are always kept. Otherwise the retry of a rejected write would appear to
-/// have succeeded.
+/// Checks that rejections are kept for retries even after the kept responses have reached their
+/// size limit. Otherwise the retry of a rejected write would appear to have succeeded.
 #[test]
 fn short_responses_are_kept_even_when_there_is_no_space_for_others() {
     let mut client = Client::new();

@@ -42,7 +42,7 @@ pub enum Caller {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Proof {
     /// A token that a member issued for the user's password. It is valid while the user has this
-    /// [`credential`](super::User::credential).
+    /// [`credential`](super::User::credential), a number that changes with the password.
     Credential(u64),
     /// A JWT that was signed at this auth revision. Any change of users or roles makes it invalid
     /// for requests on keys.

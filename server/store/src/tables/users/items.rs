@@ -114,9 +114,9 @@ impl Total {
         Total::from_bytes(ROLE_DOMAIN, &bytes)
     }
 
-    /// Returns the hash and the length of one user. Only the length of the password hash counts: up
-    /// to etcd 3.4, each member hashed the password with its own salt, and the differences survive
-    /// all upgrades.
+    /// Returns the hash and the encoded length of one user. The bytes of the password's bcrypt hash
+    /// are replaced by zeros, because they can differ between members that were migrated from etcd:
+    /// up to 3.4, each etcd member used its own salt, and the differences survive all upgrades.
     pub(super) fn from_user(name: &str, user: &User) -> Total {
         let password = user.password.as_ref().map(|hash| vec![0; hash.len()].into());
         let mut bytes = Vec::new();

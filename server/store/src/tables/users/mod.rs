@@ -35,7 +35,8 @@ use self::rejection::UserRejection;
 /// all permissions.
 pub const ROOT: &str = "root";
 
-/// The [credential](User::credential) of a password that comes from a backup, or from etcd.
+/// The [credential](User::credential) (the version number that auth tokens carry) of a password
+/// that comes from a backup, or from etcd.
 const IMPORTED: u64 = 1;
 
 /// A user: a password hash and a set of roles.
@@ -121,9 +122,11 @@ impl Users {
         (self.revision - 1).saturating_mul(2).min(u64::MAX >> 2) + u64::from(self.is_enabled)
     }
 
-    /// Sets `changes`, and the credential of a user whose password was set, to the values that an
-    /// import of etcd's database would give them. Called after a command from etcd's log, during a
-    /// migration: members import at different indexes, and their states must still be equal.
+    /// Sets the `changes` counter, and the `credential` (password version) of a user whose password
+    /// was set, to the values that an import of etcd's database would give them.
+    ///
+    /// Called after a command from etcd's log, during a migration. One member may apply the command
+    /// while another imports a database that already includes it, and their states must be equal.
     pub(crate) fn count_as_imported(&mut self, command: &UserCommand) {
         self.changes = self.imported_changes();
         if let UserCommand::AddUser { name, .. } | UserCommand::ChangePassword { name, .. } =

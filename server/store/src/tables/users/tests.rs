@@ -198,8 +198,8 @@ fn a_range_is_read_or_deleted_only_if_all_of_it_is_granted() {
     assert_eq!(cluster.as_ann(Command::delete_range(delete("b", "\0"))), DENIED);
 }
 
-/// Revoking a lease deletes its keys, so it needs write permission on them; so does a put with that
-/// lease.
+/// Checks that a user who lacks permission on one of a lease's keys cannot revoke or renew the
+/// lease, list its keys, or attach a key to it.
 #[test]
 fn revoking_or_renewing_a_lease_requires_write_permission_on_its_keys() {
     let mut cluster = Cluster::with_ann(&[("rw", "b", "d")]);

@@ -55,8 +55,9 @@ pub struct Batch {
     pub connection: u64,
     /// The id of the connection's session.
     pub session: i64,
-    /// The [generation](super::Session::generation) that the connection got in its handshake. If
-    /// the session has moved to another connection since, the batch is not executed.
+    /// The [generation](super::Session::generation) of the session: the zxid at which the handshake
+    /// attached it to this connection. If the session has moved to another connection since, the
+    /// batch is not executed.
     pub generation: i64,
     /// The wall-clock time, in milliseconds since 1970.
     pub time_ms: i64,

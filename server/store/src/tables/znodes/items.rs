@@ -112,7 +112,8 @@ impl Items for TreeItems {
 }
 
 impl Tree {
-    /// Returns the tree's items for a checkpoint part after the cursor.
+    /// Returns the tree's items for an incremental checkpoint of the changes after the zxid
+    /// `since`. Returns the whole tree if the deletions since then are no longer known.
     ///
     /// Finding the changed znodes takes a pass over all znodes, on the checkpoint worker. An index
     /// of changes would slow down every write.

@@ -124,8 +124,9 @@ impl Key {
         &self.bytes()[DEPTH_BYTES..]
     }
 
-    /// Returns an equal key for use in an index, without the ACL if that is large. The inner nodes
-    /// of a B-tree retain removed keys, which must not keep a large ACL alive.
+    /// Returns a copy of this key (a znode's path and ACL) for use in an index, without the ACL if
+    /// that is large; the copy still compares equal. The inner nodes of a B-tree retain removed
+    /// keys, which must not keep a large ACL alive.
     pub(super) fn for_index(&self) -> Key {
         const MAX_SHARED_ACL_BYTES: usize = 128;
         if self.0.slice.len() - self.bytes().len() > MAX_SHARED_ACL_BYTES {

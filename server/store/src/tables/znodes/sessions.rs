@@ -25,8 +25,8 @@ const PREFETCH_NODES: usize = 128;
 /// The fixed top byte of the id of every new session. (ZooKeeper puts the server's id in this
 /// byte.)
 const SESSION_ID_PREFIX: i64 = 0x7e << 56;
-/// The number of znode operations that take as long as one operation on a key, for estimates of
-/// work.
+/// The number of znode operations that take as long as one operation on an etcd key, for estimating
+/// whether a command is slow to apply.
 const OPS_PER_KEY: usize = 4;
 /// The number of ACL bytes that take as long to check as one znode operation, for estimates of
 /// work.

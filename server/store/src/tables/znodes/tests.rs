@@ -431,8 +431,8 @@ fn the_index_of_a_long_acl_agrees_with_reading_it() {
     }
 }
 
-/// Covers the bulk removal of many ephemeral znodes, which takes a different code path than the
-/// removal of a few.
+/// Checks that closing a session with many ephemeral znodes, which are removed in bulk, gives the
+/// same watch events and the same tree as deleting each of them.
 #[test]
 fn a_session_with_most_of_the_znodes_ends_as_if_each_were_deleted() {
     let mut client = Client::new();

@@ -19,11 +19,11 @@ pub(super) const MAX_ZXID: i64 = 1 << 62;
 
 /// The approximate memory of a session, in bytes.
 pub(super) const SESSION_BYTES: u64 = 160;
-/// The approximate memory, besides the path, of a znode's deletion that is remembered for the next
-/// incremental checkpoint, in bytes.
+/// The approximate memory needed to remember one deleted znode for the next incremental checkpoint,
+/// in bytes, not counting its path.
 const DELETION_BYTES: u64 = 64;
-/// The memory that the deletions remembered for the next incremental checkpoint may always take, in
-/// bytes. They may take up to a quarter of the znodes' size if that is more.
+/// The minimum memory limit for the list of deleted znodes that is kept for the next incremental
+/// checkpoint, in bytes. The limit is a quarter of the znodes' size if that is more.
 const MIN_DELETIONS_BYTES: u64 = 4 << 10;
 
 /// The minimum number of ephemeral znodes for which the end of a session may rebuild the indexes
@@ -240,7 +240,7 @@ impl Tree {
     }
 
     /// The cumulative size of the znode versions that this member has replaced or removed, in
-    /// bytes. The growth of this counter since a clone was taken bounds the memory that only the
+    /// bytes. The growth of this counter since the tree was cloned bounds the memory that only the
     /// clone keeps alive.
     pub fn replaced_bytes(&self) -> u64 {
         self.replaced_bytes
@@ -361,8 +361,8 @@ impl Tree {
         self.sum = self.sum.wrapping_sub(session.hash());
     }
 
-    /// Remembers a deletion for the next checkpoint part. Discards all remembered deletions once
-    /// writing the whole tree is about as cheap as writing them.
+    /// Remembers a znode's deletion for the next incremental checkpoint. Discards all remembered
+    /// deletions once writing the whole tree is about as cheap as writing them.
     pub(super) fn remember_deletion(&mut self, zxid: i64, path: &[u8]) {
         if zxid <= self.deletions.complete_above {
             return;

@@ -14,7 +14,8 @@ use tenure_store::{
 
 #[derive(Clone)]
 pub(crate) struct Model {
-    /// Every change in order: the pair of each put, and a pair of version 0 for each delete.
+    /// Every change in order: the key-value pair of each put, and a pair of version 0 for each
+    /// delete.
     pub(crate) changes: Vec<KeyValue>,
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,

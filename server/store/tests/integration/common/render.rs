@@ -63,7 +63,7 @@ pub(crate) fn escape(bytes: &[u8]) -> String {
     })
 }
 
-/// Formats a pair: key, value, create revision, mod revision, version and lease.
+/// Formats a key-value pair: key, value, create revision, mod revision, version and lease.
 fn kv(kv: &KeyValue) -> String {
     let KeyValue { key, create_revision, mod_revision, version, value, lease } = kv;
     format!(

@@ -13,14 +13,15 @@ use crate::tables::keys::read::sorting::by_key;
 use crate::tables::keys::record::{Change, Record, read_ahead};
 use crate::tables::keys::state::Keys;
 
-/// The divisor that decides how records are loaded: fewer than `key_count / REBUILD_DIVISOR`
-/// records are inserted one by one; otherwise the trees of keys are rebuilt.
+/// The divisor that decides how a checkpoint's MVCC records are loaded: fewer than
+/// `key_count / REBUILD_DIVISOR` records are inserted one by one; otherwise the trees of keys are
+/// rebuilt.
 const REBUILD_DIVISOR: usize = 8;
-/// The number of records that are prefetched together; they fit into the L1 cache.
+/// The number of MVCC records that are prefetched together; they fit into the L1 cache.
 const PREFETCH_RECORDS: usize = 64;
 
-/// Creates the record for a checkpoint item. [`add`] later links it to the previous record of its
-/// key.
+/// Creates the MVCC record for a checkpoint item. [`add`] later links it to the previous record of
+/// its key.
 pub(crate) fn record(
     revision: Revision,
     key: &[u8],
@@ -32,8 +33,8 @@ pub(crate) fn record(
     Ok(Record::unlinked(revision, key, change))
 }
 
-/// Adds `records`, which must be in revision order, to the table. Unless the table is empty, all of
-/// them must be above the compact revision.
+/// Adds the MVCC `records` of a checkpoint, which must be in revision order, to the table of keys.
+/// Unless the table is empty, all of them must be above the compact revision.
 pub(crate) fn add(keys: &mut Keys, mut records: Vec<Record>) -> Result<(), CheckpointError> {
     if records.len() < keys.key_count() / REBUILD_DIVISOR {
         insert(keys, &mut records)?;
@@ -46,7 +47,7 @@ pub(crate) fn add(keys: &mut Keys, mut records: Vec<Record>) -> Result<(), Check
     Ok(())
 }
 
-/// Inserts a few records into the table of keys one by one, in key order, so that consecutive
+/// Inserts a few MVCC records into the table of keys one by one, in key order, so that consecutive
 /// searches touch nearby tree nodes.
 fn insert(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError> {
     for place in by_key(records) {
@@ -60,8 +61,8 @@ fn insert(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError
     Ok(())
 }
 
-/// Rebuilds the trees of present and of deleted keys by merging their records with `records`, in
-/// key order.
+/// Rebuilds the trees of present and of deleted keys by merging their MVCC records with `records`,
+/// in key order.
 fn merge(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError> {
     let old = keys.take_newest();
     let old: Vec<&Record> = old.iter().collect();
@@ -103,7 +104,7 @@ fn check(keys: &Keys, record: &Record, present: Option<&Record>) -> Result<(), C
     check_change(keys.compact_revision(), 0, record.revision(), record.change(), present)
 }
 
-/// The newest record of each key, in the order of the keys.
+/// The newest MVCC record of each key, in the order of the keys.
 #[derive(Default)]
 struct Newest {
     live: Vec<Record>,

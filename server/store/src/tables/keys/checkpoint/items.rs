@@ -16,14 +16,14 @@ use crate::tables::keys::state::Keys;
 use crate::wire::{DecodeError, Reader, put_bytes, put_signed, put_varint};
 use crate::{Event, EventKind, KeyValue, Revision, ValueView};
 
-/// The approximate size of a record in a checkpoint besides its key and value, in bytes.
+/// The approximate size of an MVCC record in a checkpoint besides its key and value, in bytes.
 const RECORD_BYTES: u64 = 17;
 /// The size of a reference to a value in a file: its length and checksum.
 const REFERENCE_BYTES: u64 = 8;
 
-/// Returns the records below the compact revision that a checkpoint of the changes after `since`
-/// must contain, in revision order. These are the puts that are still visible, and the compacted
-/// deletes of keys that an earlier part of the checkpoint may contain.
+/// Returns the MVCC records below the compact revision that a checkpoint of the changes after
+/// `since` must contain, in revision order. These are the puts that are still visible, and the
+/// compacted deletes of keys that an earlier part of the checkpoint may contain.
 fn below_compaction(keys: &Keys, since: i64) -> Vec<Record> {
     let deletes = deletes_below_compaction(keys, since)
         .map(|(&place, key)| Record::new(place, key, Change::Delete, None));
@@ -39,14 +39,14 @@ fn deletes_below_compaction(keys: &Keys, since: i64) -> impl Iterator<Item = (&R
     (since > 0).then(|| keys.compacted_tombstones().after(since)).into_iter().flatten()
 }
 
-/// Returns the revision from which a checkpoint of the changes after `since` contains the history:
-/// the one after `since`, or the compact revision if that is later.
+/// Returns the first revision of the MVCC history to write to a checkpoint of the changes after
+/// `since`: `since + 1`, or the compact revision if that is later.
 fn history_start(keys: &Keys, since: i64) -> Revision {
     Revision { main: keys.compact_revision().max(since + 1), sub: 0 }
 }
 
-/// The approximate size of the records in a checkpoint of the changes after the revision `since`,
-/// in bytes.
+/// The approximate size of the MVCC records in a checkpoint of the changes after the revision
+/// `since`, in bytes.
 pub(crate) fn part_bytes(keys: &Keys, since: i64) -> u64 {
     let history = keys.changes_from(history_start(keys, since).main);
     let records = keys.records_below_compaction(since).chain(history);
@@ -65,8 +65,8 @@ pub(crate) fn checkpoint_bytes(keys: &Keys) -> u64 {
     keys.size_bytes() - keys.stored_value_bytes() - needless_bytes * keys.record_count()
 }
 
-/// An encoder of the key table's items for a checkpoint part. It holds a sorted list of the records
-/// below the compact revision, and a clone of the table for the history.
+/// An encoder of the key table's items for a checkpoint part. It holds a sorted list of the MVCC
+/// records below the compact revision, and a clone of the table for the history.
 pub(crate) struct KeyItems {
     keys: Keys,
     since: i64,
@@ -74,10 +74,11 @@ pub(crate) struct KeyItems {
 }
 
 enum Stage {
-    /// The remaining records below the compact revision, in revision order. They are collected
+    /// The remaining MVCC records below the compact revision, in revision order. They are collected
     /// once, without copying their data.
     BelowCompaction(vec::IntoIter<Record>),
-    /// The remaining records in the current block of the history.
+    /// The changes that remain to be encoded from the current block of the MVCC history, which is
+    /// stored in blocks.
     History(Run),
     Done,
 }
@@ -106,7 +107,7 @@ impl KeyItems {
     }
 }
 
-/// Returns all records that clients can read, current and historical, in revision order.
+/// Returns all MVCC records that clients can read, current and historical, in revision order.
 pub(crate) fn records(keys: Keys) -> impl Iterator<Item = Record> {
     let mut items = KeyItems::new(keys, 0);
     iter::from_fn(move || items.next_record())
@@ -165,7 +166,7 @@ pub(crate) fn put_record(revision: Revision, event: &Event, out: &mut Vec<u8>) {
     put_item(revision, key, change, out);
 }
 
-/// A record as stored in a checkpoint.
+/// One change of a key (a put or a delete), as stored in a checkpoint.
 pub(crate) struct Item<'a> {
     pub(crate) revision: Revision,
     pub(crate) key: &'a [u8],

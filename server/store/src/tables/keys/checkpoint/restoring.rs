@@ -34,7 +34,7 @@ pub(crate) fn begin_part(keys: &mut Keys, header: &Header) {
     }
 }
 
-/// Validates the next record of a checkpoint, and adds it to the table or gathers it for bulk
+/// Validates the next MVCC record of a checkpoint, and adds it to the table or gathers it for bulk
 /// loading. A record that the table already has is skipped.
 pub(crate) fn restore(
     keys: &mut Keys,
@@ -57,8 +57,8 @@ pub(crate) fn restore(
     Ok(())
 }
 
-/// Finishes restoring a part of a checkpoint: bulk-loads the records gathered in `progress` into
-/// the table.
+/// Finishes restoring a part of a checkpoint: bulk-loads the MVCC records gathered in `progress`
+/// into the table.
 pub(crate) fn end_part(keys: &mut Keys, progress: &mut Progress) -> Result<(), CheckpointError> {
     bulk_load::add(keys, std::mem::take(&mut progress.gathered))?;
     keys.hash_oldest_tombstones();
@@ -79,8 +79,8 @@ fn put_in_place(keys: &mut Keys, revision: Revision, key: &[u8], change: Change<
     }
 }
 
-/// Compares the next record of a checkpoint that is being written with `keys`, the table that it
-/// was written from. Also makes the checks of [`restore`], except the checks that the table made
+/// Compares the next MVCC record of a checkpoint that is being written with `keys`, the table that
+/// it was written from. Also makes the checks of [`restore`], except the checks that the table made
 /// when it added the record.
 pub(crate) fn verify(
     keys: &Keys,
@@ -114,7 +114,8 @@ pub(crate) fn verify(
     Ok(())
 }
 
-/// Returns the table's `record` if it has this revision, key and change; otherwise fails.
+/// Checks that `record`, from the in-memory state, has the revision, key and change that were read
+/// back from the checkpoint, and returns it. Fails if it differs or is `None`.
 fn same<'a>(
     record: Option<&'a Record>,
     revision: Revision,

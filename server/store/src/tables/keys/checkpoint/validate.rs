@@ -7,8 +7,8 @@ use crate::checkpoint::part::{MAX_COUNT, Progress};
 use crate::tables::keys::record::{Change, Record};
 use crate::tables::keys::state::Keys;
 
-/// Checks a record of a checkpoint: its revision must be above the previous record's and not above
-/// the table's latest revision, and its key must be valid.
+/// Checks an MVCC record of a checkpoint: its revision must be above the previous record's and not
+/// above the table's latest revision, and its key must be valid.
 pub(crate) fn check_place(
     keys: &Keys,
     progress: &Progress,
@@ -22,10 +22,12 @@ pub(crate) fn check_place(
     require(!key.is_empty() || revision.main <= keys.compact_revision(), "a key is empty")
 }
 
-/// Checks that `change`, read from a checkpoint, can follow `old`, the current put of its key. If
-/// `change` is not above the compact revision, compaction would have dropped `old`. Then `old` must
-/// come from an earlier part of the checkpoint (up to `since`), or from the compact revision
-/// itself.
+/// Checks that `change`, read from a checkpoint, is a valid successor of `old`, the current put of
+/// its key.
+///
+/// If `change` is at or below the compact revision, the compaction should have dropped `old`. Then
+/// `old` is accepted only if it was restored from an earlier part of the checkpoint (up to the
+/// revision `since`), or was written in the compact revision itself.
 pub(crate) fn check_change(
     compact_revision: i64,
     since: i64,

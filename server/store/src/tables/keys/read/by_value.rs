@@ -1,4 +1,4 @@
-//! Sorts records by values that may not fit into memory together.
+//! Sorts MVCC records by values that may not fit into memory together.
 
 use std::cmp::Ordering;
 
@@ -9,7 +9,8 @@ use crate::{Value, ValueError, Values};
 /// read again for each comparison.
 const MAX_LOADED_BYTES: usize = 64 << 20;
 
-/// Returns the records sorted by value. The sort is stable, and fails if a value cannot be read.
+/// Returns the MVCC records sorted by value. The sort is stable, and fails if a value cannot be
+/// read.
 pub(super) fn by_value(
     records: &[Record],
     is_descending: bool,

@@ -21,8 +21,8 @@ pub(crate) enum Extent {
     Limit,
 }
 
-/// The number of keys above which a read without filters or sorting streams its pairs directly from
-/// the tree, instead of first collecting them in a list.
+/// The number of keys above which a read without filters or sorting streams its key-value pairs
+/// directly from the tree, instead of first collecting them in a list.
 const MAX_LISTED_KEYS: usize = 1024;
 
 /// Executes `request` on the table. `revision` is the latest revision: the table's own or, within a
@@ -37,7 +37,7 @@ pub(crate) fn range(
     Ok(selection.expect("without a limit nothing is given up").into_response())
 }
 
-/// Like [`range`], but only selects the records, without creating key-value pairs from them.
+/// Like [`range`], but only selects the MVCC records, without creating key-value pairs from them.
 /// Returns `None` if the read might scan more keys or collect more bytes than `budget` allows.
 pub(crate) fn select(
     keys: &Keys,
@@ -136,8 +136,8 @@ fn creation_order(request: &RangeRequest) -> Option<Order> {
 }
 
 /// Checks the revision of a read in a transaction as etcd does, before anything is executed. Unlike
-/// outside of a transaction, a negative revision does not mean the latest one, but counts as
-/// compacted once there was a compaction.
+/// outside of a transaction, a negative revision does not mean the latest one, but is rejected as
+/// compacted if it is below the compact revision (-1 before the first compaction).
 pub(crate) fn check_revision(keys: &Keys, request: &RangeRequest) -> Result<(), Rejection> {
     match request.revision {
         0 => Ok(()),
@@ -147,14 +147,14 @@ pub(crate) fn check_revision(keys: &Keys, request: &RangeRequest) -> Result<(), 
     }
 }
 
-/// The parameters for building the response to a range request from the records of its range.
+/// The parameters for building the response to a range request from the MVCC records of its range.
 struct Reading<'a> {
     values: &'a Values,
     request: &'a RangeRequest,
     /// The store's latest revision, for the response header.
     revision: i64,
     budget: Budget,
-    /// The maximum number of records to collect.
+    /// The maximum number of MVCC records to collect.
     cap: usize,
     /// The number of keys in the range, if it is known. Otherwise the range is scanned to its end
     /// to count them.
@@ -177,8 +177,8 @@ impl Reading<'_> {
         )
     }
 
-    /// Filters, sorts and limits `present`, the records of the requested range. Returns `None` if
-    /// it would scan more keys or collect more bytes than `self.budget` allows.
+    /// Filters, sorts and limits `present`, the MVCC records of the requested range. Returns `None`
+    /// if it would scan more keys or collect more bytes than `self.budget` allows.
     fn select<'a>(
         &self,
         present: impl Iterator<Item = &'a Record>,
@@ -227,8 +227,8 @@ fn limit(request: &RangeRequest) -> usize {
     usize::try_from(request.limit).unwrap_or(usize::MAX)
 }
 
-/// Returns the number of pairs to collect: the request's limit plus one, to know whether there are
-/// more, or `usize::MAX` if the whole range is needed.
+/// Returns the number of key-value pairs to collect: the request's limit plus one, to know whether
+/// there are more, or `usize::MAX` if the whole range is needed.
 ///
 /// If a request has a sort target but no sort order, etcd collects only the first pairs in key
 /// order, and sorts just those (unless a filter makes it look at all of them). This function does
@@ -255,7 +255,7 @@ fn has_filters(request: &RangeRequest) -> bool {
         .any(|&&filter| filter != 0)
 }
 
-/// The fields of a put's record that range requests sort and filter by.
+/// The fields of a put's MVCC record that range requests sort and filter by.
 struct Put {
     create_revision: i64,
     version: i64,
@@ -278,7 +278,7 @@ fn passes_filters(record: &Record, request: &RangeRequest) -> bool {
         && within(put.create_revision, request.min_create_revision, request.max_create_revision)
 }
 
-/// Sorts the records as the request specifies. Pairs with equal sort targets stay in key order
+/// Sorts the MVCC records as the request specifies. Pairs with equal sort targets stay in key order
 /// (etcd does not define their order).
 fn sort(
     records: &mut Vec<Record>,

@@ -31,7 +31,7 @@ impl Budget {
 pub struct Selection {
     /// The store's latest revision, even if an older one was read.
     pub revision: i64,
-    /// Whether there are more pairs than the request's limit.
+    /// Whether there are more key-value pairs than the request's limit.
     pub more: bool,
     /// The number of keys in the range, regardless of the limit and the filters.
     pub count: i64,
@@ -44,7 +44,7 @@ impl Selection {
         Self { revision, more, count, pairs }
     }
 
-    /// Creates all pairs, and returns the complete response.
+    /// Builds the response with all selected key-value pairs.
     pub fn into_response(self) -> RangeResponse {
         let Self { revision, more, count, pairs } = self;
         RangeResponse { revision, kvs: pairs.collect(), more, count }
@@ -56,35 +56,36 @@ impl Selection {
 pub struct Pairs {
     source: Source,
     keys_only: bool,
-    /// The storage of the values that are kept apart from their records, such as in files; `None`
-    /// if no selected record has such a value.
+    /// The storage from which large values, such as those in files, are fetched; `None` if all
+    /// selected keys hold their values inline.
     values: Option<Values>,
 }
 
 #[derive(Debug, Clone)]
 enum Source {
-    /// A list of records, in the order of the response.
+    /// A list of MVCC records, in the order of the response.
     Listed(vec::IntoIter<Record>),
-    /// A walk over the records in the tree, in key order.
+    /// A cursor that reads directly from the B+ tree of present keys, in key order.
     InPlace(Walk),
-    /// A list of pairs that are already created.
+    /// A list of key-value pairs that are already built.
     Created(vec::IntoIter<KeyValue>),
 }
 
 impl Pairs {
-    /// Creates an iterator over the pairs of `records`, which must contain no tombstones.
+    /// Creates an iterator over the key-value pairs of `records`, which must contain no tombstones.
     pub(crate) fn new(records: Vec<Record>, keys_only: bool, values: &Values) -> Self {
         let values =
             records.iter().any(|record| record.reference().is_some()).then(|| values.clone());
         Self { source: Source::Listed(records.into_iter()), keys_only, values }
     }
 
-    /// Creates an iterator that reads pairs directly from a tree without tombstones, in key order.
+    /// Creates an iterator that reads key-value pairs directly from a tree without tombstones, in
+    /// key order.
     pub(crate) fn in_place(records: Walk, keys_only: bool, values: &Values) -> Self {
         Self { source: Source::InPlace(records), keys_only, values: Some(values.clone()) }
     }
 
-    /// Calls `look` for each remaining pair, without advancing the iterator.
+    /// Calls `look` for each remaining key-value pair, without advancing the iterator.
     pub fn visit(&self, mut look: impl FnMut(KeyValueRef<'_>)) {
         match &self.source {
             Source::Listed(records) => {
@@ -104,7 +105,7 @@ impl Pairs {
         }
     }
 
-    /// Returns a borrowed view of the next pair, without advancing the iterator.
+    /// Returns a borrowed view of the next key-value pair, without advancing the iterator.
     pub fn peek(&mut self) -> Option<KeyValueRef<'_>> {
         match &mut self.source {
             Source::Listed(records) => {
@@ -117,7 +118,7 @@ impl Pairs {
         }
     }
 
-    /// Skips the next pair, the one that [`Self::peek`] returns.
+    /// Skips the next key-value pair, the one that [`Self::peek`] returns.
     pub fn pass(&mut self) {
         match &mut self.source {
             Source::Listed(records) => drop(records.next()),
@@ -197,7 +198,8 @@ impl<'a> KeyValueRef<'a> {
 }
 
 impl<'a> From<&'a Record> for KeyValueRef<'a> {
-    /// Borrows the pair of a record. For a tombstone, only the key and `mod_revision` are set.
+    /// Borrows the key-value pair of a record. For a tombstone, only the key and `mod_revision` are
+    /// set.
     fn from(record: &'a Record) -> Self {
         let key = record.key();
         let mod_revision = record.revision().main;

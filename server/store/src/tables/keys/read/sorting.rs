@@ -1,4 +1,4 @@
-//! Sorts many records by key, with few cache misses.
+//! Sorts many MVCC records by key, with few cache misses.
 //!
 //! Each key is in an allocation of its own. So each pass reads every key once, and then sorts by
 //! eight of its bytes: those after the prefix that all keys share. Only keys that are equal so far
@@ -14,8 +14,8 @@ const MAX_DIRECT_SORT_KEYS: usize = 16;
 /// that are still tied are then compared whole.
 const MAX_PASSES: u32 = 16;
 
-/// A sort entry: eight bytes of a key, and the index of its record. The index breaks ties, which
-/// makes the sort stable.
+/// A sort entry: eight bytes of a key, and the index of its MVCC record. The index breaks ties,
+/// which makes the sort stable.
 type Entry = (u64, u32);
 
 /// Returns the indexes of `records`, sorted by key. Records with the same key keep their order.

@@ -15,7 +15,7 @@ pub(crate) enum Order {
     LastCreated,
 }
 
-/// An iterator over the records of an interval, sorted by create revision. It is a best-first
+/// An iterator over the MVCC records of a key range, sorted by create revision. It is a best-first
 /// search, which expands only the nodes that may contain the next record.
 #[derive(Debug)]
 pub(crate) struct ByCreation<'a> {
@@ -23,7 +23,7 @@ pub(crate) struct ByCreation<'a> {
     /// by the first create revision that they can yield (negated for descending order), then by the
     /// position of their first record in key order.
     candidates: BTreeMap<(i64, usize), Candidate<'a>>,
-    /// The ranks of the interval's records: their positions among all records, in key order.
+    /// The requested key range, as positions among all of the tree's keys in key order.
     ranks: Range<usize>,
     order: Order,
     created: RangeInclusive<i64>,

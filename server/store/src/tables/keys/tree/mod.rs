@@ -22,7 +22,7 @@ pub(crate) use walk::Walk;
 use super::interval::Interval;
 use super::record::Record;
 
-/// A persistent B+ tree with at most one record per key.
+/// A persistent B+ tree with at most one MVCC record (a put or a tombstone) per key.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tree {
     root: Child,
@@ -65,7 +65,7 @@ impl Tree {
         self.range(&Interval::From(b""))
     }
 
-    /// The records of an interval, in the order of their keys.
+    /// The records of a key range, in the order of their keys.
     pub(crate) fn range(&self, interval: &Interval<'_>) -> Range<'_> {
         match interval {
             Interval::Point(key) => match self.root.search(key) {
@@ -78,12 +78,12 @@ impl Tree {
         }
     }
 
-    /// Returns a walk over the records of an interval, which does not borrow the tree.
+    /// Returns a cursor over the records of a key range. The cursor does not borrow the tree.
     pub(crate) fn walk(&self, interval: &Interval<'_>) -> Walk {
         Walk::new(&self.root, interval.start(), self.ranks(interval).len())
     }
 
-    /// Returns a lazy iterator over the records of an interval whose create revision is in
+    /// Returns a lazy iterator over the records of a key range whose create revision is in
     /// `created`, sorted by create revision.
     pub(crate) fn by_creation(
         &self,
@@ -94,7 +94,7 @@ impl Tree {
         ByCreation::new(&self.root, self.ranks(interval), order, created)
     }
 
-    /// Returns the positions of an interval's records among all records, in key order.
+    /// Returns the positions of a key range's records among all records, in key order.
     fn ranks(&self, interval: &Interval<'_>) -> std::ops::Range<usize> {
         let start = self.root.rank(interval.start());
         let end = match interval {

@@ -6,7 +6,7 @@ use super::node::{Child, Node, position};
 use super::sorted::Sorted;
 use crate::tables::keys::record::Record;
 
-/// An exact-size iterator over the records of an interval, in key order.
+/// An exact-size iterator over the tree's records in a key range, in key order.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Range<'a> {
     /// The remaining children of each ancestor of the current leaf, from the root down.

@@ -45,8 +45,8 @@ impl<T: Keyed> Sorted<T> {
         sorted
     }
 
-    /// Divides `entries`, which must be in key order, into nodes of about equal width that have
-    /// room for inserts.
+    /// Divides `entries`, which must be in key order, into B+ tree nodes of about equal size, each
+    /// with room for inserts.
     pub(super) fn cut(entries: Vec<T>) -> impl Iterator<Item = Self> {
         let nodes = entries.len().div_ceil(MAX_WIDTH - MIN_WIDTH);
         let mut rest = entries.into_iter();
@@ -79,8 +79,8 @@ impl<T: Keyed> Sorted<T> {
         )
     }
 
-    /// Returns the index of `key` (`Ok`) or its insertion point (`Err`). Reads only the keys whose
-    /// four bytes in `heads` equal those of `key`.
+    /// Returns the index of `key` (`Ok`) or its insertion point (`Err`). Compares the cached four
+    /// bytes of each key (`heads`) first, and reads a whole key only on a tie.
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
         let Some(shared) = self.shared() else { return Err(0) };
         let Some(rest) = key.strip_prefix(shared) else {
@@ -148,7 +148,8 @@ impl<T: Keyed> Sorted<T> {
         Self::new(right)
     }
 
-    /// Recomputes the shared prefix and `heads` from the keys.
+    /// Recomputes the node's search cache: the prefix that its keys share, and the next four bytes
+    /// of each key (`heads`).
     fn read_keys(&mut self) {
         let Some(first) = self.entries.first() else { return };
         let Some(last) = self.entries.last() else { return };
@@ -186,7 +187,7 @@ impl<T> Index<usize> for Sorted<T> {
     }
 }
 
-/// The caller must not change the key of the entry.
+/// Mutable access to a node's entry by index. The caller must not change the entry's key.
 impl<T> IndexMut<usize> for Sorted<T> {
     fn index_mut(&mut self, at: usize) -> &mut T {
         &mut self.entries[at]
@@ -198,7 +199,7 @@ pub(in super::super) fn common_bytes(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(one, other)| one == other).count()
 }
 
-/// Like [`head`], but for the first four bytes of `key`.
+/// Returns the first four bytes of `key` as a big-endian number, padded with zeros like [`head`].
 fn short_head(key: &[u8]) -> u32 {
     u32::from_be_bytes(std::array::from_fn(|at| key.get(at).copied().unwrap_or(0)))
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::node::{Child, Node, position};
 use crate::tables::keys::record::Record;
 
-/// A cursor over the records of an interval, in key order, which later writes do not affect. It
-/// holds only references to the nodes on the path to the next record, however many records there
+/// A cursor over the tree's records in a key range, in key order, which later writes do not affect.
+/// It holds only references to the nodes on the path to the next record, however many records there
 /// are.
 #[derive(Debug, Clone)]
 pub(crate) struct Walk {

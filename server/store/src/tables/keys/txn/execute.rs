@@ -39,7 +39,8 @@ enum Step<'a> {
 
 impl<'a> Plan<'a> {
     /// Evaluates the comparisons, chooses the branch, and checks its operations against the state.
-    /// Subtracts the compared keys from `left`, and fails with `TooManyOps` if they exceed it.
+    /// `left` is the number of keys that comparisons may still examine; exceeding it fails with
+    /// `TooManyOps`.
     pub(crate) fn new(
         keys: &Keys,
         leases: &Leases,
@@ -120,8 +121,8 @@ impl<'a> Step<'a> {
     }
 }
 
-/// Whether a comparison holds for every key of its range. An empty range counts as one key that was
-/// never written, whose value cannot be compared.
+/// Whether a comparison holds for every key of its range. A range without keys is treated as one
+/// missing key, for which a comparison of values never holds.
 fn holds(keys: &Keys, compare: &Compare, left: &mut usize) -> Result<bool, Rejection> {
     let interval = Interval::parse(&compare.key, &compare.range_end);
     let mut records = keys.iter_latest(&interval).peekable();
