@@ -16,8 +16,8 @@ pub(crate) enum Rule {
     Request,
 }
 
-/// The category of a method, by its need for a quorum. It determines how a call is treated until
-/// the member has caught up, and whether the call may block.
+/// Classifies a gRPC method by whether it needs a quorum. This determines whether a newly started
+/// member serves the method before it has caught up, and whether a call may block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     /// The method needs a quorum.
@@ -34,8 +34,8 @@ pub(crate) enum Kind {
     /// The `MemberList` method. A member without a leader authorizes it by the users in its own
     /// log, which may be outdated.
     Members,
-    /// The Alarm method. A member lists its alarms even if it cannot catch up with the cluster
-    /// because it has lost stored values.
+    /// The Alarm method. Listing alarms works even on a member that cannot catch up with the
+    /// cluster because some of its stored values are unreadable.
     Alarms,
 }
 

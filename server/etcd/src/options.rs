@@ -16,8 +16,8 @@ pub struct Options {
     /// The storage quota in bytes, or `None` for no limit. The front end only reports it, in the
     /// Status response.
     pub quota_bytes: Option<u64>,
-    /// Whether a client without a token is authenticated as the user that its certificate's common
-    /// name names.
+    /// Whether a client without a token is authenticated by its TLS certificate, with the common
+    /// name as the user name.
     pub client_cert_auth: bool,
     /// The origins that may read HTTP responses (`--cors`). An empty list allows all origins.
     pub cors: Vec<Url>,

@@ -98,9 +98,9 @@ pub struct Claim {
     /// The revision at which the lock call that owns this `Claim` last wrote the key. This is the
     /// key's mod revision until another call with the same lease writes the key.
     written_at: i64,
-    /// Whether the client certainly has not been granted the lock, because this lock call created
-    /// the key or has seen an older key in the queue. This holds only until another call with the
-    /// same lease writes the key.
+    /// Whether it is certain that the client has not been granted the lock. Set if this lock call
+    /// created the client's key, or saw another key ahead of it in the lock's queue. Valid only
+    /// until another call with the same lease writes the key.
     is_unheld: bool,
 }
 
@@ -122,7 +122,8 @@ pub enum Step {
 }
 
 impl Claim {
-    /// Creates a claim from the response to [`enqueue`], which was executed at `revision`.
+    /// Reads a client's position in a lock's queue from the response to the [`enqueue`]
+    /// transaction, which was executed at `revision`.
     ///
     /// # Panics
     ///
@@ -138,9 +139,9 @@ impl Claim {
         Claim { key, lease, fencing_token: create_revision, written_at: revision, is_unheld }
     }
 
-    /// Decides what a call that waits for the lock does next. `own` is the current key-value pair
-    /// at this claim's key, and `predecessor` is the pair directly ahead in the queue, as read by
-    /// [`predecessor`].
+    /// Decides what a call that waits for the lock does next. `own` is the waiter's own key-value
+    /// pair, if it still exists, and `predecessor` is the pair directly ahead in the lock's queue,
+    /// as read by [`predecessor`].
     ///
     /// Both must be read from the same state, which must be no older than this call's last write.
     pub fn next_step(&mut self, own: Option<KeyValue>, predecessor: Option<KeyValue>) -> Step {
@@ -165,7 +166,8 @@ impl Claim {
         Step::Rewrite(if_held(self.key.clone(), self.fencing_token, RequestOp::Put(put)))
     }
 
-    /// Records that the transaction of a [`Step::Rewrite`] has succeeded at `revision`.
+    /// Records that the waiter's key was written again at `revision`, as [`Step::Rewrite`] had
+    /// requested.
     pub fn on_rewritten(&mut self, revision: i64) {
         self.written_at = revision;
     }
@@ -179,7 +181,7 @@ impl Claim {
         self.is_unheld
     }
 
-    /// Builds a transaction that leaves the lock's queue by deleting this claim's key, unless
+    /// Builds a transaction that leaves the lock's queue by deleting the waiter's key, unless
     /// another lock call with the same lease has written the key since this call did.
     pub fn withdrawal(&self) -> TxnRequest {
         if_equal(self.key.clone(), Operand::ModRevision(self.written_at), delete(self.key.clone()))
@@ -256,8 +258,8 @@ mod tests {
         })
     }
 
-    /// Whether, in every interleaving of up to `depth` steps, each call that was granted the lock
-    /// is its holder.
+    /// Explores every interleaving of the two lock calls for up to `depth` steps. Returns false if
+    /// a call can report the lock as granted while its key is not first in the lock's queue.
     fn is_safe(store: &Store, calls: &[Call; 2], depth: usize, rewrites: bool) -> bool {
         let holder = first(store, &holder(NAME)).expect("a claim").create_revision;
         if calls.iter().any(|call| matches!(call, Call::Granted(token) if *token != holder)) {

@@ -55,7 +55,7 @@ pub struct Written {
     pub revision: i64,
 }
 
-/// A [notification](Context::notify) that the history was compacted.
+/// A [notification](Context::notify) that the store's MVCC history was compacted.
 ///
 /// It carries the state before the compaction, because watches may still need the removed events,
 /// and etcd's API reports a hash of that history.
@@ -63,7 +63,7 @@ pub struct Written {
 pub struct Compacted {
     /// The state immediately before the compaction.
     pub before: Snapshot,
-    /// The revision up to which the history was compacted.
+    /// The revision up to which the store's MVCC history was compacted.
     pub revision: i64,
     /// Whether this member may have applied the compaction before its restart; see
     /// [`Context::is_replay`].
@@ -472,13 +472,13 @@ impl ClusterHooks for Kv {
         self.storage.on_compacted(before_bytes.saturating_sub(self.store.size_bytes()));
     }
 
-    /// Validates a forwarded command without size limits: the sender has applied its own limits,
-    /// which may differ.
+    /// Validates a command that a follower has forwarded to the leader. Size limits are not
+    /// checked: the follower has applied its own limits, which may differ.
     fn is_valid(Proposal(command): &Proposal) -> bool {
         tenure_store::check(command, &Limits::NONE).is_ok()
     }
 
-    /// Returns the digest by which members compare the states that they have taken over from etcd.
+    /// Returns the hashes by which members compare their states during a migration from etcd.
     ///
     /// `data_hash` covers only the keys. `rank`, the tie-breaker among states with the same keys,
     /// is the auth revision, so that the state with more changes to its users wins.
@@ -488,8 +488,8 @@ impl ClusterHooks for Kv {
         Digest { hash, data_hash, rank: self.store.users().revision() }
     }
 
-    /// Returns the command that makes the leader's quota part of the state, if the state has a
-    /// different quota.
+    /// Returns a command that writes `quota_bytes`, the leader's configured storage quota, to the
+    /// replicated state, or `None` if the state already has that quota.
     ///
     /// All members enforce this replicated quota when they apply an entry. The check before a write
     /// is proposed is not enough, because it cannot know how much the writes in flight will add.

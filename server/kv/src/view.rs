@@ -17,7 +17,8 @@ pub type Replica = tenure_replica::Replica<Kv>;
 pub struct ReadPoint {
     /// The snapshot of the store.
     pub state: Snapshot,
-    /// The cluster time when the snapshot was taken, as far as this member knows it.
+    /// The time on the cluster's replicated clock when the snapshot was taken, as far as this
+    /// member knows it.
     pub time: ClusterTime,
     /// This member's Raft term when the snapshot was taken.
     pub raft_term: u64,
@@ -72,9 +73,9 @@ pub trait KvReplica {
     /// Statistics of this member's value files.
     fn value_status(&self) -> ValueStatus;
 
-    /// Returns the revisions of the values that this member cannot read. The set is empty until the
-    /// repair is overdue, that is, until no other member has supplied the values for several
-    /// seconds.
+    /// Returns the revisions of the values that this member can neither read from disk nor repair.
+    /// The set stays empty until attempts to fetch the values from other members have failed for
+    /// several seconds.
     fn lost_values(&self) -> BTreeSet<Revision>;
 
     /// Takes a snapshot of the store for serving reads.

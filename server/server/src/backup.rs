@@ -38,7 +38,8 @@ pub fn revision_target(revision: i64) -> Target {
 /// is removed when the state is dropped.
 pub struct Recovered {
     replay: Replay<Kv, RealDisk>,
-    /// The position and time of this state in the backup.
+    /// The restore point that identifies this state in the backup, and a time at which the cluster
+    /// had this state.
     pub moment: Moment,
     _directory: TempDir,
 }

@@ -139,7 +139,8 @@ pub struct Config {
     pub zookeeper: tenure_zookeeper::Options,
     /// The configuration of the continuous backup, if it is enabled.
     pub backup: Option<crate::backup::BackupConfig>,
-    /// The highest feature level that the member reports, for upgrade tests. `None` for no limit.
+    /// Caps the feature level (version of the commands and state) that the member claims to
+    /// support, so that upgrade tests can imitate an older release. `None` for no limit.
     pub max_feature_level: Option<u8>,
     /// The environment in which the member runs: the operating system, or a simulation.
     pub host: Host,
@@ -374,7 +375,7 @@ impl Config {
 
     /// Whether the data directory records that this member lost its earlier data and then
     /// bootstrapped a new cluster by mistake. The member cannot start from such a directory,
-    /// because a peer remembers its earlier one.
+    /// because a peer remembers that the member had a different data directory.
     pub fn has_lost_data(&self) -> bool {
         let file =
             std::fs::read(self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE)).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The flags by which the library's errors and log lines refer to its options in a server.
+//! Maps the library's options to the server's command-line flags, for errors and log lines.
 
 use tenure_net::tls::TlsOptionNames;
 use tenure_runtime::OptionNames;

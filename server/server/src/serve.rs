@@ -69,7 +69,7 @@ async fn run(
 enum AfterStop {
     Exit,
     /// Start the member again. While migrating from etcd it has received a snapshot, which must
-    /// replace the state that it inherited.
+    /// replace the state that it had imported from etcd.
     Restart,
 }
 

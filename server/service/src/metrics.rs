@@ -75,7 +75,7 @@ pub struct WatchGauges {
     pub watches: Gauge,
     /// The number of watch streams.
     pub streams: Gauge,
-    /// The number of watches that are catching up by reading the history.
+    /// The number of watches that are catching up on past revisions (unsynced watchers in etcd).
     pub cursors: Gauge,
     /// The total size of the events that are queued for sending.
     pub queued_bytes: Gauge,
@@ -91,7 +91,7 @@ impl WatchGauges {
         self.queued_bytes.set(watches.queued_bytes() as i64);
     }
 
-    /// Updates the `cursors` gauge, the number of watches that are catching up from the history.
+    /// Updates the `cursors` gauge, the number of watches that are catching up on past revisions.
     /// This takes a pass over all streams.
     pub(crate) fn count_cursors(&self, watches: &Watches) {
         self.cursors.set(watches.cursors() as i64);

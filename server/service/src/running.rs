@@ -38,7 +38,7 @@ use crate::tasks::readiness::{self, OnPhase};
 use crate::tasks::{auth_ready, lost_values, memory_budget, scrub, secret};
 use crate::watch::dispatcher::Dispatcher;
 
-/// Maximum lease renewals in flight, not counting the first renewal of each stream.
+/// Maximum lease renewals in flight, not counting the first renewal of each keep-alive stream.
 const MAX_PIPELINED_RENEWALS: usize = 16 << 10;
 
 /// Maximum size of the value cache. It can be small, because the page cache backs it, and a hit

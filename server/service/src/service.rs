@@ -33,8 +33,9 @@ use crate::metrics::Metrics;
 use crate::predecessor::Predecessor;
 use crate::watch::Hub;
 
-/// Maximum number of keys that are examined on a request's own task to check, before a command is
-/// proposed, that it reads no values from files. A larger command is checked on a blocking thread.
+/// Maximum number of keys that are examined inline when a command is checked, before it is
+/// proposed, for values that cannot be read from disk. A command that touches more keys is checked
+/// on a blocking thread.
 const MAX_CHECKED_KEYS: usize = 1024;
 
 /// A handle to the service that makes requests on behalf of one caller. Cheap to clone.
@@ -224,8 +225,8 @@ impl Service {
         Ok(())
     }
 
-    /// Admits and proposes a checked command, and converts its result with `respond`. Raises the
-    /// NOSPACE alarm if the command is rejected for lack of space.
+    /// Waits for admission control, proposes a validated command, and converts its result with
+    /// `respond`. Raises the NOSPACE alarm if the command is rejected for lack of space.
     ///
     /// Client writes of every protocol reach the log through this function.
     #[expect(
@@ -359,8 +360,8 @@ impl Service {
             .await?)
     }
 
-    /// Returns the hash of the history as it was before the compaction at `revision`, if that is
-    /// one of the last ten compactions since the member started.
+    /// Returns the `HashKV` result for the store as it was before the compaction at `revision`, if
+    /// that is one of the last ten compactions since the member started.
     pub async fn compaction_hash(&self, revision: i64) -> Option<HashKv> {
         self.shared.compaction_hashes.at(revision).await
     }
@@ -437,7 +438,7 @@ impl Service {
         &self.shared.stopping
     }
 
-    /// The hub through which watch streams are opened.
+    /// The handle through which watch streams are opened.
     pub fn watches(&self) -> &Hub {
         &self.shared.watches
     }

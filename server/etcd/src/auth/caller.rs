@@ -72,13 +72,13 @@ fn token(headers: &HeaderMap) -> Option<&HeaderValue> {
     headers.get(TOKEN).or_else(|| headers.get(header::AUTHORIZATION))
 }
 
-/// Whether a call needs no identification: authentication is known to be disabled, and the call has
-/// no token, which would suggest that authentication has been enabled since.
+/// Whether a call can skip authentication: authentication is known to be disabled, and the call has
+/// no token. A token would suggest that authentication was enabled and this member lags behind.
 pub(crate) fn is_anybody(service: &Service, headers: &HeaderMap) -> bool {
     service.knows_users() && !service.is_auth_enabled() && token(headers).is_none()
 }
 
-/// Identifies the caller of a gRPC call, and applies the method's access rule.
+/// Identifies the caller of a gRPC call, and checks that the caller may use the method at `path`.
 ///
 /// Returns `None` for an anonymous caller, and for a method that needs no authentication. Fails if
 /// the caller may not use the method at all; checks that depend on the request are left to the

@@ -1,4 +1,5 @@
-//! Delays calls until this member knows the users well enough to authorize them.
+//! Delays calls to a member that has just started, until its copy of the users and roles is recent
+//! enough to authorize them.
 //!
 //! Without a quorum, the member still serves its status and the member list, provided that its log
 //! has no unapplied change to users or roles. If lost values prevent it from catching up, it also
@@ -16,7 +17,8 @@ use crate::methods::Kind;
 /// authorize it. It equals etcd's request timeout.
 const MAX_WAIT: Duration = Duration::from_secs(7);
 
-/// Waits until this member can authorize the caller of a method of this kind.
+/// Waits until this member's copy of the users and roles is recent enough to authorize a call to a
+/// method of this `kind`. Only a member that has not caught up since its start has to wait.
 pub(super) async fn wait(service: &Service, kind: Kind) -> Result<(), ApiError> {
     if service.knows_users() {
         return Ok(());

@@ -26,9 +26,9 @@ use tenure_store::{
 
 use crate::backup::save::{Lease, Role, User, ZNODES_BUCKET};
 
-/// The number of key records at the start of a snapshot file whose values are loaded into memory
-/// unless they are large. After that many, medium-sized values of keys without a lease stay in the
-/// file too.
+/// The number of key-value records after which a restore starts to save memory. Up to this number,
+/// only large values are left in the snapshot file instead of being loaded. Beyond it, so are the
+/// medium-sized values of keys without a lease.
 const SMALL_STATE_RECORDS: usize = 20_000;
 /// Maximum revision after `--bump-revision`: half of the largest revision that a checkpoint may
 /// have.
@@ -76,7 +76,7 @@ pub enum RestoreError {
     /// The file is not a valid bbolt database.
     #[error(transparent)]
     File(#[from] BoltError),
-    /// A record cannot be decoded, or is invalid.
+    /// A record in one of the snapshot's bbolt buckets cannot be decoded, or is invalid.
     #[error("a record in the bucket {bucket} is invalid")]
     Record {
         /// The name of the bucket that contains the record.
@@ -96,8 +96,8 @@ pub enum RestoreError {
 #[derive(Debug)]
 struct LargeValues {
     file: File,
-    /// The revision, file offset and length of each encoded pair whose value stays in the file, in
-    /// revision order.
+    /// The location of each key-value pair whose value stays in the snapshot file, as its revision,
+    /// file offset and encoded length. Sorted by revision.
     pairs: Vec<(Revision, u64, usize)>,
 }
 

@@ -136,8 +136,9 @@ fn read_offline() -> ReadValue {
     })
 }
 
-/// Writes the database file of an etcd member, without znodes and without a checksum. `own` is
-/// called with the name and the pairs of each bucket except `key`, and may modify the pairs.
+/// Writes the bbolt database file of an etcd member, without znodes and without a checksum. The
+/// callback `own` receives the name and the key-value pairs of each bucket except `key`, and may
+/// modify the pairs.
 ///
 /// # Errors
 ///
@@ -167,8 +168,8 @@ pub fn write_database(
     })
 }
 
-/// Supplies the values that are on disk while a snapshot file is built. The records are traversed
-/// twice: to compute the file's layout, and to write it.
+/// Reads on-disk values for a snapshot file that is being built. The build makes two passes over
+/// the store, to compute the file's layout and to write it; only the second reads from disk.
 struct ValueSource {
     read: ReadValue,
     /// Whether the layout of the snapshot file has been computed. Until then only the lengths of
@@ -231,8 +232,8 @@ fn revision_key(revision: Revision) -> Vec<u8> {
     [&revision.main.to_be_bytes()[..], b"_", &u64::from(revision.sub).to_be_bytes()].concat()
 }
 
-/// Encodes a put or a deletion as a pair of the `key` bucket. The key of a deletion ends with `t`,
-/// for tombstone.
+/// Encodes a put or a deletion as a key and value for etcd's bbolt bucket `key`. The key of a
+/// deletion ends with `t`, for tombstone.
 fn change((revision, event): (Revision, Event), values: &ValueSource) -> (Bytes, Bytes) {
     let mut key = revision_key(revision);
     let pair = match event.kind {
@@ -249,7 +250,8 @@ fn change((revision, event): (Revision, Event), values: &ValueSource) -> (Bytes,
     (key.into(), pair.encode_to_vec().into())
 }
 
-/// Sorts the pairs of a small bucket by key, and wraps them for `Bucket::pairs`.
+/// Sorts the key-value pairs of a small bbolt bucket by key. Returns a function that creates an
+/// iterator over them, as `Bucket::pairs` requires.
 fn few(mut pairs: Vec<(Bytes, Bytes)>) -> Box<dyn Fn() -> Pairs + Send> {
     pairs.sort_unstable();
     Box::new(move || Box::new(pairs.clone().into_iter()))

@@ -21,8 +21,9 @@ use crate::convert::response::Responder;
 pub(crate) const MAX_MESSAGE_BYTES: usize = i32::MAX as usize;
 /// Minimum size of a value that is sent without being copied into a chunk.
 const LONG_VALUE_BYTES: usize = 16 << 10;
-/// Maximum number of key-value pairs that are kept from the first run of a read in a transaction,
-/// which computes the response's length. A read with more pairs is run again when it is sent.
+/// Maximum number of key-value pairs that are buffered for one range read in a transaction. The
+/// read runs once to compute the response's length; if it yields more pairs than this, they are
+/// discarded, and it runs again when the response is sent.
 const MAX_RETAINED_PAIRS: usize = 256;
 
 // Protobuf field numbers.
@@ -158,7 +159,7 @@ impl Chunks {
     }
 
     /// Returns the next chunk, or `None` at the end of the message. A chunk has at most `at_most`
-    /// bytes, except that its last pair may exceed the limit.
+    /// bytes, except that its last key-value pair may exceed the limit.
     pub(crate) fn next_chunk(
         &mut self,
         at_most: usize,
@@ -241,9 +242,9 @@ impl Chunks {
         Ok(Chunks::from_selection(header, selection))
     }
 
-    /// Runs a read that the store has postponed in a transaction, to compute the length of its
-    /// response. Keeps the pairs if there are at most `MAX_RETAINED_PAIRS`, since finding them may
-    /// have taken a long scan; otherwise the read is run again when it is sent.
+    /// Runs a transaction's range read, which the store has postponed, to compute the length of its
+    /// response. Keeps the resulting key-value pairs if there are at most `MAX_RETAINED_PAIRS`;
+    /// otherwise the read is run again when the response is sent.
     fn from_deferred_or_few(deferred: store::DeferredRange) -> Result<Chunks, ValueError> {
         let chunks = Chunks::from_deferred(&deferred)?;
         let is_many = |segment: &Segment| match segment {
@@ -391,8 +392,8 @@ fn encode_short(field: u32, pairs: &mut store::Pairs, at_most: usize, chunk: &mu
     }
 }
 
-/// Encodes a pair in three parts: the bytes before the value, the value itself, and the bytes after
-/// it.
+/// Encodes a key-value pair as three buffers, to avoid copying its value: the bytes before the
+/// value, the value itself, and the bytes after it.
 fn with_long_value(field: u32, pair: store::KeyValue) -> [Bytes; 3] {
     const VALUE: u32 = 5;
     let mut pair = key_value(pair);
@@ -526,8 +527,8 @@ mod tests {
         assert!(put_together(chunks, 5_000) == whole);
     }
 
-    /// 127 ranges of 20 MB each exceed what a client accepts. The encoder detects that without
-    /// encoding them.
+    /// A transaction's response that exceeds the size limit for a message (here 127 ranges of 20
+    /// MB) fails with `TooLong` before it is encoded.
     #[test]
     fn oversized_response_is_refused_before_encoding() {
         let mut store = Store::new();

@@ -216,8 +216,8 @@ mod tests {
         }
     }
 
-    /// Each listed refusal or failure of the lower layers maps to a row of etcd's error table, with
-    /// no text appended.
+    /// Each of the internal errors listed in this test is converted to the exact text and gRPC code
+    /// of one of etcd's errors.
     #[test]
     fn every_refusal_maps_to_an_etcd_error_text_and_code() {
         let refusals = [

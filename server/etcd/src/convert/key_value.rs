@@ -42,8 +42,8 @@ fn message_len(pair: KeyValueRef<'_>) -> usize {
     bytes.into_iter().chain(numbers).sum()
 }
 
-/// Returns the encoded length of a `bytes` field with `len` bytes of content. The tag of every
-/// field of a pair takes one byte.
+/// Returns the encoded length of a protobuf `bytes` field with `len` bytes of content. Assumes a
+/// one-byte tag, which holds for every field of `KeyValue`.
 fn bytes_len(len: usize) -> usize {
     if len == 0 { 0 } else { 1 + encoded_len_varint(len as u64) + len }
 }

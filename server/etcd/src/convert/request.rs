@@ -175,8 +175,8 @@ fn operand(target: i32, union: Option<TargetUnion>) -> store::Operand {
     }
 }
 
-/// Validates a `RangeStream` request. The checks of every range come first; then custom sort orders
-/// and revision filters are rejected (etcd 3.7.3, `v3rpc/key.go`).
+/// Validates a `RangeStream` request: makes the same checks as for a Range request, and then
+/// rejects custom sort orders and revision filters (etcd 3.7.3, `v3rpc/key.go`).
 pub(crate) fn check_range_stream(request: &store::RangeRequest) -> Result<(), Status> {
     store::check_range(request).map_err(rejected)?;
     let is_default_order = match request.sort_order {

@@ -167,7 +167,7 @@ mod tests {
     const RESPONDER: Responder = Responder { cluster_id: 1, member_id: 2, raft_term: 3 };
     const SOON: Duration = Duration::from_millis(50);
 
-    /// Returns a selection of 1,000 pairs, about one megabyte in total.
+    /// Returns the result of a range read: 1,000 key-value pairs, about one megabyte in total.
     fn selection() -> Selection {
         let mut store = Store::new();
         for number in 1..=1_000 {

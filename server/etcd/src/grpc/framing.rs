@@ -5,7 +5,8 @@
 #[derive(Default)]
 pub(crate) struct Messages {
     prefix_bytes: u8,
-    /// The last four prefix bytes seen. Once a prefix is complete, they are the message's length.
+    /// The last four bytes read of gRPC's five-byte message prefix. Once the prefix is complete,
+    /// they are the message's length.
     length: u32,
     /// The number of payload bytes of the current message that are still to come.
     missing_bytes: usize,

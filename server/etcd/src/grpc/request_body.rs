@@ -58,8 +58,8 @@ pub(crate) struct Counted<B> {
     has_begun: bool,
     /// Whether at least one message has arrived completely.
     has_message: bool,
-    /// The stall timer. It fires if no data arrives for too long, except between the messages of a
-    /// stream.
+    /// The timer that fails the request if no data arrives for too long. Pauses between the
+    /// messages of a streaming request are not limited.
     timer: Option<Pin<Box<Sleep>>>,
 }
 

@@ -62,8 +62,8 @@ type Next = Option<Result<Frame<Bytes>, Status>>;
 /// A response body that charges each chunk to the client's memory budget.
 pub(crate) struct ResponseBody {
     body: Body,
-    /// The body's first frame. It is produced as soon as the response exists, because a message is
-    /// charged to the client's memory budget only once it is encoded.
+    /// The body's first frame, which is polled eagerly. Only encoded frames are charged to the
+    /// client's memory budget, so a response that waited unencoded would not be counted.
     first: Option<Next>,
     reserved: Option<Arc<Reservation>>,
     included_bytes: usize,

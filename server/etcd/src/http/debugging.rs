@@ -21,8 +21,9 @@ use crate::options::OnLogLevel;
 /// The path of the endpoint that changes the log level, as in etcd up to 3.4.
 const LOG_LEVEL: &str = "/config/local/log";
 const MAX_BODY_BYTES: usize = 256;
-/// Suffixes of the names of flags whose values are secret. A digest is included because it allows
-/// guessing the password, and the discovery user because it may be `NAME:PASSWORD`.
+/// Suffixes of the names of command-line flags whose values are secret. `-digest` is included
+/// because a password can be guessed from its digest, and `-discovery-user` because its value may
+/// be `NAME:PASSWORD`.
 const SECRET_FLAGS: [&str; 4] = ["-password", "-digest", "-discovery-user", "-discovery-token"];
 
 /// Builds the routes for `/debug/vars` and the log level.

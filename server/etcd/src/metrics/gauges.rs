@@ -24,8 +24,8 @@ pub(crate) struct ScrapeInput {
     pub(crate) unix_time: Duration,
     /// The bytes of writes in flight, and their limit.
     pub(crate) writes: Usage,
-    /// The bytes of memory that all clients use beyond their free allowance, and the limit on that
-    /// total.
+    /// The usage and the limit of the memory budget that all clients share, in bytes. A small
+    /// allowance for each connection is not counted.
     pub(crate) clients: Usage,
     pub(crate) refusals: Vec<(Limit, u64)>,
 }

@@ -33,9 +33,9 @@ const FIRST_BYTES: usize = 24;
 /// The timeout for the headers of an HTTP/1.1 request, including the idle time before the request.
 /// It exceeds the two minutes within which scrapers send their next request.
 const HEADERS_TIMEOUT: Duration = Duration::from_secs(150);
-/// Maximum number of streams that a client may have reset before the server has accepted them.
-/// After any pause the server sees all such streams at once, and must not close the connection as
-/// if it were an attack.
+/// Maximum number of HTTP/2 streams that a client may reset before the server has accepted them;
+/// beyond it, the connection is closed as a rapid reset attack. The limit is high because ordinary
+/// cancellations pile up whenever the server pauses.
 const MAX_CANCELLED_UNSEEN: usize = 16 << 10;
 /// Maximum number of frames that may arrive for streams that the server has closed and forgotten.
 /// One rejected upload can cause dozens, and the count covers the whole life of the connection.
@@ -73,7 +73,8 @@ pub fn serve(
     })
 }
 
-/// The services, HTTP settings and scope that all connections of one listener share.
+/// The state that all connections of one listener share: the services, the HTTP settings, and the
+/// kinds of traffic that the listener serves.
 struct ClientPort {
     services: Arc<Services>,
     http: auto::Builder<TokioExecutor>,

@@ -142,7 +142,7 @@ fn stream<M: Message + 'static>(
     Box::pin(messages.map(|message| Ok(Box::new(message?) as Box<dyn Encode>)))
 }
 
-/// A method bound to the handlers that it is called on, in the form of a tonic service.
+/// An adapter that exposes one gRPC method of `Handlers` as a tonic service.
 struct Bound<'a> {
     handlers: &'a Handlers,
     path: &'static str,

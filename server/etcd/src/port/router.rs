@@ -66,8 +66,8 @@ pub(crate) struct Services {
     max_message_bytes: usize,
     cors: Arc<Cors>,
     leader_loss: LeaderLoss,
-    /// Whether a client without a token is authenticated as the user that its certificate's common
-    /// name names.
+    /// Whether a client without a token is authenticated by its TLS certificate, with the common
+    /// name as the user name.
     client_cert_auth: bool,
     /// Whether the JSON gateway is enabled.
     enable_grpc_gateway: bool,
@@ -310,7 +310,8 @@ pub(crate) struct ConnectionServices {
     has_certificate: bool,
     upgrade: Upgrade,
     scope: Scope,
-    /// The connection's registration with the `ConnectionLimiter`.
+    /// The connection's entry in the `ConnectionLimiter`, which chooses a connection to evict when
+    /// too many are open.
     slot: Arc<ConnectionSlot>,
     client: Arc<Client>,
 }

@@ -159,8 +159,8 @@ impl Observer {
         }
     }
 
-    /// Reports each value that the leader at `key` proclaims after revision `after`. Returns when
-    /// the key is deleted, or the watch is compacted.
+    /// Sends the client each value that the election's leader proclaims in `key` after revision
+    /// `after`. Returns when the key is deleted, or a compaction cancels the watch on it.
     async fn follow(&self, key: Bytes, after: i64) -> Result<(), Status> {
         let request = WatchRequest { key, start_revision: after + 1, ..WatchRequest::default() };
         let mut responses = self.handle.service.watches().watch(vec![request]);
@@ -180,8 +180,8 @@ impl Observer {
         }
     }
 
-    /// Waits until any key of the election changes after revision `after`, or the watch is
-    /// compacted.
+    /// Waits until any key of the election changes after revision `after`, or a compaction cancels
+    /// the watch on those keys.
     async fn await_claim(&self, after: i64) -> Result<(), Status> {
         let (key, range_end) = lock::interval(&self.name);
         let request =

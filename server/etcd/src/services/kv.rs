@@ -55,8 +55,8 @@ impl KvService {
         self.handle.service.values().load(response).await.map_err(executed_status)
     }
 
-    /// Converts the rejection of a read to a status. If the read has failed on an unreadable value,
-    /// that is also reported to the service.
+    /// Converts the store's rejection of a read to a gRPC status. If the cause is a value that
+    /// cannot be read from disk, also reports that value for repair.
     fn rejected(&self, rejection: Rejection) -> Status {
         match rejection {
             Rejection::Unreadable(error) => {
@@ -73,8 +73,8 @@ impl KvService {
         }
     }
 
-    /// Returns the state for a serializable or linearizable read, after checking that the caller
-    /// has the permission for `access`.
+    /// Returns a snapshot of the store for a serializable or linearizable read, after checking that
+    /// the caller has the permission for `access`.
     async fn state(
         &self,
         is_serializable: bool,
@@ -336,7 +336,8 @@ impl KvService {
         Ok(Admitted { read, response, state, responder })
     }
 
-    /// Sends the large response to a request that was executed.
+    /// Sends a large response in chunks. The request has already been executed and can no longer be
+    /// rejected, so this waits for the blocking pool even if its queues are full.
     async fn respond_in_chunks<T: Default>(
         &self,
         chunks: impl FnOnce(&dyn Fn() -> bool) -> Result<Chunks, EncodeError> + Send + 'static,
@@ -357,8 +358,8 @@ impl KvService {
     }
 }
 
-/// Selects the pairs of a range inline, if the range is small. Returns `None` if it is large, or is
-/// sorted by value, which may need the disk.
+/// Reads a range's key-value pairs on the current task, if the range is small. Returns `None` if it
+/// is large, or is sorted by value, which may need disk reads.
 fn select_at_once(state: &Snapshot, request: &RangeRequest) -> Result<Option<Selection>, Status> {
     if request.sort_target == SortTarget::Value {
         Ok(None)
@@ -367,7 +368,7 @@ fn select_at_once(state: &Snapshot, request: &RangeRequest) -> Result<Option<Sel
     }
 }
 
-/// Returns the access that a range request needs permission for.
+/// Returns the permission that a Range request needs: read access to its key range.
 fn access(request: &RangeRequest) -> Access<'_> {
     Access::Range { key: &request.key, range_end: &request.range_end }
 }

@@ -127,7 +127,7 @@ impl Lease for LeaseService {
     }
 }
 
-/// The state of one keep-alive stream. Renewals are answered in the order of their requests.
+/// The state of one keep-alive stream. Responses are sent in the order of their requests.
 struct KeepAliveStream {
     handle: Handle,
     credentials: Credentials,
@@ -137,8 +137,8 @@ struct KeepAliveStream {
 type Responses = mpsc::Sender<Result<pb::LeaseKeepAliveResponse, Status>>;
 
 impl KeepAliveStream {
-    /// Serves the stream until the client's last request is answered, an error occurs, or the
-    /// client disconnects.
+    /// Serves the stream until it has responded to the client's last request, an error occurs, or
+    /// the client disconnects.
     async fn run(mut self, requests: Streaming<pb::LeaseKeepAliveRequest>, responses: Responses) {
         let mut stopping = self.handle.service.stopping().clone();
         let end = tokio::select! {

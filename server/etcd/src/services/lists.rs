@@ -19,8 +19,8 @@ use crate::services::kv::encode_error;
 /// The estimated size of a list item in addition to its name, in bytes.
 const ITEM_BYTES: usize = 32;
 
-/// Whether a list response whose items have names of these lengths is so large that it must be
-/// built on the pool for blocking work.
+/// Whether a list response, such as the list of users, is so large that it must be built on the
+/// blocking pool. `names` yields the length of each item's name.
 pub(crate) fn are_long(names: impl Iterator<Item = usize>) -> bool {
     let mut bytes = 0;
     names.into_iter().any(|length| {

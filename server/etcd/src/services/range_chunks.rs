@@ -32,7 +32,7 @@ pub(crate) struct RangeChunks {
     read: ReadValue,
     chunk_keys: usize,
     max_chunk_bytes: usize,
-    /// The mean size of a pair in the previous chunk, in bytes.
+    /// The mean size of a key-value pair in the previous chunk, in bytes.
     pair_bytes: usize,
     is_over: bool,
 }
@@ -110,7 +110,7 @@ impl Source for RangeChunks {
         self.next_chunk()
     }
 
-    /// Estimates the size of the remaining pairs from the mean size in the previous chunk.
+    /// Estimates the size of the unsent key-value pairs from their mean size in the previous chunk.
     fn left_bytes(&self) -> usize {
         self.left.pairs.len().saturating_mul(self.pair_bytes)
     }

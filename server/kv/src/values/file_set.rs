@@ -20,17 +20,16 @@ pub(super) struct OpenFile {
     pub(super) len_bytes: u64,
     /// The total size of the file's values before compression.
     pub(super) plain_bytes: u64,
-    /// The uncompressed size of the file's values that the store still needed when it was last
-    /// scanned. The store may need fewer by now.
+    /// The uncompressed size of the file's values that the store still needed at the last garbage
+    /// collection scan. The store may need fewer by now.
     pub(super) live_bytes: u64,
-    /// A bitmap by position in the file, with a bit set for each value that the store no longer
-    /// needed when it was last scanned. `None` before the first scan.
+    /// A bitmap of the file's garbage: bit `n` is set if the store no longer needed the file's
+    /// `n`th value at the last garbage collection scan. `None` before the first scan.
     dead: Option<Arc<[u64]>>,
     /// Whether the file is known to be damaged, so that a checkpoint should rewrite it.
     pub(super) is_damaged: bool,
-    /// Whether an attempt to rewrite the file has failed to read some of its values. No new attempt
-    /// is made until damage is reported again or the store is next scanned for needed values, as it
-    /// is after a repair.
+    /// Whether an attempt to rewrite the file has failed to read some of its values. The rewrite is
+    /// not retried until new damage is reported, or until the next garbage collection scan.
     pub(super) is_stuck: bool,
 }
 
@@ -50,8 +49,8 @@ impl OpenFile {
         }
     }
 
-    /// Returns the file's values that the store still needed when it was last scanned, or all
-    /// values before the first scan.
+    /// Returns the file's values that the store still needed at the last garbage collection scan,
+    /// or all values before the first scan.
     pub(super) fn live_values(&self) -> impl Iterator<Item = ValueRef> {
         let is_live = |position: usize| {
             self.dead.as_ref().is_none_or(|dead| dead[position / 64] >> (position % 64) & 1 == 0)
@@ -64,16 +63,16 @@ impl OpenFile {
             .map(|(_, value)| value)
     }
 
-    /// Whether the file has any value that the store still needed when it was last scanned.
-    /// `live_bytes` alone does not show this: an empty value has no bytes, but still needs its
-    /// entry in the file.
+    /// Whether the file has any value that the store still needed at the last garbage collection
+    /// scan. `live_bytes` alone does not show this: an empty value has no bytes, but still needs
+    /// its entry in the file.
     pub(super) fn is_live(&self) -> bool {
         self.live_bytes > 0 || self.live_values().next().is_some()
     }
 }
 
-/// A value file that could not be opened. It stays in the checkpoint while any values are missing,
-/// because the error may be transient.
+/// A value file that could not be opened. The error may be transient, so checkpoints keep listing
+/// the file for as long as any value that the store needs is missing.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LostFile {
     pub(super) info: FileInfo,

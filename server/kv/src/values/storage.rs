@@ -18,8 +18,8 @@ use tenure_store::{
 use super::file::{self, File};
 use super::file_set::{FileSet, LostFile, OpenFile};
 
-/// Divisor that sets how often the store is scanned to find which values in files it still needs: a
-/// scan is due when compactions have dropped 1/`SCAN_FRACTION` of the store's size.
+/// Sets how often value files are garbage collected: the store is scanned for live values once
+/// compactions have dropped 1/`SCAN_FRACTION` of its size.
 ///
 /// This keeps the cost of a scan per dropped record low, and bounds the garbage that has not been
 /// detected yet.
@@ -105,14 +105,15 @@ impl std::error::Error for UnreadableValue {}
 pub(crate) struct Storage {
     options: ValueOptions,
     files: Arc<FileSet>,
-    /// Cached aggregates of `files`, which would be too slow to recompute for each batch of
-    /// entries.
+    /// Cached totals over all value files, such as their size. Recomputing them for each batch of
+    /// log entries would be too slow.
     totals: Totals,
     /// The damaged or missing values, which are to be requested from other members.
     pub(super) damaged: OrdSet<ValueRef>,
     /// The backup from which a restored store reads its values until its first checkpoint.
     import: Option<Arc<dyn ValueFile>>,
-    /// The total size of the history that compactions have dropped since the member started.
+    /// The total size of the old key versions that compactions have dropped since the member
+    /// started.
     dropped_bytes: u64,
     /// The value of `dropped_bytes` when the store was last scanned to find the values that it
     /// still needs; `None` forces a scan.

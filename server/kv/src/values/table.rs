@@ -16,19 +16,20 @@ use std::ops::Range;
 use bytes::{Buf, BufMut};
 use tenure_store::{Revision, ValueRef};
 
-/// The in-memory index of a value file lists one in this many of the file's table entries. This
-/// bounds how many entries a lookup decodes.
+/// The spacing of the sparse in-memory index over a value file's table of contents: one entry in
+/// this many is indexed. This bounds how many entries a lookup decodes.
 const INDEX_INTERVAL: usize = 16;
 
-/// A decoded table entry: a value's reference, and the byte range that the value occupies in the
-/// file.
+/// A decoded entry of a value file's table of contents: a value's revision, length and checksum,
+/// and the byte range that the value occupies in the file.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) value: ValueRef,
     pub(super) stored: Range<u32>,
 }
 
-/// A position in an encoded table, with the state that is needed to decode the entry there.
+/// A position in a value file's encoded table of contents, with the state that is needed to decode
+/// the entry there.
 #[derive(Clone, Copy, Debug, Default)]
 struct Cursor {
     previous_main: i64,
@@ -41,7 +42,8 @@ struct Cursor {
 #[derive(Debug)]
 pub(super) struct Table {
     bytes: Box<[u8]>,
-    /// The sparse index: the revision and cursor of every [`INDEX_INTERVAL`]th entry.
+    /// A sparse index for lookups: the revision of every [`INDEX_INTERVAL`]th table entry, and the
+    /// position from which to decode that entry.
     index: Box<[(Revision, Cursor)]>,
     len: usize,
     /// The revisions of the first and the last value, without their sub-revisions.
@@ -85,7 +87,7 @@ impl Table {
         self.len
     }
 
-    /// Returns the references of all values, in ascending order of revision.
+    /// Returns the revision, length and checksum of each value in the file, sorted by revision.
     pub(super) fn values(&self) -> impl Iterator<Item = ValueRef> {
         self.entries_from(Cursor::default()).map(|entry| entry.value)
     }

@@ -51,14 +51,14 @@ struct Pending<T> {
 /// A log entry that a connection has proposed, and that has not been applied yet.
 #[derive(Debug, Clone, Copy)]
 struct InFlight {
-    /// The number of the connection's oldest queued requests that belong to this log entry and have
-    /// no response yet.
+    /// The number of requests that this log entry covers and that have no response yet. They are at
+    /// the front of the connection's queue.
     requests: usize,
     /// The local time at which the entry was proposed. The leader assigns the entry's timestamp
     /// later, so this is a lower bound on when the entry renews the session.
     since: Time,
-    /// The wall-clock time that was written into the entry. The result of applying the entry
-    /// carries the same time, which is how the two are matched.
+    /// The wall-clock time that was written into the log entry. The result of applying the entry
+    /// repeats this time, which lets the connection recognize that result.
     time_ms: i64,
     /// Whether the entry may change anything other than the session's expiry time.
     has_writes: bool,
@@ -80,8 +80,8 @@ struct Connection<T> {
     /// 0 covers the responses that wait in `output`, and element 1 those that `take_output`
     /// returned last.
     pinned: [Pinned; 2],
-    /// The bytes that count towards `MAX_EVENT_BYTES` for this connection's watch events since the
-    /// last `take_output`.
+    /// The cost of this connection's watch events since the last `take_output`, in bytes. It counts
+    /// towards `MAX_EVENT_BYTES`, the limit on the pending events of all connections.
     event_bytes: usize,
     is_closed: bool,
 }
@@ -91,9 +91,9 @@ struct Connection<T> {
 #[derive(Debug, Clone, Copy, Default)]
 struct Pinned {
     bytes: u64,
-    /// The value of [`Tree::replaced_bytes`] before the first of the responses that this bound
-    /// covers. Only znodes that were replaced since then can be kept alive by those responses
-    /// alone.
+    /// The tree's running total of replaced znode bytes ([`Tree::replaced_bytes`]) before the first
+    /// response of this group was created. The growth of that total since then bounds the size of
+    /// the old znode versions that the responses keep in memory.
     since: u64,
 }
 
@@ -185,9 +185,9 @@ impl<T> Processor<T> {
         )
     }
 
-    /// Returns an upper bound, in bytes, on the old znode versions that only the unsent responses
-    /// of connection `id` keep in memory. The responses that `take_output` returned last count as
-    /// unsent.
+    /// Returns an upper bound, in bytes, on the old znode versions that stay in memory only because
+    /// unsent responses of connection `id` refer to them. The responses from the latest
+    /// `take_output` count as unsent.
     pub fn pinned_bytes(&self, id: u64) -> u64 {
         let pinned = self.connections.get(&id).into_iter().flat_map(|connection| connection.pinned);
         pinned.map(|it| it.bytes.min(self.tree.replaced_bytes().saturating_sub(it.since))).sum()
@@ -353,8 +353,9 @@ impl<T> Processor<T> {
         std::mem::take(&mut self.ready)
     }
 
-    /// Closes all connections that have a session if transactions were skipped, that is, if `next`,
-    /// the zxid from which the next update starts, differs from `reached`, the last zxid processed.
+    /// Closes all connections that have a session if there is a gap in the zxids. `reached` is the
+    /// last zxid processed, and `next` is the zxid from which the next update starts; without a gap
+    /// they are equal.
     ///
     /// Such a gap follows a snapshot from the leader: events are missing, and sessions may have
     /// moved to other members. Clients recover from both by reconnecting.

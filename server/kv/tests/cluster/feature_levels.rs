@@ -8,12 +8,13 @@ use tenure_store::znodes::TreeCommand;
 
 use crate::harness::{Cluster, Disks};
 
-/// Options that make a member behave like the previous version, one feature level lower.
+/// Options that make a member behave like an older release, which does not support the newest
+/// commands (its feature level is one lower).
 fn older() -> Options {
     Options { feature_level: FeatureLevel(Kv::FEATURE_LEVEL - 1), ..Options::default() }
 }
 
-/// A command that needs the newest feature level.
+/// A command that older releases do not support, because it needs the newest feature level.
 fn newest() -> Command {
     Command::Znodes(TreeCommand::Expire)
 }

@@ -1,5 +1,5 @@
-//! Members with full disks: no member stops, writes that need space are rejected before the reserve
-//! is used, and writes that free space still succeed.
+//! Members with full disks: no member stops, writes that need space are rejected before the disk is
+//! completely full, and writes that free space still succeed.
 
 use tenure_disk::{Disk, DiskFile, MemoryDisk};
 use tenure_kv::KvReplica;

@@ -39,7 +39,8 @@ pub(crate) fn url(number: u64) -> Vec<String> {
     peer_urls(id(number), 0)
 }
 
-/// The workload that applies a test's settings, and collects the responses.
+/// The simulator's `Workload` for these tests. It starts members with the test's options, applies
+/// the test's network rules, and collects the members' responses.
 struct Script {
     /// The initial state machine, of which each member gets a clone when it starts.
     machine: Kv,
@@ -147,7 +148,7 @@ impl Cluster {
         self.simulation.workload.options = options;
     }
 
-    /// Starts member `number` from `disks`, in place of any process that it has.
+    /// Starts member `number` from `disks`. If the member is running, its process is replaced.
     pub(crate) fn start_member(&mut self, number: u64, disks: Disks) -> Result<(), MemberError> {
         self.simulation.members[number as usize - 1].disks = disks;
         self.simulation.try_start(number as usize - 1)
@@ -199,7 +200,8 @@ impl Cluster {
         &self.process(number).replica
     }
 
-    /// Returns a replica for giving it input. Its jobs are executed at the next tick.
+    /// Returns the replica of member `number`, so that a test can call it directly. The simulator
+    /// performs the resulting I/O at the next tick.
     pub(crate) fn replica_mut(&mut self, number: u64) -> &mut Replica {
         self.simulation.wake_later(number as usize - 1);
         &mut self.simulation.process(number as usize - 1).replica
@@ -220,13 +222,13 @@ impl Cluster {
         Time(self.simulation.now_us)
     }
 
-    /// Plays the events of the next `duration_us` microseconds.
+    /// Runs the simulation for `duration_us` microseconds.
     pub(crate) fn run_for(&mut self, duration_us: u64) {
         let until_us = self.simulation.now_us + duration_us;
         while self.simulation.step(until_us) {}
     }
 
-    /// Plays the events of the next millisecond.
+    /// Runs the simulation for one millisecond.
     pub(crate) fn tick(&mut self) {
         self.run_for(1_000);
     }
@@ -309,7 +311,7 @@ impl Cluster {
         self.write(at, &Command::delete_range(request))
     }
 
-    /// Proposes, at member `at`, a compaction of the whole history.
+    /// Proposes, at member `at`, a compaction of the store's whole MVCC history.
     pub(crate) fn compact(&mut self, at: u64) -> RequestId {
         let revision = self.replica(at).store().revision();
         self.write(at, &Command::compact(revision))

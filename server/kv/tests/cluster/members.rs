@@ -73,8 +73,8 @@ fn cluster() -> (Cluster, u64) {
     (cluster, leader)
 }
 
-/// Makes each member publish its name, peer URLs and directory id, as a server does with the values
-/// of its flags.
+/// Makes each running member publish its name, peer URLs and the id of its data directory to the
+/// cluster, as a server does when it starts.
 fn publish(cluster: &mut Cluster) {
     for number in cluster.running() {
         cluster.replica_mut(number).publish(MemberInfo {
@@ -191,8 +191,8 @@ fn a_removed_member_is_forgotten_and_its_id_is_never_reused() {
     cluster.assert_equal_states();
 }
 
-/// Client requests cannot reuse the id of a removed member, but the library's `change_membership`
-/// can.
+/// A member that is removed and then added again under the same id does not consider itself
+/// removed. Only the library's `change_membership` can reuse an id; client requests cannot.
 #[test]
 fn a_member_that_was_removed_and_added_again_is_a_member() {
     let (mut cluster, leader) = cluster();
@@ -471,8 +471,8 @@ fn only_one_of_two_concurrent_updates_to_the_same_url_succeeds() {
     assert_eq!((made, refused), (1, 1), "{replies:?}");
 }
 
-/// A leader that has been deposed without knowing it has stale state, and must not conclude from
-/// that state that a change is already in effect.
+/// A leader that has been deposed without knowing it must not report a membership change as
+/// successful just because its stale configuration already matches the request.
 #[test]
 fn deposed_leader_does_not_confirm_a_change_from_stale_state() {
     let (mut cluster, old) = cluster();
@@ -496,9 +496,8 @@ fn deposed_leader_does_not_confirm_a_change_from_stale_state() {
     assert_eq!(cluster.info(new, old).peer_urls, url(old));
 }
 
-/// A follower that removes itself responds to the request even under load. Its removal is the last
-/// entry that it receives, although the leader has applied later entries by the time it reports
-/// that the change is done.
+/// A follower that is asked to remove itself responds to the client, even with concurrent writes.
+/// The follower must not wait for the entries after its removal, which it never receives.
 #[test]
 fn a_follower_that_is_asked_to_remove_itself_responds_under_load() {
     let (mut cluster, leader) = cluster();
@@ -531,8 +530,8 @@ fn a_follower_that_is_asked_to_remove_itself_responds_under_load() {
     assert!(matches!(cluster.replies(gone)[&request], Reply::Change(Ok(_))));
 }
 
-/// A restarted member may become leader before it has applied its log. The peer URLs from its flags
-/// must not overwrite an update that is in that log.
+/// A member's updated peer URLs survive a restart with the old URLs in its flags, even if the
+/// member becomes leader before it has reapplied the update from its log.
 #[test]
 fn peer_url_update_survives_a_restart_with_the_old_flags() {
     let (mut cluster, leader) = cluster();

@@ -33,11 +33,11 @@ fn m7_a_write_at_any_member_is_read_at_every_member() {
     cluster.assert_equal_states();
 }
 
-/// Only the member that received a request builds its response, and only while sending it. Other
-/// members do not, and neither does a replay after a restart.
+/// Applying a transaction does not build its response, on any member or in a replay after a
+/// restart; a response is built only while it is sent to the client.
 ///
-/// The test uses a command of one megabyte whose response has two hundred million pairs, more than
-/// any member could hold in memory.
+/// The test applies a command of one megabyte whose response has two hundred million key-value
+/// pairs, more than any member could hold in memory.
 #[test]
 fn responses_are_built_only_for_waiting_clients() {
     let mut cluster = Cluster::new(Options::default());
@@ -219,8 +219,8 @@ fn l4_leadership_is_handed_over_and_writes_continue() {
     assert!(cluster.now().0 < 5_000_000, "no election timeout had to pass");
 }
 
-/// A checkpoint that a follower receives can become durable before the term in which it was sent.
-/// The follower must be able to start from that state.
+/// A member can start from a checkpoint that is ahead of its log and its stored term. A follower is
+/// left in that state if it crashes right after it has saved a checkpoint from the leader.
 #[test]
 fn p2_a_crash_between_an_installed_checkpoint_and_the_log_does_no_harm() {
     let options = Options { checkpoint_entries: 20, catch_up_entries: 5, ..Options::default() };
@@ -329,8 +329,8 @@ fn p3_a_follower_is_sent_only_what_it_lacks() {
     cluster.assert_equal_states();
 }
 
-/// The last included entry of each snapshot whose transfer has begun, and a switch that controls
-/// whether snapshot chunks are delivered.
+/// A test's handles on snapshot transfers: the set of snapshots whose transfer has begun, each
+/// identified by its last included entry, and a switch for the delivery of snapshot chunks.
 type Transfers = (Rc<RefCell<BTreeSet<EntryId>>>, Rc<Cell<bool>>);
 
 fn watch_transfers(cluster: &mut Cluster) -> Transfers {
@@ -413,8 +413,8 @@ fn p2_the_log_retained_for_a_follower_is_bounded_in_bytes() {
     cluster.assert_equal_states();
 }
 
-/// The log that is kept for lagging followers is limited in bytes too, because 5,000 entries may be
-/// gigabytes.
+/// The log entries that are retained for lagging followers are limited by size as well as by
+/// number, and a restart does not load them into memory.
 #[test]
 fn p3_catch_up_entries_are_bounded_in_bytes_and_not_read_at_start() {
     const MAX_BYTES: u64 = 50_000;

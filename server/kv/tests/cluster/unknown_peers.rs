@@ -16,8 +16,8 @@ use crate::harness::{Cluster, id};
 
 const UNKNOWN_PEER: u64 = 9;
 
-/// Encodes `command` as the payload of a log entry. The entry claims to be proposal number
-/// `attempt` from the run of `member` that `incarnation` identifies.
+/// Encodes `command` as the payload of a log entry, with a forged proposal id made of `member`,
+/// `incarnation` (which identifies one start of that member) and `attempt`.
 fn command_of(member: u64, incarnation: u64, attempt: u64, command: &Command) -> Bytes {
     let mut bytes = vec![1, 1, 0, 0];
     for number in [member, incarnation, attempt] {
@@ -131,8 +131,9 @@ fn an_unknown_peer_changes_nothing_where_there_is_a_leader() {
     assert_eq!(cluster.leader(), Some(leader));
 }
 
-/// A member may be so far behind that it knows none of the current members. It must still be able
-/// to catch up (thesis §4.2.2).
+/// A member that has had no leader for several election timeouts accepts Raft messages from unknown
+/// peers, but no other messages. It may be so far behind that it knows none of the current members,
+/// and must still be able to catch up (thesis §4.2.2).
 #[test]
 fn a_leaderless_member_accepts_only_raft_messages_from_unknown_peers() {
     let mut cluster = Cluster::new(Options::default());

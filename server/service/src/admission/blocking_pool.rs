@@ -186,14 +186,14 @@ impl BlockingPool {
         run_on(&self.work, MAX_WORK, work)
     }
 
-    /// Records that the state has dropped `bytes` of data, which responses in flight may still keep
-    /// alive.
+    /// Records that the store has dropped `bytes` of data, for example in a compaction. Responses
+    /// in flight may still keep that data in memory.
     pub fn on_dropped(&self, bytes: u64) {
         self.dropped_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// The total size in bytes of the data that the store has dropped since the member started. Its
-    /// growth during a response estimates the memory that only that response keeps alive.
+    /// The total size in bytes of the data that the store has dropped since the member started. The
+    /// increase since a response began estimates how much old data that response keeps in memory.
     pub fn dropped_bytes(&self) -> u64 {
         self.dropped_bytes.load(Ordering::Relaxed)
     }
@@ -322,7 +322,8 @@ mod tests {
         assert_eq!(pool.run(|| 1).await, Ok(1));
     }
 
-    /// The two jobs wait for each other, so the test would deadlock if they shared one thread.
+    /// A large read and a hash of the store can run at the same time. The two jobs wait for each
+    /// other, so the test would deadlock if they shared one thread.
     #[tokio::test]
     async fn a_read_does_not_wait_for_a_hash() {
         let pool = BlockingPool::start().expect("threads");

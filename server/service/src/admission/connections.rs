@@ -55,7 +55,7 @@ pub struct Connections {
     descriptors: Arc<Semaphore>,
     limit: usize,
     metrics: ConnectionMetrics,
-    /// Chooses the connection to evict when all permits are taken.
+    /// Chooses the connection to evict when the connection limit is reached.
     limiter: Arc<ConnectionLimiter>,
     evictions: Arc<Mutex<LogThrottle>>,
     memory: Arc<MemoryBudget>,
@@ -93,7 +93,7 @@ pub struct Accepted {
     /// the connection limit. The front end records requests here; a connection that has sent no
     /// request is among the first to be evicted.
     pub slot: Arc<ConnectionSlot>,
-    /// The connection's account in the memory budget.
+    /// Tracks the memory that this connection uses of the budget that all clients share.
     pub client: Arc<Client>,
 }
 

@@ -28,8 +28,8 @@ pub(crate) struct Policy {
     /// The burst allowance of a client: the total permit cost that it may use beyond its fair share
     /// before its requests are queued behind those of other clients.
     pub(crate) credit: u64,
-    /// Whether clients control how long a permit is held. If so, no client gets more permits than
-    /// it leaves free for other clients.
+    /// Whether a client can hold a permit for as long as it likes, for example by reading slowly.
+    /// If so, no client gets more permits than it leaves free for other clients.
     pub(crate) is_long_lived: bool,
 }
 
@@ -70,8 +70,8 @@ struct Shared {
 
 struct State {
     scheduler: Scheduler<oneshot::Sender<Permit>>,
-    /// The clients that hold permits, with one element per permit. Tracked only if the policy has
-    /// `is_long_lived` set.
+    /// The clients that hold permits, with one element per permit. Tracked only if the queue limits
+    /// each client's share of the permits (`Policy::is_long_lived`).
     holders: Vec<ClientId>,
 }
 

@@ -1,5 +1,5 @@
-//! Load shedding: limits a host's waiting writes to the amount that the host gets admitted in two
-//! seconds (ADR 28).
+//! Load shedding: limits the queued writes of each client host to two seconds' worth of that host's
+//! recent throughput (ADR 28).
 //!
 //! A write that would wait longer is better rejected immediately. No fixed number of bytes would
 //! work, because a burst that one cluster absorbs in a moment keeps another busy for a minute. So
@@ -21,7 +21,8 @@ const MIN_BYTES: usize = 4 << 20;
 /// regardless of the number of connections.
 const MIN_SHARE_BYTES: usize = 16 << 10;
 
-/// The size of one host's waiting writes, and the adaptive limit on that size.
+/// The total size of the queued writes from one client host, and the adaptive limit above which
+/// further writes are shed.
 #[derive(Default)]
 pub(crate) struct Backlog {
     bytes: usize,

@@ -27,7 +27,8 @@ use tokio::time::Instant;
 
 use crate::error::{Error, Limit};
 
-/// Maximum budget for all clients together, not counting [`FREE_BYTES`] for each connection.
+/// Upper bound on the memory budget that all clients share. The first [`FREE_BYTES`] of each
+/// connection do not count against the budget.
 const MAX_BYTES: usize = 512 << 20;
 /// The memory that each connection may use without counting against the budget that all clients
 /// share. This allowance covers the connection itself and one small request.
@@ -118,7 +119,8 @@ pub struct Usage {
 /// The memory budget that all clients share, and the registry of their connections.
 pub struct MemoryBudget {
     max_bytes: usize,
-    /// The total memory that connections have reserved beyond their [`FREE_BYTES`].
+    /// The total memory that all connections have reserved, not counting the first [`FREE_BYTES`]
+    /// of each connection.
     reserved_bytes: AtomicUsize,
     connected: Mutex<Connected>,
     refusals: AtomicU64,
@@ -167,8 +169,8 @@ impl MemoryBudget {
         self.connected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The memory that all clients use beyond their connections' free allowances, and the limit on
-    /// it, in bytes.
+    /// The usage and the limit of the budget, in bytes. A small allowance for each connection is
+    /// not counted.
     pub fn usage(&self) -> Usage {
         Usage { used: self.reserved_bytes.load(Ordering::Relaxed), limit: self.max_bytes }
     }

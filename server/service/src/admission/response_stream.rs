@@ -63,7 +63,8 @@ pub fn send<S: Source>(
     chunks
 }
 
-/// The unsent remainder of a response, with the permit and the memory that it holds.
+/// The unsent remainder of a response, with its permit under the limit on concurrent large
+/// responses, and the memory that is charged to the client for it.
 struct Rest<S> {
     source: S,
     permit: Option<Permit>,
@@ -73,8 +74,8 @@ struct Rest<S> {
 /// The memory that is charged to a client for data that the store has dropped, but that the
 /// client's unsent response may still keep alive.
 struct Kept {
-    /// The reservation that charges this memory to the client; `None` if the member itself made the
-    /// request.
+    /// The reservation that charges the client for the old data that its response keeps in memory;
+    /// `None` if the member itself made the request.
     reserved: Option<Reservation>,
     bytes: usize,
     /// The total size of the data that the store had dropped when the response began, from

@@ -203,8 +203,9 @@ impl<K: Ord> VirtualClock<K> {
         VirtualClock { now: 0, finishes: BTreeMap::new(), max_flows: FEW_FLOWS }
     }
 
-    /// Returns the virtual start time of the next request of `flow`, a host or connection: its last
-    /// finish time minus `credit`, but no earlier than the current virtual time.
+    /// Returns the virtual start time, in fair queueing, of the next request of `flow` (a host or
+    /// connection). This is the flow's last finish time minus the burst allowance `credit`, but no
+    /// earlier than the current virtual time.
     fn start_of(&self, flow: &K, credit: u64) -> u64 {
         self.finishes
             .get(flow)

@@ -10,8 +10,8 @@ pub const MAX_STALL: Duration = Duration::from_secs(30);
 /// The time that a transfer may take, regardless of its size, before the minimum rate
 /// `MIN_BYTES_PER_S` is enforced.
 const GRACE_PERIOD: Duration = Duration::from_mins(5);
-/// The minimum rate of a transfer, where one is enforced: the transfer may last `GRACE_PERIOD`,
-/// plus one second for each time that it has moved this many bytes.
+/// The minimum average rate of a transfer, where one is enforced. A transfer that has moved `n`
+/// bytes may last `GRACE_PERIOD` plus `n / MIN_BYTES_PER_S` seconds.
 const MIN_BYTES_PER_S: usize = 1 << 20;
 
 /// Tracks the progress of one transfer, and computes the deadline at which it is aborted.

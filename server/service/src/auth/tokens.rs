@@ -33,7 +33,8 @@ pub(crate) struct Token {
     /// The number of changes to users and roles at the time when the token was issued. A member
     /// that has applied fewer changes can tell that its users are out of date.
     pub(crate) changes: u64,
-    /// The user's credential number, which changes whenever the password changes.
+    /// A number that identifies the user's password at the time when the token was issued. A new
+    /// password gets a new number, which invalidates the token.
     pub(crate) credential: u64,
     /// The time at which the token was issued.
     pub(crate) issued: Timestamp,
@@ -149,8 +150,8 @@ pub(crate) struct AcceptedTokens {
 
 struct Accepted {
     caller: Caller,
-    /// The cluster's secret when the token was accepted. Disabling and re-enabling authentication
-    /// changes the secret.
+    /// The cluster's token-signing secret at the time when the token was accepted. Disabling and
+    /// re-enabling authentication changes the secret.
     secret: Bytes,
     used_at: Instant,
 }

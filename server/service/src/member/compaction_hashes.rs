@@ -1,4 +1,4 @@
-//! The hashes of the history as it was before each of the latest compactions.
+//! The hashes of the store's MVCC history as it was before each of the latest compactions.
 //!
 //! etcd responds to a HashKV request for exactly a compact revision with such a hash, as long as it
 //! remembers the hash. Tenure does the same, so a client that compares members' hashes at the last
@@ -32,8 +32,8 @@ impl CompactionHashes {
         CompactionHashes { pool, known: Mutex::default(), turn: Arc::default() }
     }
 
-    /// Starts computing the hash for a compaction up to `revision`. `before` is the state before
-    /// that compaction.
+    /// Starts computing the `HashKV` result for a compaction up to `revision`. `before` is the
+    /// store's state before that compaction.
     pub(crate) fn begin(&self, before: Snapshot, revision: i64) {
         // In a request, revision 0 means the latest revision, so keep no hash for it. (After a
         // compaction at 0, etcd returns that compaction's hash instead.)
@@ -64,8 +64,8 @@ impl CompactionHashes {
         });
     }
 
-    /// Returns the hash of the compaction at `revision`, waiting for it to be computed if
-    /// necessary. Returns `None` unless that compaction is among the latest.
+    /// Returns the `HashKV` result for the compaction at `revision`, waiting for it to be computed
+    /// if necessary. Returns `None` unless that compaction is among the latest.
     pub(crate) async fn at(&self, revision: i64) -> Option<HashKv> {
         let mut receiver =
             self.known.lock().expect("nobody panics with the lock").get(&revision)?.clone();

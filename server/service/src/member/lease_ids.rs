@@ -1,8 +1,8 @@
 //! Generates ids for leases whose clients do not choose an id.
 //!
-//! The ids from one member increase, as etcd's do. A claim to a lock is named after its lease, so
-//! claims are sorted roughly by arrival, and a claim's predecessor is found without scanning all
-//! claims.
+//! The ids from one member increase, as etcd's do. This speeds up locks: each waiter's key is named
+//! after its lease, so the keys are sorted roughly by arrival, and the waiter directly ahead is
+//! found without scanning all keys.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

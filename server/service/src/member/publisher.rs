@@ -15,8 +15,8 @@ use crate::member::published_state::PublishedState;
 use crate::member::tree_feed::TreeFeed;
 use crate::watch::ChangesSlot;
 
-/// The service's observer in the event loop. After each batch it publishes the applied changes, and
-/// logs warnings about storage.
+/// A hook that the event loop calls after each batch of work. It publishes the applied changes to
+/// the service's other tasks, and logs warnings about storage.
 pub(crate) struct Publisher {
     state: PublishedState,
     changes: ChangesSlot,
@@ -27,22 +27,22 @@ pub(crate) struct Publisher {
     lost_values: watch::Sender<usize>,
     compaction_hashes: Arc<CompactionHashes>,
     pool: Arc<BlockingPool>,
-    /// The level of quota usage that was last logged.
+    /// The usage of the storage quota (low, high or exceeded) that was last logged.
     last_quota: QuotaUse,
     /// Whether a warning has been logged that the store's index (the data that must stay in memory)
     /// is over its limit. Cleared when the index shrinks well below the limit.
     is_over_budget: bool,
     /// The status of the value files after the previous batch, for logging changes.
     last_values: ValueStatus,
-    /// The store's revision, its compact revision and `ValueStatus::version` when changes were last
-    /// published to the watch dispatcher.
+    /// The store's revision, its compact revision and the change counter of its value files, as
+    /// last published to the watch dispatcher. Nothing is published while all three stay the same.
     last_changes: (i64, i64, u64),
     /// The size of the store's in-memory index, in bytes, when changes were last published to the
     /// watch dispatcher.
     last_bytes: u64,
 }
 
-/// The level of the state's size relative to its quota, for logging.
+/// How full the storage quota is. Each change between these values is logged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum QuotaUse {
     Low,
@@ -170,8 +170,8 @@ impl Publisher {
         }
     }
 
-    /// Logs changes in the level of quota usage, so that the operator is warned long before puts
-    /// are rejected.
+    /// Logs a message when the usage of the storage quota becomes high, exceeds 100 %, or returns
+    /// to normal, so that the operator is warned long before puts are rejected.
     fn publish_quota(&mut self, percent: u64) {
         let quota_use = match percent {
             0..=70 => QuotaUse::Low,

@@ -18,8 +18,8 @@ type Reader = oneshot::Sender<Result<ReadPoint, Failure>>;
 pub(crate) struct ReadBatches {
     /// The batch that new reads join.
     open: Arc<Mutex<Vec<Reader>>>,
-    /// The service's runtime, on which batches are served. A batch's first reader may be on another
-    /// runtime, which must not delay the other readers.
+    /// The tokio runtime on which the task for each batch of reads is spawned. The runtime of the
+    /// batch's first caller is not used, because it could delay all other reads of the batch.
     runtime: Handle,
 }
 

@@ -23,8 +23,8 @@ const MAX_BLOCKED: usize = 16;
 /// Maximum time that a request waits for the repair of a value.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The error kind of a read for a watch event whose access to deleted value files was revoked,
-/// because its client was too slow.
+/// The error kind for reading a watch event's value after the event has lost access to its value
+/// files. Access is revoked so that a slow watcher cannot keep deleted files open.
 pub(crate) const RELEASED: io::ErrorKind = io::ErrorKind::TimedOut;
 
 /// Reads values from a member's value files, through a cache. Cheap to clone.

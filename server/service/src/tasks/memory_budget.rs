@@ -1,6 +1,6 @@
 //! Publishes this member's memory budget through the log. The smallest budget limits the size of
-//! the index on all members, so that a write is rejected everywhere before it exhausts the memory
-//! of any member.
+//! the store's in-memory index on all members, so that a write is rejected everywhere before it
+//! exhausts the memory of any member.
 
 use std::time::Duration;
 

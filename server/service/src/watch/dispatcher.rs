@@ -25,20 +25,21 @@ use crate::watch::hub::{Hub, Outgoing, StreamStatus, WatchCommand};
 use crate::watch::pins::Pins;
 use crate::watch::slot::{ChangesSlot, PublishedChanges};
 
-/// Backpressure limit for a watch stream: while more than this many responses without events are
-/// queued for the stream, its requests count as unfinished, so that it soon stops reading new ones.
+/// Backpressure limit for a watch stream: while more than this many responses without events (such
+/// as confirmations of new watches) are queued, the server soon stops reading the stream's
+/// requests.
 const MAX_WAITING_RESPONSES: usize = 256;
 /// Maximum number of commands that the dispatcher handles before it checks for changes again.
 const MAX_COMMANDS: usize = 256;
-/// Maximum number of streams that the dispatcher serves before it checks for changes again. Serving
-/// a stream may take a scan of part of the history.
+/// Maximum number of watch streams for which the dispatcher produces responses before it checks for
+/// new changes to the store. Each stream may need a scan of past revisions.
 const MAX_SERVED: usize = 64;
 /// Maximum memory that is charged to a client for one watch response. With this cap, a stream's
 /// full channel of responses fits the client's memory budget, no matter how many changes a revision
 /// has.
 const MAX_CHARGE_BYTES: usize = 8 << 20;
-/// Maximum staleness of the `cursors` gauge, the number of watches that are catching up from the
-/// history. That number is expensive to compute.
+/// Maximum staleness of the `cursors` gauge, the number of watches that are catching up on past
+/// revisions. That number is expensive to compute.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The dispatcher's state for one watch stream.
@@ -47,8 +48,8 @@ struct Subscriber {
     status: Arc<StreamStatus>,
     /// The client's reservation for the memory of the stream's watches.
     reserved: Option<Reservation>,
-    /// The permits, one per request, that limit the stream's unfinished requests. They are kept
-    /// here while too many responses are queued, which stops the stream from reading more requests.
+    /// Semaphore permits that are withheld from the stream for backpressure. The stream needs a
+    /// permit for each request, and gets none back while too many of its responses are queued.
     held: Vec<OwnedSemaphorePermit>,
 }
 
@@ -64,8 +65,8 @@ pub(crate) struct Dispatcher {
     notify_at: Instant,
     /// The gauges that the dispatcher updates.
     counted: WatchGauges,
-    /// The time at which the watches that are catching up from the history are next counted for the
-    /// `cursors` gauge; `None` if nothing has happened since the last count.
+    /// The time of the next update of the `cursors` gauge, the number of watches that are catching
+    /// up on past revisions; `None` if nothing has happened since the last update.
     count_at: Option<Instant>,
 }
 
@@ -312,8 +313,8 @@ impl Dispatcher {
     }
 }
 
-/// Charges a client for its share of a revision with very many changes, if the events in `response`
-/// refer to such a revision. Returns `None` if there is nothing to charge.
+/// If the events in `response` belong to a revision with very many changes, charges a share of that
+/// revision's memory to the client's budget. Returns `None` if there is nothing to charge.
 ///
 /// All watches share that revision's memory, and no compaction can free it until the client reads
 /// the response.

@@ -16,7 +16,7 @@ use crate::error::Error;
 /// Capacity of the channel that carries responses from the dispatcher to one watch stream. Further
 /// responses stay queued in the dispatcher.
 const OUTBOX_RESPONSES: usize = 16;
-/// Maximum number of a stream's requests that the dispatcher has not finished with.
+/// Maximum number of requests that one watch stream may have in flight to the watch dispatcher.
 const MAX_COMMANDS_IN_FLIGHT: usize = 64;
 
 /// A watch response on its way from the dispatcher to a stream, with the memory that is charged for
@@ -35,8 +35,8 @@ pub(super) enum WatchCommand {
         stream: StreamId,
         outbox: mpsc::Sender<Outgoing>,
         status: Arc<StreamStatus>,
-        /// The reservation to which the stream's watches are charged; `None` if the stream has no
-        /// client.
+        /// The reservation that charges the memory of the stream's watches to the client; `None` if
+        /// the member itself opened the stream.
         reserved: Option<Reservation>,
     },
     Create {

@@ -25,8 +25,8 @@ pub(crate) struct ChangesSlot {
 }
 
 struct Published {
-    /// The history from before each compaction that the dispatcher has not processed yet, oldest
-    /// first.
+    /// The store's changes as of just before each compaction, oldest first. They are kept until the
+    /// watch dispatcher takes them, so that watches do not miss the compacted events.
     compacted: VecDeque<Changes>,
     latest: Changes,
 }
@@ -42,7 +42,8 @@ impl ChangesSlot {
         (ChangesSlot { published: sender, is_watched }, theirs)
     }
 
-    /// Retains the history from before a compaction. The dispatcher takes it together with the next
+    /// Retains `before`, the store's event history from just before a compaction, so that watches
+    /// do not miss the compacted events. The watch dispatcher takes it together with the next
     /// published changes.
     ///
     /// If too many histories are retained, returns the oldest, so that the caller can free it in
@@ -59,8 +60,8 @@ impl ChangesSlot {
         surplus
     }
 
-    /// Replaces the latest changes in the slot. Returns the previous changes, so that the caller
-    /// can free them in the background.
+    /// Publishes the store's latest changes to the watch dispatcher. Returns the changes that they
+    /// replace, so that the caller can free those in the background.
     pub(crate) fn publish(&self, latest: Changes) -> Changes {
         let mut latest = latest;
         self.published.send_if_modified(|published| {

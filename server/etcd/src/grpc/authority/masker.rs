@@ -240,7 +240,8 @@ impl Literal {
     }
 }
 
-/// Returns byte `at` of the placeholder for a Huffman-coded authority of `length` bytes.
+/// Returns byte `at` of the placeholder that overwrites a Huffman-coded `:authority` value of
+/// `length` bytes.
 ///
 /// The placeholder is the shortest host name whose code has that length: tildes, possibly followed
 /// by a `0`. No character that occurs in addresses has a longer code than the tilde's 13 bits (RFC
@@ -290,8 +291,8 @@ mod tests {
         }
     }
 
-    /// Sends `frames` to an h2 server, and returns the request's authority if h2 accepts the
-    /// request. With `chunk_bytes`, the bytes are first masked in chunks of that size.
+    /// Sends `frames` to an h2 server, and returns the request's `:authority` if h2 accepts the
+    /// request. With `chunk_bytes`, the bytes first pass through a `Masker` in chunks of that size.
     async fn accepted(frames: &[u8], chunk_bytes: Option<usize>) -> Option<String> {
         let mut sent = [PREFACE, &frame(4, 0, &[]), frames].concat();
         if let Some(chunk_bytes) = chunk_bytes {

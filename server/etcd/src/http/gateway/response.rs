@@ -108,7 +108,8 @@ impl Messages {
     }
 }
 
-/// A body that is sent as it is converted: the lines of a stream, or a large object.
+/// A JSON response body that is sent while it is still being converted from protobuf. Used for
+/// streaming calls and for large messages.
 struct Chunked {
     first: Option<Bytes>,
     messages: Messages,

@@ -36,20 +36,21 @@ struct Open {
     last: Option<FieldDescriptor>,
 }
 
-/// A part of a response that is ready to be rendered as JSON.
+/// A piece of a protobuf response that can be converted to JSON on its own, with the JSON text that
+/// goes before and after it.
 #[derive(Default)]
 pub(super) struct Part {
     before: String,
     content: Option<Content>,
     after: &'static str,
-    /// The number of bytes of the encoded response that this part covers.
+    /// The number of bytes of the protobuf response that were consumed to produce this piece.
     pub(super) source_bytes: usize,
 }
 
 struct Content {
     descriptor: MessageDescriptor,
     encoded: Bytes,
-    /// The field whose value alone is rendered, or `None` to render the whole message.
+    /// If set, only this field's value is converted to JSON; otherwise the whole message is.
     field: Option<FieldDescriptor>,
 }
 
@@ -177,7 +178,7 @@ impl Extent {
 }
 
 impl Part {
-    /// Renders the part as JSON text.
+    /// Converts this piece of a protobuf response to JSON text.
     pub(super) fn render(self) -> Result<Vec<u8>, Status> {
         let mut text = self.before.into_bytes();
         if let Some(Content { descriptor, encoded, field }) = self.content {

@@ -27,10 +27,10 @@ impl<T> Connection<T> {
 }
 
 impl<T> Processor<T> {
-    /// Returns a command that renews sessions without waiting for a disk, and a `Renewal` that
-    /// records their connections. It covers each connection whose log entry is overdue, and whose
-    /// oldest request could be served locally once the session is renewed. Returns `None` if there
-    /// are no such connections.
+    /// Builds a command that renews sessions without a disk write, so that clients still get
+    /// responses while the disks stall. It covers each connection that has waited too long for its
+    /// log entry, and whose next request is a ping or a local read. Returns the command with a
+    /// `Renewal` that lists these connections, or `None` if there are none.
     ///
     /// The caller should call this several times a second, pass the command to
     /// [`extend_timers`](tenure_replica::Replica::extend_timers), and call
@@ -51,8 +51,8 @@ impl<T> Processor<T> {
             .then_some((Renewal { since: now, connections }, TreeCommand::Renew(sessions)))
     }
 
-    /// Records that `renewal` was confirmed, so that its connections can serve local reads again. A
-    /// connection whose session may have expired in the meantime is skipped.
+    /// Records that the cluster has renewed the sessions in `renewal`, so that their connections
+    /// can serve local reads again. Skips any session that may have expired in the meantime.
     pub fn on_renewed(&mut self, now: Time, renewal: Renewal) {
         for id in renewal.connections {
             if let Some(connection) = self.connections.get_mut(&id).filter(|it| it.is_alive_at(now))
@@ -121,8 +121,8 @@ mod tests {
         (store, processor, command)
     }
 
-    /// Requests a renewal at `from_ms`, confirms it at `to_ms`, and returns the number of resulting
-    /// responses.
+    /// Requests a session renewal at `from_ms`, confirms it at `to_ms`, and returns the number of
+    /// responses that the client then gets.
     fn renew(processor: &mut Processor<()>, from_ms: u64, to_ms: u64) -> usize {
         let (renewal, _) = processor.overdue_renewal(at(from_ms)).expect("a ping waits");
         processor.on_renewed(at(to_ms), renewal);

@@ -18,8 +18,8 @@ fn join(writes: &FairQueue, origin: ClientId, bytes: usize) -> Waiter {
     writes.enqueue(origin, bytes, writes.0.policy.max_waiting).expect("it may wait")
 }
 
-/// Completes the writes in flight, oldest first, until `waiter` is admitted. Returns the total cost
-/// of the `others` that were admitted before it.
+/// Releases the permits in `in_flight`, oldest first, until `waiter` gets a permit. Returns the
+/// total cost of the requests in `others` that got a permit before it.
 fn bytes_before(waiter: &mut Waiter, in_flight: &mut Vec<Permit>, others: &mut [Waiter]) -> usize {
     let mut bytes = 0;
     loop {
