@@ -66,7 +66,7 @@ struct TraceArguments {
     short: bool,
 }
 
-/// The flags that override a seed's plan.
+/// The flags that override the simulation parameters drawn from a seed.
 #[derive(Clone, Debug, Args)]
 struct Changes {
     /// The kind of plan that is drawn from the seed
@@ -83,7 +83,7 @@ struct Changes {
     settings: Vec<Setting>,
 }
 
-/// The kinds of plans.
+/// The presets for a simulation run's cluster, workload and faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Mix {
     /// Everything drawn from the seed: sizes, rates, the kinds of faults

@@ -80,7 +80,7 @@ impl Target {
     }
 }
 
-/// An open measurement window, with the resource usage at its start.
+/// The resource usage of the servers and of this process at the start of the measured period.
 struct Window {
     servers: Usage,
     own_cpu_us: u64,
@@ -96,8 +96,8 @@ impl Window {
         Ok(window)
     }
 
-    /// Closes the window. Returns the servers' resource usage during the window, if their process
-    /// ids are known, and this process's CPU time in microseconds.
+    /// Ends the measured period. Returns the servers' resource usage during that period, if their
+    /// process ids are known, and this process's CPU time in microseconds.
     fn close(self, pids: &[u32], tallies: &[&Tally]) -> Result<(Option<Usage>, u64), String> {
         let now = Instant::now();
         for tally in tallies {

@@ -82,8 +82,8 @@ impl Checker {
         }
     }
 
-    /// Handles the response that a client receives at `at_us` to the request that it sent at
-    /// `asked_us`.
+    /// Records that a write was acknowledged, or checks that a read is not stale. The client sent
+    /// `request` at `asked_us`, and received `response` at `at_us`.
     pub(crate) fn on_response(
         &mut self,
         at_us: u64,

@@ -149,8 +149,9 @@ impl Protocol {
         }
     }
 
-    /// Returns this protocol's word for a term, such as `"view "`, which is displayed before the
-    /// number [`View::term`]. Empty if that number only selects a colour.
+    /// Returns the label that is displayed before [`View::term`]: this protocol's equivalent of
+    /// Raft's "term", such as `"view "`. Empty if the protocol uses that field only to colour the
+    /// servers.
     pub fn term_name(self) -> &'static str {
         match self {
             Protocol::Bully => "under n",

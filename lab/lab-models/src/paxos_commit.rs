@@ -266,9 +266,9 @@ impl Member {
 
     // ---- Decisions ------------------------------------------------------------------------------
 
-    /// Proposes the participants' verdict (`commits`) to the coordinators in Paxos ballot 1, unless
-    /// a ballot is already running. No other coordinator uses that ballot, so the first phase of
-    /// Paxos is skipped.
+    /// Proposes to the coordinators that the transaction commit or abort, unless a Paxos ballot is
+    /// already running for it. Uses ballot 1, which no other coordinator uses, so the first phase
+    /// of Paxos is skipped.
     fn record(&mut self, request: Request, commits: bool, io: &mut Io<Member>) {
         if !self.attempts.contains_key(&request) {
             let ballot = (1, self.me);

@@ -321,7 +321,8 @@ impl Replica {
         }
     }
 
-    /// Starts the new view on its primary, once that has the logs of a majority, including its own.
+    /// Completes a view change on the new primary, once the primary has the logs of a majority,
+    /// including its own.
     fn begin(&mut self, io: &mut Io<Replica>) {
         let is_ready = self.told.len() > io.servers() / 2 && self.told.contains_key(&self.me);
         if self.status != Status::ChangesView || !is_ready {

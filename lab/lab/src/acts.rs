@@ -7,7 +7,8 @@ use tenure_sim::{Action, Intervention};
 use crate::script::{ScriptError, Step};
 
 /// Checks that all `steps` of a script can be played with a protocol other than Raft. Fails at the
-/// first step that only works with Raft, which includes any write that gives its value a name.
+/// first step that only works with Raft, such as a write with a display name for its value
+/// (`put n1 a red`).
 pub(crate) fn check(steps: &[Step]) -> Result<(), ScriptError> {
     match steps.iter().find(|step| act_of(&step.intervention).is_none() || step.named.is_some()) {
         Some(Step { text, .. }) => {
@@ -18,8 +19,8 @@ pub(crate) fn check(steps: &[Step]) -> Result<(), ScriptError> {
     }
 }
 
-/// Converts an intervention of the Raft simulator to the equivalent `Act` for the models of other
-/// protocols. Returns `None` if there is no equivalent.
+/// Converts a fault or request for the Raft simulator to the equivalent `Act` for the models of
+/// other protocols. Returns `None` if there is no equivalent.
 pub(crate) fn act_of(intervention: &Intervention) -> Option<Act> {
     let ids =
         |links: &[(usize, usize)]| links.iter().map(|&(from, to)| (Id(from), Id(to))).collect();

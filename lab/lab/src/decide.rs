@@ -13,8 +13,9 @@ use crate::play::{begin, play};
 /// The number of times at which a failing run is branched, to continue with different random
 /// numbers. They are evenly spaced between the run's start and its failure.
 const MOMENTS: u64 = 48;
-/// A replay of a failing run with different random numbers may fail later than the original. So it
-/// continues past the original failure time, by that time divided by this number.
+/// A replay of a failing run with different random numbers may fail later than the original. If the
+/// original failed at time `t`, the replay therefore runs until `t + t / EXTRA_TIME_DIVISOR`.
+/// The length of the run is an upper limit.
 const EXTRA_TIME_DIVISOR: u64 = 4;
 /// The number of simulator events after which no further replays of a failing Raft run are started:
 /// a few seconds of work.
@@ -101,8 +102,9 @@ mod tests {
         RunSpec::parse(fields.iter().copied()).expect("it can be played")
     }
 
-    /// With the mistake `impatient`, a participant that has voted yes aborts if it does not receive
-    /// the decision. In this run the decision is lost on its way to one participant.
+    /// A run of two-phase commit fails because a participant misses the decision and aborts on its
+    /// own. Replays that switch to other random numbers just before the failure must all fail too,
+    /// while most replays that switch earlier must pass.
     #[test]
     fn late_branches_of_a_failing_run_all_fail() {
         let order = order(&[("scene", "two-phase"), ("set", "impatient:1,loss:10,seed:3")]);

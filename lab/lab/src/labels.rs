@@ -20,7 +20,8 @@ use tenure_store::{
 /// a client retries writes safely.
 pub(crate) const SESSION_S: i64 = 10_000;
 
-/// The names that a script has given to values, by the operation that wrote the value.
+/// The display names that a script has given to written values (`red` in `put n1 a red`), keyed by
+/// the operation that wrote the value.
 #[derive(Default)]
 pub(crate) struct Names(BTreeMap<OperationId, String>);
 

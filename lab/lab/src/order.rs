@@ -48,7 +48,7 @@ pub enum RunSpecError {
     /// The settings contradict each other.
     #[error("these settings cannot work: {0}")]
     Conflict(String),
-    /// The interventions are invalid.
+    /// The script of faults and requests is invalid.
     #[error(transparent)]
     Script(#[from] ScriptError),
     /// Neither a scene nor a seed was given.
@@ -123,7 +123,8 @@ impl RunSpec {
         Ok(RunSpec { source: Source::Scene(scene), settings, script, added })
     }
 
-    /// Returns all interventions: first the script's, then the user's.
+    /// Returns all faults and requests to inject: first the predefined ones, then those that the
+    /// user has added.
     pub(crate) fn steps(&self) -> impl Iterator<Item = &Step> {
         self.script.iter().chain(&self.added)
     }

@@ -67,11 +67,12 @@ pub fn page_file(name: &str) -> Option<PageFile> {
     }
 }
 
-/// A scene's entry in the catalogue.
+/// The summary of one scene (a scripted demonstration) in the web page's list of all scenes.
 #[derive(Serialize)]
 struct Listed {
     name: &'static str,
-    /// The title and the subtitle of the scene's chapter.
+    /// The title and the subtitle of the group (chapter) under which the web page lists this
+    /// scenario.
     chapter: [&'static str; 2],
     title: &'static str,
     claim: &'static str,
@@ -183,7 +184,8 @@ struct Shown<'a> {
     beside: Vec<(&'a str, &'a str)>,
     /// The word that is displayed before a term number, such as `term` or `view`.
     term_name: &'a str,
-    /// The script verbs that this scene's protocol does not support.
+    /// The script commands (kinds of faults and requests) that this run's protocol does not
+    /// support.
     unknown: &'a [&'a str],
     script: &'a [Step],
     added: &'a [Step],

@@ -17,8 +17,8 @@ const MAX_LENGTH_US: u64 = 120_000_000;
 /// The simulated time between two checks of the recording's size limit, in microseconds.
 const CHECK_INTERVAL_US: u64 = 10_000;
 
-/// Sets up the simulator for a Raft run, and schedules the interventions. Returns the run before
-/// its first event, its plan, and the length to record in microseconds.
+/// Sets up the simulator for a Raft run, and schedules the faults and requests in `order`. Returns
+/// the run before its first event, its parameters, and the length to record in microseconds.
 pub(crate) fn begin(order: &RunSpec) -> (Run, Plan, u64) {
     let (plan, length_us) = match order.source {
         Source::Scene(_) => (order.settings.plan(), order.settings.length * 1_000),

@@ -32,7 +32,7 @@ pub struct Recording {
     pub moments: Vec<Moment>,
     /// The rule violation that a checker found, if any.
     pub verdict: Option<Verdict>,
-    /// The statements that the scene makes about its run, each with whether it holds in this run.
+    /// The expected outcomes of the scripted scenario, each with whether it holds in this run.
     /// Empty if the run was generated from a seed.
     pub facts: Vec<Fact>,
 }
@@ -173,8 +173,8 @@ impl Recording {
     }
 }
 
-/// A statement about a scene's run, and whether it is true. The user's interventions may make it
-/// false.
+/// An expected outcome of a scripted scenario, and whether it holds in this run. Faults and
+/// requests that the user adds may make it false.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Fact {
     /// The statement, as it is shown to the user.

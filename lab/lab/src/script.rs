@@ -72,11 +72,11 @@ const MAX_BYTES: usize = 10_000;
 /// data.
 const MAX_NAME: usize = 12;
 
-/// One intervention of a script, written as a time in milliseconds, a verb and its arguments:
+/// One fault or request in a script, written as a time in milliseconds, a verb and its arguments:
 /// `400 crash n1`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Step {
-    /// The simulated time of the intervention, in microseconds.
+    /// The simulated time at which the step is executed, in microseconds.
     #[serde(rename = "t")]
     pub at_us: u64,
     /// The verb and its arguments as they were written, without the time.
@@ -89,7 +89,7 @@ pub struct Step {
     pub(crate) named: Option<(usize, String)>,
 }
 
-/// An error in a script of interventions.
+/// An error from parsing a script of timed faults and requests.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ScriptError {
     /// A step is invalid.

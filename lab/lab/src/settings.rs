@@ -12,8 +12,8 @@ const MILLISECOND_US: u64 = 1_000;
 const PERCENT_PPM: u32 = 10_000;
 /// The maximum number of machines in a run, which is as many as the web page can draw.
 const MAX_MACHINES: u64 = 9;
-/// The time, in microseconds, by which the simulator's main phase is extended past the end of the
-/// recording, so that the simulator's closing phases are never recorded.
+/// The time, in microseconds, by which the simulator's fault injection phase is extended past the
+/// end of the recording, so that the phases after it are never recorded.
 const BEYOND_US: u64 = 10_000_000;
 
 /// The name of the simulator's check that, without random faults, the leader is stable and every
@@ -179,7 +179,7 @@ impl Settings {
             .then(|| format!("there is space for {MAX_MACHINES} machines"))
     }
 
-    /// Builds the simulator's plan for these settings.
+    /// Converts these settings to the parameters of a run of the Raft simulator.
     pub(crate) fn plan(&self) -> Plan {
         let mut plan = Plan::typical(self.seed);
         plan.cluster.members = self.members as usize;

@@ -50,11 +50,11 @@ pub(crate) struct Cluster {
     pub(crate) client_machine: Machine,
     pub(crate) dialer: Dialer,
     pub(crate) report: Report,
-    /// The number of the current epoch. An epoch is a period between disasters, in which no
-    /// acknowledged write may be lost.
+    /// The number of the current epoch. A new epoch begins after each loss and recovery of the
+    /// cluster. Within an epoch, no acknowledged write may be lost.
     pub(crate) epoch: Cell<u32>,
-    /// Whether fault injection has ended for the current epoch (the part of the run between two
-    /// disasters). The epoch's clients then run their final checks.
+    /// Whether the clients must stop their load and run their final checks. Set when fault
+    /// injection ends: before each deliberate loss of the cluster, and at the end of the run.
     pub(crate) is_epoch_over: Cell<bool>,
     /// The time at which the operator last finished recovering from a disaster (a loss of the
     /// cluster), or else the start of the run. `None` during a disaster.
@@ -273,8 +273,8 @@ impl Cluster {
         client.can_read().await && client.put_padding(1).await.is_ok()
     }
 
-    /// Waits until every started server that has its own data and the right flags serves reads and
-    /// writes. No faults may be active.
+    /// Waits until all started servers serve reads and writes, except those that the operator has
+    /// given the wrong data or flags. No faults may be active.
     pub(crate) async fn settle(&self) {
         // Check twice, because a server that has just been sent a signal still serves for a moment.
         for _ in 0..2 {

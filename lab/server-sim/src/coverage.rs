@@ -28,7 +28,7 @@ pub struct Coverage(BTreeSet<(Event, Event)>);
 #[derive(Debug)]
 pub struct MissingPair {
     pair: (Event, Event),
-    /// The reason why the pair cannot occur, if there is one.
+    /// The reason why the two features or faults cannot occur in the same run, if there is one.
     pub reason: Option<&'static str>,
 }
 

@@ -83,8 +83,8 @@ kinds! {
         /// Members take checkpoints at different intervals, and keep different amounts of log.
         DifferingSnapshots,
         Backup,
-        /// Members retain very little log that the backup has not uploaded yet, so an outage of the
-        /// bucket leaves a gap in the backup.
+        /// Members keep only a little of the Raft log while it waits to be uploaded to the backup,
+        /// so an outage of the bucket leaves a gap in the backup.
         ShortLogHold,
         BucketDown,
         BucketFlaky,

@@ -126,8 +126,8 @@ async fn finish_load(cluster: &Cluster, load: Load) {
         .await;
 }
 
-/// The part of a run between two disasters, in which no acknowledged write may be lost: its running
-/// clients, and the recorder of their history.
+/// A part of a run in which no acknowledged write may be lost. A deliberate loss of the cluster
+/// ends it. Holds the running clients, and the recorder of their operations.
 struct Epoch {
     recorder: Arc<Recorder>,
     load: Load,
@@ -143,8 +143,9 @@ impl Epoch {
         Epoch { recorder, load, clients: clients::start(cluster, revision) }
     }
 
-    /// Starts new clients and a new history after the recovery from a disaster. First deletes the
-    /// keys of earlier workloads, which all begin with a digit.
+    /// Starts new clients, with a new operation history for the linearizability check, after the
+    /// cluster was lost and recovered. First deletes the keys of earlier workloads, which all begin
+    /// with a digit.
     async fn after_disaster(cluster: &Rc<Cluster>) -> Epoch {
         let delete = async |client: Client| {
             let request =

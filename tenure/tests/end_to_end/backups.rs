@@ -103,8 +103,8 @@ async fn a_restored_cluster_has_the_snapshots_keys_history_and_users() {
     }
 }
 
-/// Members that were restored from different snapshots would have different data, even though they
-/// agree on all later log entries.
+/// A member that was restored from a different snapshot than its peers must exit before it serves
+/// clients. Its data would differ from theirs, even though all agree on the later log entries.
 #[tokio::test]
 async fn a_member_restored_from_a_different_snapshot_stops_before_serving() {
     let directory = TempDir::new().expect("a directory");

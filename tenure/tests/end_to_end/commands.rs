@@ -222,9 +222,9 @@ async fn commands_under_a_lock_run_one_after_the_other() {
     assert_eq!(tenure_at(&endpoints[0], &["lease", "list"], ""), "found 0 leases\n");
 }
 
-/// A member is paused while two `lock` commands use it. The first command has no other endpoint, so
-/// it must notice by itself that its lease may have expired. The second command fails over to
-/// another member.
+/// A member is paused while two `tenure lock` processes use it. The first has no other endpoint, so
+/// it must notice by itself that its lease may have expired, and exit with an error. The second
+/// must fail over to another member, and keep its lock.
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_command_under_a_lock_is_stopped_when_its_lease_may_have_expired() {

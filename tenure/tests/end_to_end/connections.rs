@@ -36,7 +36,8 @@ pub(crate) fn with_limit(limit: u32, command: &Command) -> Command {
     shell
 }
 
-/// Incomplete headers are not charged to any memory budget, so their size must be limited.
+/// An HTTP request whose headers are still incomplete after 64 KiB must be rejected with status
+/// 431. No memory budget accounts for incomplete headers, so their size must be limited.
 #[tokio::test]
 async fn endless_headers_are_refused_early() {
     let cluster = Cluster::with_flags(1, &[]).await;
@@ -87,7 +88,8 @@ async fn port_probes_are_not_logged_and_repeated_rejections_only_once() {
     cluster.healthy().await;
 }
 
-/// A client cancels hundreds of requests while the member is paused.
+/// A client cancels hundreds of requests while the member is paused. When the member resumes, it
+/// must keep the connection open, and respond to the next request on it.
 #[tokio::test]
 async fn requests_cancelled_during_a_pause_do_not_affect_others() {
     let mut cluster = Cluster::with_flags(1, &[]).await;

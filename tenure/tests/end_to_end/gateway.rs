@@ -64,8 +64,8 @@ pub(crate) async fn post(port: u16, path: &str, body: &Value) -> (u16, Value) {
     (status, serde_json::from_str(&body).unwrap_or_else(|error| panic!("{path}: {error}: {body}")))
 }
 
-/// In the JSON of this test, `aw==` and `dg==` are the base64 encodings of the key `k` and the
-/// value `v`.
+/// The JSON gateway returns the fields of the gRPC responses for lease, key-value and member list
+/// requests. `aw==` and `dg==` are the base64 encodings of the key `k` and the value `v`.
 #[tokio::test]
 async fn json_responses_match_grpc_responses() {
     let cluster = Cluster::with_flags(1, &[]).await;

@@ -212,7 +212,9 @@ async fn a_slowly_read_response_ends_at_its_deadline() {
     assert!(bytes < VALUE_BYTES, "the rest is not made any more");
 }
 
-/// The expected hashes are those that etcd 3.7.3 returns after the same commands.
+/// `HashKV` at the compaction revision returns the hash of the keys' history from before the
+/// compaction, but only until the member restarts. The expected hashes are those that etcd 3.7.3
+/// returns after the same commands.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn the_hash_of_a_compaction_is_remembered_until_the_member_stops() {
     let mut cluster = Cluster::in_process(1, |_| ()).await;

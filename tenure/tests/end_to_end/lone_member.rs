@@ -53,8 +53,9 @@ async fn a_lone_member_refuses_reads_backups_and_watches_until_caught_up() {
     );
 }
 
-/// One member of three restarts alone. Its checkpoint covers its whole log, but it still cannot
-/// know whether the other members have enabled authentication in the meantime.
+/// A member that restarts while the other two are down must reject even local reads. Its checkpoint
+/// covers its whole log, but it cannot know whether the other members have enabled authentication
+/// in the meantime.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn a_lone_member_serves_no_keys_with_possibly_stale_auth_state() {
     let mut cluster = Cluster::in_process(3, |config| config.snapshot_count = 1).await;

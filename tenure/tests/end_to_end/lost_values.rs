@@ -17,8 +17,8 @@ use crate::eventually;
 use crate::members::{add, await_voter};
 use crate::values::{KEYS, SMALL_BUDGET, assert_filled, files, fill, flip_a_bit, key, swap, value};
 
-/// Returns a transaction that compares the value of the first key with `operand`, and on success
-/// writes another key.
+/// Returns a transaction that compares the value of `key(0)` with `operand`, and on success writes
+/// another key.
 fn comparison(result: CompareResult, operand: String) -> TxnRequest {
     let compare = Compare {
         key: key(0).into(),

@@ -176,7 +176,9 @@ async fn debug_vars_show_the_command_line_and_member_status() {
     assert!(!text.contains("sesame"), "{text}");
 }
 
-/// The expected counts are those of etcd 3.7.3 after the same requests.
+/// The `etcd_mvcc_*_total` metrics count a write on each member that applies it, not only on the
+/// one that received the request. The expected counts are those of etcd 3.7.3 after the same
+/// requests.
 #[tokio::test]
 async fn every_member_counts_the_operations_that_it_applies() {
     let cluster = Cluster::start_three().await;

@@ -9,8 +9,8 @@ use std::ops::Range;
 use std::process;
 use std::sync::Mutex;
 
-/// The lowest of the ports that are reserved for tests. All of them are below the ephemeral range,
-/// from which the system could take a port between its allocation here and its use.
+/// The lowest of the ports that tests use. All of them are below the ephemeral range, so that the
+/// operating system cannot assign one to another socket before its test binds it.
 const FIRST_PORT: u16 = 20_000;
 const BLOCK_PORTS: u16 = 100;
 const BLOCKS: u16 = 120;

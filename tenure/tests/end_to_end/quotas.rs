@@ -134,7 +134,8 @@ async fn a_possibly_stale_member_does_not_report_an_empty_alarm_list() {
     assert_eq!(listed, "memberID:7 alarm:CORRUPT\n");
 }
 
-/// A put with `ignore_value` takes about ten bytes in the log, but adds a whole value to the state.
+/// Concurrent puts with `ignore_value` must be rejected before the store exceeds its space quota.
+/// Such a put takes only about ten bytes in the log, but adds a whole value to the store.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn small_writes_in_flight_do_not_take_the_state_beyond_its_quota() {
     const QUOTA_BYTES: i64 = 4 << 20;

@@ -48,8 +48,8 @@ async fn under_killed_leaders<T: Send + 'static>(
     }
 }
 
-/// Behaviours L2, Z2: no addition is lost and none is applied twice, even though members die before
-/// they respond.
+/// No increment of a shared counter is lost or applied twice, even though leaders are killed before
+/// they respond. (L2 and Z2 in docs/internals/behaviours.md.)
 #[tokio::test]
 #[ignore = "slow"]
 async fn l2_z2_concurrent_counter_increments_each_count_once() {
@@ -102,7 +102,8 @@ async fn z1_exactly_one_concurrent_test_and_set_succeeds() {
     assert!(register.test_and_set(&session, Some(&value), "x").await.expect("a response"));
 }
 
-/// Behaviours Z3, A1, A3: the lock has one holder at a time, and a former holder cannot write.
+/// The lock has one holder at a time, and a former holder cannot write. (Z3, A1 and A3 in
+/// docs/internals/behaviours.md.)
 #[tokio::test]
 async fn z3_a1_a3_a_lock_has_one_holder_while_leaders_are_killed() {
     let mut cluster = Cluster::with_default_timeout().await;
@@ -129,8 +130,8 @@ async fn z3_a1_a3_a_lock_has_one_holder_while_leaders_are_killed() {
     assert!(tokens.windows(2).all(|pair| pair[0] < pair[1]), "a token was given twice: {tokens:?}");
 }
 
-/// Behaviours A2, A4, Z4: when the lease of an election's leader ends, the next candidate leads,
-/// and the old leader can no longer write.
+/// In an election among clients, the next candidate leads when the leader's lease ends, and the old
+/// leader can no longer write. (A2, A4 and Z4 in docs/internals/behaviours.md.)
 #[tokio::test]
 #[ignore = "slow"]
 async fn z4_a2_a4_a_leader_that_is_gone_is_replaced_and_fenced_off() {
@@ -293,8 +294,9 @@ async fn under_compactions<T>(cluster: &Cluster, work: impl Future<Output = T>) 
     work.await
 }
 
-/// `Queue::pop` and `Chain::changed` wait by reading first, and then watching from the revision of
-/// that read. That revision may have been compacted before the watch starts.
+/// The client recipes `Queue::pop` and `Chain::changed` wait by reading first, and then watching
+/// from the revision of that read. They must succeed even if that revision is compacted before the
+/// watch starts.
 #[tokio::test]
 async fn waiting_for_a_value_or_a_chain_survives_a_compaction() {
     let cluster = Cluster::with_flags(1, &[]).await;

@@ -55,8 +55,8 @@ async fn put_back(cluster: &mut Cluster, position: usize, older: &Path) -> Strin
     said
 }
 
-/// A member counts its starts in its data directory. When the directory is replaced by an older
-/// copy, the member reuses a start number, which reveals the rollback.
+/// A member whose data directory was replaced by an older copy must exit, and log how to recover.
+/// The directory holds a counter of the member's starts, so a repeated count reveals the rollback.
 #[tokio::test]
 async fn rolled_back_data_directory_is_refused_with_advice() {
     let mut cluster = Cluster::start_three().await;

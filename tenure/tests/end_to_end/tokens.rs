@@ -31,7 +31,8 @@ async fn with_jwt(ttl: &str) -> Cluster {
     cluster
 }
 
-/// etcd's Go client sends its old token with every call, including `Authenticate`.
+/// `Authenticate` must succeed even if the call carries an invalid token, because etcd's Go client
+/// sends its old token with every call.
 #[tokio::test]
 async fn authenticate_ignores_a_stale_token() {
     let own = Cluster::with_flags(1, &FLAGS).await;
@@ -49,8 +50,9 @@ async fn authenticate_ignores_a_stale_token() {
     }
 }
 
-/// The watch must be cancelled without failing the stream: jetcd 0.8.7 authenticates again after
-/// such a response, but abandons a watch whose stream fails.
+/// A watch that is created with an invalid token must get a response with `canceled` set, not a
+/// stream error. jetcd 0.8.7 authenticates again after such a response, but abandons a watch whose
+/// stream fails.
 #[tokio::test]
 async fn a_new_stream_with_an_invalid_token_cancels_its_watches() {
     let cluster = Cluster::with_flags(1, &FLAGS).await;

@@ -139,7 +139,8 @@ async fn a_token_is_valid_on_every_member_and_survives_restarts() {
     cluster.members[0].client().put("z", "").await.expect("nobody is asked for a user");
 }
 
-/// The third member has only the public key, so it can verify tokens but not issue them.
+/// Every member accepts a JWT until the users or roles change. That includes a member with only the
+/// public key, which can verify tokens but not issue them.
 #[tokio::test]
 async fn jwt_tokens_are_valid_on_every_member_until_users_change() {
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -188,8 +189,8 @@ async fn jwt_tokens_are_valid_on_every_member_until_users_change() {
         .expect("nobody looks at it");
 }
 
-/// The client's token keeps expiring, because the pauses between requests exceed its TTL of one
-/// second.
+/// Tenure's client gets a new token by itself when its token has expired. The test pauses between
+/// requests for longer than the token's TTL of one second.
 #[tokio::test]
 #[ignore = "slow"]
 async fn our_client_authenticates_automatically() {
@@ -306,8 +307,8 @@ async fn an_unused_token_expires() {
     assert_eq!(refused(kv.range(read(&ann)).await), ApiError::InvalidAuthToken);
 }
 
-/// A member that has just started does not know yet that authentication is enabled: the log entry
-/// that enables it is not applied yet, or is only on other members.
+/// A member must not serve a request without a token even right after its restart, when it has not
+/// yet applied the log entry that enables authentication.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn a_starting_member_admits_no_client_before_it_knows_its_users() {
     let mut cluster = Cluster::in_process(3, |_| ()).await;

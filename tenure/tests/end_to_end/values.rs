@@ -40,8 +40,8 @@ pub(crate) fn value(seed: u64) -> String {
     words.take(VALUE_BYTES / 8).collect()
 }
 
-/// Puts all `KEYS` keys, and waits until each member has moved most of the values to files. Returns
-/// the last revision.
+/// Puts `KEYS` keys with large values, and waits until each member has moved most of the values
+/// from memory to files. Returns the last revision.
 pub(crate) async fn fill(cluster: &Cluster, seed: u64) -> i64 {
     let client = cluster.members[0].client();
     let mut revision = 0;
@@ -63,7 +63,7 @@ pub(crate) async fn assert_filled(client: &Client, seed: u64) {
     assert!(pairs.iter().zip(seed..).all(|(pair, seed)| pair.value == value(seed)));
 }
 
-/// Returns the paths of a member's value files, oldest first.
+/// Returns the paths of the files in which a member stores large values, oldest first.
 pub(crate) fn files(member: &Member) -> Vec<PathBuf> {
     let entries = fs::read_dir(member.data_dir.join("member/snap")).expect("a directory");
     let paths = entries.map(|entry| entry.expect("an entry").path());
@@ -73,8 +73,8 @@ pub(crate) fn files(member: &Member) -> Vec<PathBuf> {
     files
 }
 
-/// Corrupts the first value in the oldest value file, which belongs to the first key. Returns the
-/// file's path.
+/// Flips a bit in a member's oldest file of large values, which corrupts the value of `key(0)`.
+/// Returns the file's path.
 pub(crate) fn flip_a_bit(member: &Member) -> PathBuf {
     let path = files(member).remove(0);
     let file = fs::File::options().read(true).write(true).open(&path).expect("a file");
@@ -85,7 +85,7 @@ pub(crate) fn flip_a_bit(member: &Member) -> PathBuf {
     path
 }
 
-/// Overwrites the first key if its value is `expected`, and returns whether it did.
+/// Overwrites `key(0)` if its value is `expected`, and returns whether it did.
 pub(crate) async fn swap(client: &Client, expected: String) -> bool {
     let compare = Compare {
         key: key(0).into(),
@@ -104,8 +104,9 @@ pub(crate) async fn swap(client: &Client, expected: String) -> bool {
         .succeeded
 }
 
-/// A file with large values that the member may not open is still intact. Its values must not be
-/// reported as lost, because that report advises the operator to overwrite them.
+/// A member must fail to start if it lacks the permission to read a file of large values. It must
+/// not report those intact values as lost, because that report advises the operator to overwrite
+/// them.
 #[tokio::test]
 async fn a_value_file_without_read_permission_stops_the_start() {
     let mut cluster = Cluster::with_flags(1, SMALL_BUDGET).await;

@@ -65,8 +65,9 @@ async fn a_wiped_member_that_claims_to_join_stops_too() {
     assert_stops(&mut cluster.members[1]).await;
 }
 
-/// The member that bootstrapped the cluster alone loses its data and starts again. This can happen
-/// with kubeadm, whose first member lists only itself in `--initial-cluster`.
+/// The member that bootstrapped the cluster alone loses its data after a second member has joined.
+/// On its next start it must exit, rather than run as a new cluster. This can happen with kubeadm,
+/// whose first member lists only itself in `--initial-cluster`.
 #[tokio::test]
 async fn a_wiped_sole_founder_is_stopped_by_a_member_that_was_added_later() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
@@ -101,9 +102,9 @@ async fn with_one_of_two_founders() -> Cluster {
     cluster
 }
 
-/// Of the three initial members, one is running, one is down, and one starts with no data. The
-/// running member has never been connected to the empty one, so it cannot know whether that member
-/// once acknowledged writes to the one that is down.
+/// Of the three initial members, A is running, B is down, and C starts with no data. A and C must
+/// not elect a leader. A has never been connected to C, so it cannot rule out that C was wiped
+/// after committing writes with B.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn an_empty_member_does_not_elect_a_founder_that_may_be_stale() {
     let mut cluster = with_one_of_two_founders().await;

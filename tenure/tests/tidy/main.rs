@@ -238,7 +238,8 @@ fn clients_need_nothing_but_the_api() {
     }
 }
 
-/// Readers of a published crate have no access to the repository's documents.
+/// Each published crate must have an example in its README, and must not cite `docs/` or an ADR, to
+/// which its readers have no access.
 #[test]
 fn reusable_crates_have_an_example_and_cite_nothing_outside_their_package() {
     for name in REUSABLE {

@@ -22,7 +22,8 @@ pub(crate) struct Plan {
     pub(crate) gaps: u32,
 }
 
-/// Runs the plan, and adds the measurements to `figures`. Dropping the future kills the members.
+/// Runs all rounds of the failover benchmark, and adds the measurements to `figures`. Dropping the
+/// future kills the servers that it has started.
 pub(crate) async fn run(
     plan: &Plan,
     directory: &Path,

@@ -120,8 +120,8 @@ fn compare(
 
 const LOST: &str = "nothing acknowledged is lost";
 
-/// n5 is down while n4 leads and commits a write. After its restart, n5 has the highest id but the
-/// oldest log.
+/// n5 is down while n4 leads and commits a write. Then n4 crashes, and n5 restarts with the highest
+/// id but the oldest log. The write must survive, but is lost if elections compare only ids.
 #[test]
 fn b4_zab_elects_the_newest_log_and_not_the_highest_id() {
     let steps = [

@@ -41,7 +41,8 @@ fn view_change_keeps_committed_writes() {
     assert_eq!((leaders_at(&run, 299), leaders_at(&run, 1_000)), (vec![0], vec![1]));
 }
 
-/// n3 misses the write, and n2 loses it in a crash, so only the partitioned n1 still has it.
+/// n3 misses a write, and n2 loses it in a crash, so only the partitioned n1 still has it. n2 must
+/// not complete its recovery until the partition heals, or the write is lost.
 #[test]
 fn viewstamped_recovery_waits_for_a_server_that_has_the_state() {
     let steps = vec![

@@ -9,7 +9,8 @@ fn run(protocol: Protocol, servers: usize, mistakes: &[Mistake], steps: &[(u64, 
     protocol.play(&plan(servers, 1_600, mistakes, steps.to_vec()))
 }
 
-/// The first read arrives at n3 while n3 has a write that the tail, n4, does not have yet.
+/// A read arrives at n3 while n3 has a write that the chain's tail, n4, does not have yet. The read
+/// must return the previous value.
 #[test]
 fn craq_reads_return_only_values_committed_at_the_tail() {
     let steps = [
@@ -41,7 +42,9 @@ fn a2_lease_is_reassigned_only_after_it_expires() {
     );
 }
 
-/// The lease holder n3 has a slow clock, and is partitioned from n1, which grants the lease.
+/// The lease holder n3 has a slow clock, and is partitioned from n1, which grants the lease. n3
+/// must stop using the lease before n1 grants it to another server, which requires a margin for
+/// clock drift.
 #[test]
 fn a3_lease_holder_stops_early_to_allow_for_clock_drift() {
     let steps = [(10, Act::EndTimer(Id(2))), (300, Act::Cut(vec![(Id(2), Id(0)), (Id(0), Id(2))]))];
@@ -81,8 +84,8 @@ fn a_replica_that_missed_a_record_is_stale() {
     );
 }
 
-/// The response to the first client is lost, so its record is appended again, after the second
-/// client's record.
+/// In GFS, a client whose response is lost appends its record again, after a second client's
+/// record. A read must skip the duplicate, and return the second client's value.
 #[test]
 fn a_record_is_appended_at_least_once() {
     let steps = [
@@ -99,7 +102,8 @@ fn a_record_is_appended_at_least_once() {
     assert_eq!(responses(&run(Protocol::Gfs, 4, &[gfs::NO_FILTER], &steps))[2], "a=1");
 }
 
-/// As in Aurora, each of three zones has two of the six copies.
+/// As in Aurora, each of three zones has two of the six replicas. A write succeeds with one zone
+/// down. With one more replica down, writes block, but the earlier write is not lost.
 #[test]
 fn q5_data_survives_the_loss_of_a_zone_and_one_more_replica() {
     let steps = [
@@ -129,8 +133,8 @@ fn a_group_of_coordinators_does_not_block() {
     );
 }
 
-/// The coordinator n1 crashes after its decision has reached the participants n3 and n4, but not
-/// the participant n2 or any other coordinator.
+/// In Paxos Commit, the coordinator n1 crashes after announcing a commit to only two of the three
+/// participants. The coordinator that takes over must make the third participant commit too.
 #[test]
 fn next_coordinator_adopts_the_recorded_decision() {
     let steps = [

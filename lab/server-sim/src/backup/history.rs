@@ -31,7 +31,7 @@ pub(super) type Pairs = Vec<(Bytes, Bytes, i64)>;
 /// it contains none. Each write stores its number in the key `archived/head`.
 pub(super) type Head = Option<usize>;
 
-/// The record of one transaction that the client has sent.
+/// One transaction that the backup's test client has sent, with its send time and its outcome.
 #[derive(Clone, Debug)]
 pub(super) struct Write {
     parent: Head,
@@ -57,13 +57,14 @@ impl History {
         self.0.borrow()[number].clone()
     }
 
-    /// Returns the numbers of all writes in the state whose last write is `head`, newest first.
+    /// Returns the numbers of the test write `head` and of all writes that the store had executed
+    /// before it, newest first.
     pub(super) fn ancestors(&self, head: Head) -> impl Iterator<Item = usize> {
         std::iter::successors(head, |&number| self.get(number).parent)
     }
 
-    /// Whether the state whose last write is `head` includes the write `earlier`, and thus all
-    /// writes before that one. Always true if `earlier` is `None`.
+    /// Whether a store whose last test write has the number `head` also contains the write with the
+    /// number `earlier`. Always true if `earlier` is `None`.
     pub(super) fn contains(&self, head: Head, earlier: Head) -> bool {
         earlier.is_none_or(|earlier| self.ancestors(head).any(|number| number == earlier))
     }

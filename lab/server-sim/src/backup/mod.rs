@@ -83,8 +83,8 @@ impl Backup {
         })
     }
 
-    /// Keeps writing, and periodically checks the backup's status and restores, until the run is
-    /// over.
+    /// Sends test writes until the run is over. Meanwhile, periodically checks the backup's status
+    /// metric, and that restores from the backup give the right data.
     pub(crate) async fn run(self: Rc<Self>) {
         let check = async {
             while !self.cluster.is_over.get() {
@@ -135,9 +135,9 @@ impl Backup {
         if self.cluster.has_occurred(Event::Fault(Fault::JumpClock)) { 1_000_000 } else { 0 }
     }
 
-    /// Makes a write, and waits until it can be restored from the backup. Returns false if instead
-    /// a member raises the metric `tenure_backup_problem`, in a run in which one member has the
-    /// wrong bucket or key. The cluster and the bucket must be free of faults.
+    /// Makes a write, and waits until it can be restored from the backup. Returns whether it can.
+    /// If one member was deliberately given the wrong bucket or key, stops waiting once the metric
+    /// `tenure_backup_problem` is raised. The cluster and the bucket must be free of faults.
     pub(crate) async fn catch_up(&self) -> bool {
         let write = self.history.write_once(&self.cluster).await;
         let deadline = Instant::now() + 2 * LIVENESS_BOUND;
@@ -205,9 +205,9 @@ impl Backup {
         restored
     }
 
-    /// Checks that, if the backup of the cluster's current history (timeline) has a gap, the leader
-    /// reports it in its metrics, even if the gap is from an earlier term. Finds that timeline by
-    /// making a write and looking for it in the backup.
+    /// Checks that the metric `tenure_backup_has_gap` is raised if log entries are missing from the
+    /// running cluster's backup, even entries of an earlier term. The bucket may also hold backups
+    /// from before a recovery, so a new write is used to identify the current one.
     async fn check_gap_is_reported(&self) {
         let write = self.history.write_once(&self.cluster).await;
         let reported = async {

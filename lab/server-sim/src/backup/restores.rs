@@ -50,9 +50,9 @@ impl Backup {
         }
     }
 
-    /// Checks that the backup has only one history under the id `timeline`. A cluster that was
-    /// rolled back must not keep uploading under its old id, provided that it can see the last
-    /// uploads under that id.
+    /// Checks that the backup does not hold two diverging Raft logs under the same id, `timeline`.
+    /// A cluster that was rolled back must switch to a new id. Divergence is tolerated in runs with
+    /// an unreliable or misconfigured bucket, or with a cloned member.
     fn check_fork(&self, view: &View<'_>, timeline: Timeline) {
         let may_fork = self.cluster.has_occurred(Event::Mistake(Mistake::CopyToSpare))
             || self.has_any(&[
@@ -100,8 +100,8 @@ impl Backup {
         result.ok()
     }
 
-    /// Checks that a restored state has the keys that the client received in the response to the
-    /// state's last write.
+    /// Checks that a restored state has the expected test keys and values. Each test write also
+    /// reads all test keys, so the response to the state's last write shows what to expect.
     fn check_pairs(&self, restored: &Restored) {
         let Some(known) = restored.head.and_then(|head| self.history.get(head).result) else {
             return;
@@ -280,9 +280,9 @@ impl Backup {
         });
     }
 
-    /// Checks a restore to `time` that failed because several states could match: `earliest`, the
-    /// first of them, must have no write that was sent after `time`. The check is skipped if clocks
-    /// were wrong.
+    /// Checks a point-in-time restore that was rejected because several states could match `time`.
+    /// The first candidate, `earliest`, must have no write that was sent after `time`. Skipped in
+    /// runs with wrong wall clocks.
     async fn check_ambiguity(&self, view: &View<'_>, time: Timestamp, earliest: Point) {
         if self.has_any(&[Feature::WrongClocks]) {
             return;

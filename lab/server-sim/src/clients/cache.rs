@@ -28,8 +28,8 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 struct Cache {
     pairs: BTreeMap<Bytes, KeyValue>,
     revision: i64,
-    /// The number of recoveries that no client can detect ([`undetectable_losses`]) when the cache
-    /// was filled. If that number changes, the cache must be filled again.
+    /// The value of [`undetectable_losses`] when the cache was filled. If it has changed, the
+    /// cluster may have silently lost writes, and the cache must be filled again.
     losses: u32,
 }
 

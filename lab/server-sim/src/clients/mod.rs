@@ -20,7 +20,7 @@ pub(crate) use self::cache::run as keep_cache;
 use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::plan::Feature;
 
-/// The running client tasks of one epoch, which is the part of a run between two disasters.
+/// The client tasks that run until the next deliberate loss of the cluster, or the end of the run.
 pub(crate) struct Clients {
     tasks: Vec<(&'static str, JoinHandle<()>)>,
     events: Rc<watches::Events>,
@@ -37,8 +37,9 @@ pub(crate) async fn hold_locks(cluster: Rc<Cluster>) {
     tokio::join!(lock_holders::run::<lock_holders::EtcdSession>(cluster.clone()), by_zookeeper);
 }
 
-/// Starts the plan's clients for one epoch, which is the part of a run between two disasters.
-/// `revision` is the store's revision at the epoch's start.
+/// Starts the checking clients for the features that this run tests. They run until the next
+/// deliberate loss of the cluster, or the end of the run. `revision` is the store's revision at
+/// their start.
 pub(crate) fn start(cluster: &Rc<Cluster>, revision: i64) -> Clients {
     let mut tasks = Vec::new();
     let events = Rc::<watches::Events>::default();

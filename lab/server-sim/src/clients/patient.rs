@@ -9,9 +9,9 @@ use tenure_workload::Client;
 
 use crate::cluster::{Cluster, LIVENESS_BOUND, error_of, get, put};
 
-/// Runs a client of one member until `is_epoch_over` is set. The client writes new keys, and checks
-/// that it can read the key that any member acknowledged last. At the end it checks that no
-/// rejected write was executed.
+/// Runs a client of one member until the final checks begin. The client writes new keys, and checks
+/// that it can read `acknowledged`, the key most recently written through any member. At the end it
+/// checks that no rejected write was executed.
 pub(super) async fn run(
     cluster: Rc<Cluster>,
     member: usize,

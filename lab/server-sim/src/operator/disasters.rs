@@ -46,8 +46,9 @@ pub(crate) struct Recovery {
     expected: RefCell<Vec<Option<&'static str>>>,
     /// The highest revision and term that any server has shown.
     highest: Cell<(i64, u64)>,
-    /// For each server, the revision and term that its responses must exceed. They are set from
-    /// `floor()` when the server is restored or started with `--force-new-cluster`.
+    /// For each server, the revision and term that its responses must exceed, so that neither goes
+    /// backwards in a recovery. Set when the server is restored or started with
+    /// `--force-new-cluster`.
     floors: RefCell<Vec<(i64, u64)>>,
 }
 
@@ -140,9 +141,9 @@ impl Recovery {
         }
     }
 
-    /// The revision and the term that a restored or forced cluster must exceed: the highest seen so
-    /// far. Such a cluster derives both from the wall clock, so after an earlier restore in a run
-    /// with wrong clocks, this is `(0, 0)`.
+    /// Returns the revision and the term that the cluster must exceed after a restore or
+    /// `--force-new-cluster`: the highest seen so far. A recovery derives both from the wall clock,
+    /// so there is no bound, `(0, 0)`, if an earlier recovery may have used a wrong clock.
     fn floor(&self) -> (i64, u64) {
         let (revision, term) = self.highest.get();
         let is_from_clock = revision > i64::from(u32::MAX);

@@ -66,8 +66,8 @@ async fn start(cluster: &Cluster, servers: &[Rc<Server>]) {
     }
 }
 
-/// Stops the servers and empties their data directories. Clears `is_healthy`, so that the checks
-/// allow the servers to be rejected.
+/// Stops the servers and empties their data directories. Clears their `is_healthy`, so that it is
+/// not a violation if the cluster later rejects them.
 async fn wipe(servers: &[Rc<Server>]) {
     for server in servers {
         server.stop().await;

@@ -117,8 +117,8 @@ async fn one_host_cannot_monopolize_connections() {
     first.put("k", "v").await.expect("who was there first stays");
 }
 
-/// The client port and the port for metrics and health probes are flooded with connections that
-/// send no request. Each is reopened whenever the member closes it.
+/// Puts and health probes must still succeed while their ports are flooded with connections that
+/// send no request. Each such connection is reopened whenever the member closes it.
 #[tokio::test]
 #[ignore = "overload"]
 async fn silent_connections_make_space_for_clients_and_probes() {

@@ -236,8 +236,8 @@ async fn long_lists_of_one_client_do_not_starve_other_clients() {
     assert_eq!(list.expect("a list").get_ref().keys.len(), 1000 * KEYS_OF_TXN);
 }
 
-/// A client sends many lease renewals on each stream and never reads the responses. The streams
-/// block, so the remaining renewals stay in the member's memory.
+/// A client sends many lease renewals on each stream and never reads the responses, so its
+/// unprocessed renewals stay in the member's memory. Other clients must still be served.
 #[tokio::test]
 #[ignore = "overload"]
 async fn requests_behind_unread_responses_do_not_starve_other_clients() {
@@ -252,8 +252,9 @@ async fn requests_behind_unread_responses_do_not_starve_other_clients() {
     assert_others_are_served(&mut cluster, greed, 160).await;
 }
 
-/// Without a quorum no renewal completes, so the renewals of one client pile up beyond the number
-/// that a member admits at a time.
+/// Without a quorum no lease renewal completes, so one client's renewals pile up beyond the number
+/// that a member admits at a time. Another client's renewal must still be admitted, and fail with
+/// `Unavailable`.
 #[tokio::test]
 #[ignore = "overload"]
 async fn lease_renewals_of_one_client_do_not_starve_other_renewals() {
