@@ -23,7 +23,7 @@ static VALID: LazyLock<Vec<u8>> = LazyLock::new(|| {
     bytes
 });
 
-/// Recomputes the checksums of the two meta pages.
+/// Recomputes the checksums of the two meta pages of a bbolt file.
 fn seal(file: &mut [u8]) {
     for meta in file.chunks_mut(4096).take(2).filter(|page| page.len() >= 80) {
         let hash = meta[16..72].iter().fold(0xcbf2_9ce4_8422_2325, |hash, &byte| {

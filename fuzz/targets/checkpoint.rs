@@ -20,7 +20,8 @@ static VALID: LazyLock<Vec<u8>> = LazyLock::new(|| {
     bytes
 });
 
-/// Builds a checkpoint with correct checksums from blocks in the format of `VALID`.
+/// Builds a checkpoint with correct checksums from a sequence of blocks, each of which is a kind, a
+/// length (2 bytes) and a payload.
 fn sealed(mut bytes: &[u8]) -> Vec<u8> {
     let mut checkpoint = Vec::new();
     let mut number = 0_u64;

@@ -12,7 +12,8 @@ use crate::{PREFIX, Result, key};
 const IN_FLIGHT: usize = 64;
 /// The number of keys in one page of a list, as in Kubernetes.
 const PAGE_KEYS: i64 = 500;
-/// Sampling interval of `variants`: one captured value in this many is used as a template.
+/// One in this many of the pods recorded by `stock capture` serves as a template for generated
+/// values.
 const SAMPLE_STEP: usize = 13;
 
 type Pair = (Vec<u8>, Vec<u8>);
@@ -107,8 +108,8 @@ pub fn captured(path: &str) -> Result<impl Iterator<Item = Pair>> {
     Ok(std::iter::from_fn(move || Some((next()?, next()?))))
 }
 
-/// Returns a generator of values. Each value is a random pod from the capture at `path`, with new
-/// random digits in its long hexadecimal numbers (UIDs and container ids).
+/// Returns a generator of values. Each value is a random pod from the file of recorded puts at
+/// `path`, with new random digits in its long hexadecimal numbers (UIDs and container ids).
 pub fn variants(path: &str) -> Result<impl FnMut() -> Vec<u8>> {
     let pods =
         captured(path)?.filter(|(key, _)| key.starts_with(b"/registry/pods/")).step_by(SAMPLE_STEP);

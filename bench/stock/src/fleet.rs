@@ -78,7 +78,8 @@ async fn list(mut client: Client) -> Result<()> {
     if response.kvs().len() == KEYS { Ok(()) } else { Err("keys are missing".into()) }
 }
 
-/// Receives `events` events, and returns the delay of each since its put was due.
+/// Receives `events` watch events, and returns the delay of each, measured from the scheduled time
+/// of its put.
 async fn watch(mut stream: WatchStream, start: Instant, events: usize) -> Result<Vec<Duration>> {
     let mut delays = Vec::with_capacity(events);
     while delays.len() < events {

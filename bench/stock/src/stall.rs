@@ -47,7 +47,8 @@ pub async fn run(clients: &[Client], endpoints: &str, keys: usize) -> Result<()>
 }
 
 /// Sends small puts to the members in turn, until the sender of `steps` is dropped. Returns, for
-/// each step, the longest latency of a put that completed during it.
+/// each phase of the benchmark (compaction, lists, delete), the longest latency of a put that
+/// completed during it.
 #[tokio::main(flavor = "current_thread")]
 async fn put_until_closed(endpoints: &str, steps: watch::Receiver<usize>) -> Result<[Duration; 3]> {
     let mut longest = [Duration::ZERO; 3];

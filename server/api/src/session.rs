@@ -34,7 +34,8 @@ pub enum SessionError {
     /// [`REVISION`] has the revision after the write.
     #[error("tenure: already done, the response was not kept")]
     ResponseNotKept,
-    /// The limit on cached responses, across all sessions, is reached.
+    /// The server has reached its limit, across all sessions, on the responses that it caches for
+    /// retried writes.
     #[error("tenure: too many responses are kept for sessions")]
     TooManyResponses,
 }

@@ -77,8 +77,8 @@ impl Barrier {
         Operation::RequestRange(RangeRequest { key: self.key(session), ..RangeRequest::default() })
     }
 
-    /// Executes `if_entered` if the session's key has the value `ENTERED`, and `if_not` otherwise.
-    /// Returns the key's mod revision, or `None` if the key does not exist.
+    /// Executes `if_entered` if the session's key shows that it is inside the barrier, and `if_not`
+    /// otherwise. Returns the key's mod revision, or `None` if the key does not exist.
     ///
     /// The comparison makes entering and leaving idempotent.
     async fn step(
@@ -96,7 +96,8 @@ impl Barrier {
         })
     }
 
-    /// Waits until `is_over` returns true for the keys of the barrier, or until the session ends.
+    /// Waits until `is_over` returns true for the barrier's keys (one per participating session),
+    /// or until the session ends.
     async fn wait(
         &self,
         session: &Session,

@@ -62,17 +62,19 @@ impl Claim {
         self.token
     }
 
-    /// The session that holds the claim. When the session ends, the claim is lost.
+    /// The session that holds this lock or leadership, and loses it when the session ends.
     pub fn session(&self) -> &Session {
         &self.session
     }
 
-    /// Returns a comparison for a transaction, which succeeds as long as the claim is held.
+    /// Returns a comparison for a transaction, which succeeds as long as this lock or leadership is
+    /// held.
     pub fn is_held(&self) -> Compare {
         created_at(self.key.clone(), self.token)
     }
 
-    /// Puts a key-value if the claim is still held, and returns the revision of the write.
+    /// Puts a key-value if this lock or leadership is still held, and returns the revision of the
+    /// write.
     ///
     /// # Errors
     ///
@@ -86,7 +88,7 @@ impl Claim {
         Ok(revision(&self.write(vec![Operation::RequestPut(put)]).await?))
     }
 
-    /// Executes `operations` in one transaction if the claim is still held.
+    /// Executes `operations` in one transaction if this lock or leadership is still held.
     ///
     /// # Errors
     ///
@@ -97,15 +99,15 @@ impl Claim {
         if response.succeeded { Ok(response) } else { Err(ClientError::Fenced) }
     }
 
-    /// Releases the claim, so that the next waiting session acquires it.
+    /// Releases the lock or leadership, so that the next waiting session acquires it.
     pub async fn release(self) -> Result<(), ClientError> {
         // The comparison protects a later claim of the same session, which has the same key.
         let is_held = self.is_held();
         self.delete_if(is_held).await
     }
 
-    /// Whether an older key still exists under `prefix`, which proves that this claim is still
-    /// queued and has never held the lock or leadership. Returns `false` if the read fails.
+    /// Whether this session is still queued for the lock or leadership, behind an older key under
+    /// `prefix`. Returns `false` if the read fails.
     async fn waits(&self, prefix: Bytes) -> bool {
         let claims = self.session.client().get_all(prefix).await;
         claims
@@ -126,10 +128,12 @@ struct Attempt {
     claim: Option<Claim>,
     /// The prefix of the keys of all sessions that queue for the same lock or election.
     prefix: Bytes,
-    /// The revision at which this attempt wrote the key.
+    /// The revision at which this attempt last wrote the session's key in the wait queue of the
+    /// lock or election.
     written_at: i64,
-    /// Whether it is certain that no other attempt of this session has acquired the lock or
-    /// leadership with the same key: this attempt created the key, or had to wait for an older key.
+    /// Whether it is safe to delete the session's key from the wait queue on cancellation, because
+    /// no other call can have acquired the lock or leadership with it. True if this attempt created
+    /// the key, or found an older key ahead of it.
     is_unheld: bool,
 }
 
@@ -202,9 +206,9 @@ impl Attempt {
         }
     }
 
-    /// Rewrites the session's key in the queue after another attempt of the same session has
-    /// written it. This keeps that attempt from deleting the key on cancellation, which only the
-    /// last writer may do. Returns `false` if the key has been deleted.
+    /// Rewrites the session's key in the wait queue, so that this attempt is its last writer. Only
+    /// the last writer may delete the key on cancellation, so a concurrent attempt of the same
+    /// session can then no longer release the lock. Returns `false` if the key has been deleted.
     async fn take_over(&mut self) -> Result<bool, ClientError> {
         // The other attempt may have succeeded.
         self.is_unheld = false;

@@ -232,7 +232,8 @@ impl Client {
         self.call_each(self.attempt_timeout, call).await
     }
 
-    /// Like [`Self::call`], but allows each member `timeout` instead of the attempt timeout.
+    /// Makes an idempotent call with retries and failover, like [`Self::call`], but gives each
+    /// member `timeout` to respond.
     pub(crate) async fn call_each<T, F>(
         &self,
         timeout: Duration,
@@ -244,8 +245,8 @@ impl Client {
         self.call_while(|_| true, timeout, call).await
     }
 
-    /// Like [`Self::call_each`], but once the request has been sent, fails over and retries only
-    /// after errors for which `may_resend` returns true.
+    /// Makes a call, and tries one member after another, each for up to `timeout`. Once the request
+    /// has been sent, it is retried only after errors for which `may_resend` returns true.
     async fn call_while<T, F>(
         &self,
         may_resend: fn(&Status) -> bool,

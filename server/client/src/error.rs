@@ -31,7 +31,8 @@ pub enum ClientError {
         /// The revision after the write.
         revision: i64,
     },
-    /// The value of the named key does not have the format that the recipe expects.
+    /// The value of the named key does not have the format that a recipe, such as `Counter`,
+    /// expects.
     #[error("the value of {0:?} has an unexpected format")]
     Value(String),
     /// Nothing was written, because the named counter would leave the range of an `i64`.

@@ -269,9 +269,10 @@ fn is(status: &Status, error: ApiError) -> bool {
     ApiError::from_message(status.message()) == Some(error)
 }
 
-/// Whether the rejection of a retried write also holds for its earlier attempts. It does if it is
-/// the result that the server has cached for the write, or reports the state of the session. Any
-/// other rejection, such as for lack of space or of permissions, concerns only the latest attempt.
+/// Whether `status`, the error of a retried write, also applies to the write's earlier attempts.
+/// This is true of an error that the server caches as the write's result, and of an error about the
+/// state of the session. Any other error, such as for lack of space or of permissions, concerns
+/// only the latest attempt.
 fn covers_all_attempts(status: &Status) -> bool {
     const KEPT: [ApiError; 11] = [
         ApiError::EmptyKey,

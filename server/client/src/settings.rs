@@ -84,7 +84,8 @@ impl Settings {
         if flipped.succeeded { Ok(revision(&flipped)) } else { Err(ClientError::Fenced) }
     }
 
-    /// Reads all values of the latest publication. Returns `None` if nothing has been published.
+    /// Reads all values of the most recently published version of the settings. Returns `None` if
+    /// nothing has been published.
     pub async fn read(
         &self,
         client: &Client,

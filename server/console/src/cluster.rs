@@ -1,4 +1,5 @@
-//! Forwards the page's calls to the members, authenticated as the console's user.
+//! Forwards the API calls of the console's web page to the members, authenticated as the console's
+//! user.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -89,8 +90,8 @@ impl Cluster {
         json!({ "endpoints": self.endpoints, "user": user })
     }
 
-    /// Forwards a call to `endpoint`, and returns the response for the page. If the member rejects
-    /// the token, logs in again and retries once.
+    /// Forwards a call to `endpoint`, and returns the response for the browser. If the member
+    /// rejects the token, logs in again and retries once.
     pub(super) async fn forward(
         &self,
         endpoint: &str,
@@ -214,7 +215,7 @@ impl Cluster {
     }
 
     /// Returns a connector for `endpoint`. Fails unless the endpoint is configured or in the member
-    /// list, so that the page cannot reach arbitrary addresses.
+    /// list, so that the browser cannot reach arbitrary addresses.
     fn connector(&self, endpoint: &str) -> Result<Connector, String> {
         let is_given = self.endpoints.iter().any(|given| given == endpoint);
         if !is_given
@@ -242,7 +243,7 @@ async fn read(body: Body) -> Result<Bytes, String> {
     to_bytes(body, MAX_READ_BYTES).await.map_err(|error| error.to_string())
 }
 
-/// Builds an error response in the format of the gateway's own errors.
+/// Builds an error response in the format of etcd's JSON gateway.
 fn failure(status: StatusCode, message: &str) -> GatewayResponse {
     GatewayResponse { status, body: json!({ "message": message }).to_string().into() }
 }

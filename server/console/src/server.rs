@@ -18,13 +18,13 @@ use super::cluster::Cluster;
 use crate::local_page::{LocalHosts, TEXT, refused, respond};
 
 const JSON: &str = "application/json";
-/// The size limit for a request from the page. It exceeds a member's default request size limit,
+/// The size limit for a request from the browser. It exceeds a member's default request size limit,
 /// because values are larger in JSON.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
 
-/// A callback that reads the znode at a path for the page. It returns a JSON object with `data`,
-/// `stat`, `children` and `more`, or with `error`. The binary supplies it, since this crate does
-/// not implement ZooKeeper's protocol.
+/// A callback that reads the znode at a path for the console's web page. It returns a JSON object
+/// with `data`, `stat`, `children` and `more`, or with `error`. The binary supplies it, since this
+/// crate does not implement ZooKeeper's protocol.
 pub type ReadZnode =
     Box<dyn Fn(String) -> Pin<Box<dyn Future<Output = serde_json::Value> + Send>> + Send + Sync>;
 

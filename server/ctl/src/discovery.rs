@@ -34,7 +34,7 @@ pub(crate) struct DiscoveryOptions {
     /// of the domain
     #[arg(id = "insecure_discovery", long = "insecure-discovery", go_bool = false)]
     insecure_discovery: bool,
-    /// The cached result of the lookup.
+    /// The cached result of the DNS lookup: the endpoints, or an error message.
     #[arg(skip)]
     found: OnceLock<Result<Vec<String>, String>>,
 }

@@ -170,7 +170,7 @@ fn with_variables(mut definition: Command, is_set: &dyn Fn(&str) -> bool) -> Com
     definition.mut_subcommands(|command| with_variables(command, is_set))
 }
 
-/// `--write-out`.
+/// The output format of a client command: the value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 #[expect(missing_docs, reason = "clap would print them in the help of every command")]
 pub enum Format {

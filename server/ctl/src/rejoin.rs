@@ -25,9 +25,9 @@ pub struct Joiner<'a> {
     /// Whether the server bootstraps a new cluster if no existing cluster responds. Otherwise it
     /// waits for a response.
     pub may_bootstrap: bool,
-    /// Whether this server is known to have been a member and to have lost its data. If so, the
-    /// listed member with the same peer URLs is always replaced. If not, that member is reused if
-    /// it has no client URLs, which indicates that it has never started.
+    /// Whether this server is known to be a former member that has lost its data. If so, a member
+    /// with this server's peer URLs is always removed and added again. Otherwise the server takes
+    /// that member's place if the member has never started, as shown by its lack of client URLs.
     pub has_lost_data: bool,
 }
 

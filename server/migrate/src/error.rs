@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use tenure_runtime::StartError;
 
-/// An error of a take-over or an export. The contents of etcd's files are unchanged in every case.
+/// An error in converting a data directory from etcd's format to Tenure's, or back. The contents of
+/// etcd's files are unchanged in every case.
 #[derive(Debug, thiserror::Error)]
 pub enum MigrateError {
     /// etcd is running on the data directory.
@@ -27,7 +28,8 @@ pub enum MigrateError {
         /// A description of the damage.
         why: String,
     },
-    /// The files are intact, but this member cannot take them over with its version or settings.
+    /// etcd's files are intact, but this version of Tenure cannot convert them, or not with this
+    /// member's settings.
     #[error("{why}. etcd's files are unchanged")]
     Unsupported {
         /// The reason, and advice for the operator.

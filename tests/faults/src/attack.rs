@@ -31,7 +31,7 @@ const HEAL_BOUND: Duration = Duration::from_secs(10);
 /// Maximum time from the end of all faults until every member serves a linearizable read. A member
 /// may first have to receive the whole state, on a busy machine.
 const CATCH_UP_BOUND: Duration = Duration::from_secs(30);
-/// Minimum and maximum pause between two rounds, in milliseconds.
+/// Minimum and maximum pause between two rounds of faults, in milliseconds.
 const CALM_MS: (u64, u64) = (300, 1_500);
 /// Maximum time that a member may take to exit after SIGTERM or after its removal.
 const STOP_BOUND: Duration = Duration::from_secs(10);
@@ -39,8 +39,8 @@ const STOP_BOUND: Duration = Duration::from_secs(10);
 const ASK_TIMEOUT: Duration = Duration::from_millis(400);
 /// The time between two transfers of leadership.
 const MOVE_PACE: Duration = Duration::from_millis(400);
-/// Size of each of the `WEIGHTS` values that are written while a disk is full. Together they make
-/// the log need another segment.
+/// Size of each of the large values that are written while a disk is full. Together they make the
+/// log need another segment.
 const WEIGHT_BYTES: usize = 512 << 10;
 const WEIGHTS: usize = 100;
 
@@ -56,7 +56,8 @@ pub(crate) struct Attack<'a> {
     /// Members that may exit without having been killed, because they were sent SIGTERM or were
     /// removed from the cluster.
     told_to_stop: BTreeSet<usize>,
-    /// The tasks that run while a fault lasts, by the fault's position in its round.
+    /// The background tasks of active faults, such as the one that sends garbage, by the fault's
+    /// index in the current round of faults.
     helpers: BTreeMap<usize, AbortHandle>,
 }
 
@@ -112,8 +113,8 @@ impl<'a> Attack<'a> {
         self.heal(round).await
     }
 
-    /// Checks that the cluster has recovered after a round, and that it was available throughout
-    /// the round if the faults left a majority.
+    /// Checks that the cluster has recovered after a round of faults, and that it was available
+    /// throughout the round if the faults left a majority.
     async fn heal(&mut self, round: &Round) -> Result<(), Violation> {
         let gap = Duration::from_micros(self.recorder.longest_gap_us());
         if round.leaves_a_majority(self.cluster.members.len()) && gap > GAP_BOUND {

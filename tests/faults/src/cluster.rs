@@ -21,7 +21,8 @@ const PORTS: std::ops::Range<u16> = 20_000..32_000;
 const PORTS_OF_MEMBER: u16 = 3;
 /// The polling interval, for conditions that have no notification.
 pub(crate) const LOOK: Duration = Duration::from_millis(20);
-/// The environment variable that selects the fault to enable in a binary with planted faults.
+/// The environment variable that selects which deliberate bug to enable, in a server binary built
+/// with such bugs.
 const PLANTED: &str = "TENURE_PLANTED";
 /// The number of lines of a member's log that an error message includes.
 const TAIL_LINES: usize = 12;

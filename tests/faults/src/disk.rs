@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-/// The size of a small disk: enough for the log with its spare segments, and for some checkpoints.
+/// The size of the tmpfs that is used for disk-full faults: enough for the log with its spare
+/// segments, and for some checkpoints.
 const SMALL_BYTES: u64 = 400 << 20;
 const BALLAST_CHUNK_BYTES: usize = 1 << 20;
 
@@ -47,7 +48,7 @@ impl Disk {
         fs::remove_dir_all(self.data_dir())
     }
 
-    /// Fills the disk with a ballast file. The disk must be small.
+    /// Fills the disk with a ballast file. The disk must be a small tmpfs.
     pub(crate) fn fill(&self) -> io::Result<()> {
         assert!(self.is_small, "only a small disk is filled");
         let mut ballast = File::create(self.ballast())?;

@@ -60,7 +60,8 @@ struct Arguments {
     seed: u64,
     members: usize,
     kinds: Vec<Kind>,
-    /// Whether the program runs in a private mount namespace, so that it may mount small disks.
+    /// Whether the program runs in a private mount namespace, so that it may mount a small tmpfs
+    /// for disk-full faults.
     may_mount: bool,
 }
 
@@ -109,8 +110,8 @@ fn binary() -> PathBuf {
     std::env::var_os("TENURE").map_or_else(|| "target/release/tenure".into(), PathBuf::from)
 }
 
-/// Creates the cluster, with a checkpoint interval and a choice of small disks that are drawn from
-/// the seed.
+/// Creates the cluster. The seed determines the checkpoint interval, and which members get a small
+/// tmpfs for disk-full faults.
 fn set_up(arguments: &Arguments, directory: &Path, random: &mut Random) -> Result<Cluster, String> {
     let binary = binary();
     let snapshot_count = random.pick(&[200, 500, 2_000]);
@@ -240,8 +241,9 @@ async fn play(
     verdict.unwrap_or_else(|error| Err(Violation::new("this program", error.to_string())))
 }
 
-/// Checks the history of each generation of key groups as soon as the clients have stopped using
-/// it, so that a violation ends the run early.
+/// Checks the recorded client operations during the run, so that a violation ends it early. The
+/// clients periodically move on to a fresh set of keys, and each set is checked once they have left
+/// it.
 async fn assess_as_it_goes(recorder: Arc<Recorder>, reports: mpsc::UnboundedSender<Violation>) {
     for generation in 0.. {
         let over_us =
@@ -258,8 +260,8 @@ async fn assess_as_it_goes(recorder: Arc<Recorder>, reports: mpsc::UnboundedSend
     }
 }
 
-/// Saves the violation, the history and the members' data in `directory`, for debugging. Kills the
-/// members first.
+/// Saves the violation, the history of client operations and the members' data in `directory`, for
+/// debugging. Kills the members first.
 fn keep(
     violation: &Violation,
     operations: &[Operation],

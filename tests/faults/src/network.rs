@@ -24,10 +24,11 @@ use crate::hello;
 
 /// Maximum size of one read.
 const CHUNK_BYTES: usize = 64 << 10;
-/// Maximum size of one read on a narrow link. It limits how much data of another connection a
+/// Maximum size of one read on a rate-limited link. It limits how much data of another connection a
 /// heartbeat has to wait for.
 const NARROW_CHUNK_BYTES: usize = 16 << 10;
-/// How late a timer may fire without the delay counting as idle time of a narrow link.
+/// The timer delay that a rate-limited link makes up for, so that late wake-ups do not reduce its
+/// throughput.
 const OVERSLEPT: Duration = Duration::from_millis(20);
 /// The size of the kernel's receive buffer for a proxy's sockets.
 const BUFFER_BYTES: u32 = 256 << 10;
@@ -67,7 +68,7 @@ type Way = (watch::Sender<Link>, Arc<Wire>);
 /// The rate limiter of a link, which all connections of that link share.
 #[derive(Debug)]
 pub(crate) struct Wire {
-    /// The time at which a narrow link will have transmitted all data that it has accepted.
+    /// The time at which a rate-limited link will have transmitted all data that it has accepted.
     free_at: Mutex<Instant>,
 }
 
@@ -116,8 +117,8 @@ impl Network {
     }
 }
 
-/// Listens with a small receive buffer, so that the kernel does not add a long queue to a narrow
-/// link.
+/// Listens with a small receive buffer, so that the kernel does not add a long queue to a
+/// rate-limited link.
 fn listen(port: u16) -> io::Result<TcpListener> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
@@ -221,7 +222,8 @@ fn sender(hello: &[u8], proxy_ports: &[u16]) -> Option<usize> {
 type Due = (Instant, Vec<u8>);
 
 /// Copies bytes from `reader` to `writer`, as the state of the link allows, until either side
-/// closes the connection. A stalled or swallowing link also holds back the close.
+/// closes the connection. While the link holds back or drops data, the close is not passed on
+/// either.
 async fn pump(
     reader: OwnedReadHalf,
     writer: OwnedWriteHalf,

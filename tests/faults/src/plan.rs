@@ -10,8 +10,8 @@ use std::time::Duration;
 use crate::network::Link;
 use tenure_workload::Random;
 
-/// The rates of narrow links, in bytes per second: some below and some above the clients' write
-/// rate.
+/// The bandwidths of rate-limited links, in bytes per second: some below and some above the
+/// clients' write rate.
 const NARROW_BYTES_PER_S: [u64; 3] = [300_000, 1 << 20, 10 << 20];
 
 /// A kind of fault. The plan draws kinds, and the report counts faults by kind.
@@ -112,7 +112,8 @@ pub(crate) enum Action {
     Replace(usize),
 }
 
-/// A fault: its action, its start and its end, relative to the beginning of its round.
+/// A fault: its action, its start and its end, relative to the beginning of its round (a group of
+/// overlapping faults).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Fault {
     pub(crate) kind: Kind,
@@ -146,7 +147,8 @@ impl Round {
 
     /// Whether a fault of this kind may be added to the round.
     ///
-    /// A membership change needs a majority, so it is combined only with gentle faults.
+    /// A membership change needs a majority, so it is combined only with faults that never disturb
+    /// a member for long.
     fn has_space_for(&self, kind: Kind) -> bool {
         let has_change = self.faults.iter().any(|fault| fault.kind == Kind::Replace);
         let is_gentle = self.faults.iter().all(|fault| fault.kind.is_gentle());
@@ -222,7 +224,8 @@ pub(crate) struct Plan {
     small_disks: Vec<usize>,
     /// The kinds of faults in this run.
     kinds: Vec<Kind>,
-    /// The kinds that are left in the deck.
+    /// The kinds of faults that have yet to be drawn, in random order. Refilled with all of the
+    /// run's kinds when it is empty.
     deck: Vec<Kind>,
 }
 
@@ -237,8 +240,8 @@ impl Plan {
         Plan { random, members, small_disks, kinds, deck: Vec::new() }
     }
 
-    /// Draws the next round. With a probability of one half, a fault picks the leader as its first
-    /// victim.
+    /// Draws the next round of one to three faults. With a probability of one half, a fault picks
+    /// the leader as its first victim.
     pub(crate) fn next_round(&mut self, leader: Option<usize>) -> Round {
         let count = self.random.pick(&[1, 1, 2, 2, 3]);
         let mut round = Round { faults: Vec::new() };

@@ -20,8 +20,8 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Records a fault that has ended. `gap` is the longest time without a successful write in the
-    /// fault's round.
+    /// Records a fault that has ended. `gap` is the longest time without a successful write during
+    /// the round of overlapping faults that included it.
     pub(crate) fn on_fault(&mut self, kind: Kind, gap: Duration) {
         let (count, longest) = self.faults.entry(kind).or_default();
         *count += 1;

@@ -126,9 +126,9 @@ fn version(text: &[u8]) -> Option<String> {
     (numbers.len() == 3).then(|| text.to_owned())
 }
 
-/// Applies a record of the bucket `key` to the set of live keys: inserts the record's key, or
-/// removes it if the record is a tombstone. Returns the main revision, or `None` if the record is
-/// malformed.
+/// Applies a record of etcd's MVCC bucket (`key`) to the set of live keys: inserts the record's
+/// key, or removes it if the record is a tombstone. Returns the main revision, or `None` if the
+/// record is malformed.
 fn count(revision: &[u8], record: Bytes, keys: &mut BTreeSet<Bytes>) -> Option<i64> {
     let (main, rest) = revision.split_first_chunk()?;
     let is_deletion = match rest.strip_prefix(b"_")? {
@@ -153,7 +153,8 @@ mod tests {
 
     use super::*;
 
-    /// Builds a record of the bucket `key`. `mark` is `t` for a tombstone, and empty otherwise.
+    /// Builds a record of etcd's MVCC bucket (`key`). `mark` is `t` for a tombstone, and empty
+    /// otherwise.
     fn record(revision: u64, mark: &[u8], key: &'static str) -> (Bytes, Bytes) {
         let pair = KeyValue { key: key.into(), ..KeyValue::default() };
         let revision = [&revision.to_be_bytes()[..], b"_", &[0; 8], mark].concat();

@@ -79,7 +79,8 @@ fn read_txn(input: &mut impl BufRead, prompt: impl Fn(&str)) -> Result<TxnReques
     Ok(TxnRequest { compare, success, failure })
 }
 
-/// Reads one part of a transaction: parses each line with `parse`, up to an empty line.
+/// Reads one section of a transaction (its comparisons, or the requests of one branch): parses each
+/// line with `parse`, up to an empty line.
 fn read_part<T>(
     input: &mut impl BufRead,
     parse: impl Fn(&str) -> Result<T, Failure>,

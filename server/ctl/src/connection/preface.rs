@@ -57,9 +57,8 @@ impl AsyncRead for Observed {
 }
 
 impl Observed {
-    /// Returns `written`, the result of a write, but hides an error by returning `success` if
-    /// nothing has been read from the server yet. The first read then fails too, and gives the real
-    /// reason.
+    /// Passes on `written`, the result of a write. Until the first read from the server, an error
+    /// is replaced by `success`, so that the read can report the real reason for the failure.
     ///
     /// In TLS 1.3 a server rejects a client certificate only after the client has finished its
     /// handshake and begun to write. The write fails, but the server's alert can still be read.

@@ -6,7 +6,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(crate) struct Health {
     pub(crate) endpoint: String,
-    /// The duration of the check's read, including the time to connect.
+    /// The duration of the health check's read request, including the time to connect.
     pub(crate) took: Duration,
     /// The reason why the endpoint is unhealthy, or `None` if it is healthy.
     pub(crate) error: Option<String>,

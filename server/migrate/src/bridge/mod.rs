@@ -47,7 +47,8 @@ pub struct Options {
     /// The settings that determine the effect of etcd's entries.
     pub rules: Rules,
     /// Maximum time without a leader, in microseconds, during which the member waits for the
-    /// running etcd members to elect one. Afterwards it allows the switch to Tenure's protocol.
+    /// running etcd members to elect one. Afterwards the member may switch from etcd's peer
+    /// protocol to Tenure's.
     pub max_leaderless_us: u64,
 }
 
@@ -58,8 +59,9 @@ pub struct Bridge {
     options: Options,
     /// The kind of server that runs at each peer. A peer that is missing has not been probed yet.
     presence: BTreeMap<NodeId, Presence>,
-    /// The `context` fields of the etcd leader's unanswered heartbeats. Each is paired with the
-    /// round number that replaced it in the heartbeat that the replica received.
+    /// The `context` fields of the etcd leader's heartbeats, kept until they are echoed in the
+    /// responses. The replica identifies a heartbeat by a round number instead, so each context is
+    /// stored with that number.
     contexts: VecDeque<(Round, Bytes)>,
     last_round: Round,
     /// The latest append messages of etcd's leader in the current term, each with its size in
@@ -71,18 +73,20 @@ pub struct Bridge {
     token_events: BTreeMap<Index, (Term, TokenEvent)>,
     /// The store's users and roles as `on_time` last saw them, to detect changes to permissions.
     users: Users,
-    /// The index of the last received entry that only etcd can execute.
+    /// The index of the last received entry that etcd can execute but Tenure cannot. This member
+    /// needs a snapshot to get past it.
     unknown_index: Index,
     /// An etcd member whose key-value data is probably wrong, judging by HashKV comparisons.
     suspect: Option<NodeId>,
-    /// The progress of the request for a snapshot, while the member needs one.
+    /// The progress of making etcd's leader send a snapshot, while this member needs one to replace
+    /// its state.
     resync: Option<Resync>,
     /// Whether a snapshot was accepted, so that the member is about to restart with it.
     is_installing: bool,
 }
 
 impl Bridge {
-    /// Creates a bridge for a replica that has just started.
+    /// Creates the translator between etcd's peer protocol and a replica that has just started.
     pub fn new(options: Options, replica: &Replica) -> Bridge {
         Bridge {
             options,
@@ -100,8 +104,8 @@ impl Bridge {
         }
     }
 
-    /// Records which kind of server runs at a peer, after a probe or after the connection to the
-    /// peer was lost.
+    /// Records whether a peer runs etcd, runs Tenure or is down, after a probe or after the
+    /// connection to the peer was lost.
     pub fn on_presence(
         &mut self,
         now: Time,
@@ -118,7 +122,8 @@ impl Bridge {
     }
 
     /// Marks an etcd member whose key-value data appears to be wrong, or clears the mark. If that
-    /// member leads when a snapshot is needed, it is asked to hand over to another etcd member.
+    /// member leads when a snapshot is needed, it is asked to transfer the leadership to another
+    /// etcd member.
     pub fn set_suspect(&mut self, suspect: Option<NodeId>) {
         self.suspect = suspect;
     }
@@ -150,8 +155,9 @@ impl Bridge {
         }
     }
 
-    /// Allows the switch to Tenure's protocol if no etcd member can be expected to lead, and
-    /// forbids it otherwise.
+    /// Allows the replica to switch from etcd's peer protocol to Tenure's if no other voter runs
+    /// etcd, or if the cluster has been leaderless for too long. Forbids the switch otherwise, and
+    /// while the member needs or installs a snapshot from etcd.
     fn update_switch(&self, now: Time, replica: &mut Replica) {
         let may_be_etcd =
             |id| self.presence.get(&id).is_none_or(|&presence| presence == Presence::Etcd);

@@ -24,13 +24,15 @@ use super::{Transport, outbound};
 use crate::format::raftpb::{self, kind};
 use crate::translate;
 
-/// The log lengths up to which this member proposes no-op entries, trying one length after another,
-/// to make etcd's leader compact its log and so send a snapshot.
+/// The target lengths, tried in ascending order, to which this member pads the etcd leader's log
+/// with no-op entries. The padding makes the leader compact its log, which it must do before it
+/// will send a snapshot.
 ///
 /// Since 3.6, etcd first compacts its log after 100 entries. Older versions do so after
 /// `--snapshot-count` entries, which is 100,000 by default.
 const FILLED_LENGTHS: [u64; 4] = [1_100, 11_000, 110_000, 1_100_000];
-/// Maximum number of no-op entries in one proposal.
+/// Maximum number of no-op entries in one proposal, when this member pads the etcd leader's log to
+/// trigger its compaction.
 const FILL_ENTRIES: u64 = 4_000;
 /// The time in microseconds that etcd's leader is given to compact its log or to campaign, before
 /// this member takes the next step to obtain a snapshot from it.
@@ -42,18 +44,21 @@ const MAX_STABLE_PERMISSIONS: usize = 12;
 /// The progress of making etcd's leader send a snapshot.
 #[derive(Clone, Debug)]
 pub(super) struct Resync {
-    /// The last term in which this member may have acknowledged entries to etcd's leader. Only in a
-    /// later term can it obtain a snapshot by rejecting appends.
+    /// The last term in which this member may have acknowledged entries to etcd's leader. Rejecting
+    /// appends makes the leader send a snapshot only in a later term, when the leader has forgotten
+    /// this member's match index.
     acknowledged_in: Term,
-    /// The index up to which the log of etcd's leader is filled with no-op entries, so that the
-    /// leader compacts it. The leader is not made to campaign again until this index is committed.
+    /// The index up to which this member pads the etcd leader's log with no-op entries, so that the
+    /// leader compacts the log and can be made to send a snapshot. The next attempt to obtain the
+    /// snapshot waits until this index is committed.
     fill_to: Index,
-    /// The earliest time at which this member may again force etcd's leader to campaign. An attempt
-    /// to obtain a snapshot needs a new term.
+    /// The earliest time at which this member may again force etcd's leader to campaign. A new term
+    /// resets the leader's match index for this member, which can then obtain a snapshot by
+    /// rejecting appends.
     not_before: Time,
-    /// An index and a time that pace the no-op entries proposed to etcd's leader. The next batch is
-    /// due once the index is committed or, in case the last batch was lost, once the time has
-    /// passed.
+    /// The expected last index of the latest batch of no-op entries proposed to etcd's leader, and
+    /// that batch's deadline. The next batch is proposed once the index is committed or the
+    /// deadline has passed.
     filling: (Index, Time),
 }
 
@@ -63,8 +68,9 @@ pub(super) fn is_needed(replica: &Replica) -> bool {
     matches!(takeover::settlement(replica), Settlement::Rejected(_))
 }
 
-/// Whether etcd may have sorted the permissions of a role differently from this member, between the
-/// states `before` and `after`. The effect of later grants depends on the order.
+/// Whether a grant between `before` and `after` may have left a role's permissions in a different
+/// order in etcd than in this member, because etcd's sort is unstable. The effect of later grants
+/// depends on the order.
 pub(super) fn may_be_reordered(before: &Users, after: &Users) -> bool {
     let is_ambiguous = |permissions: &[Permission]| {
         permissions.len() > MAX_STABLE_PERMISSIONS
@@ -134,9 +140,9 @@ impl Resync {
         }
     }
 
-    /// Handles a snapshot from etcd's leader that lacks committed entries: this member stops
-    /// rejecting appends in `term`. A leader that has restarted may need this member's
-    /// acknowledgements to commit those entries again.
+    /// Handles a snapshot from etcd's leader that is too old to install, because it lacks committed
+    /// entries. For the rest of `term`, this member stops rejecting appends (its way of requesting
+    /// a snapshot): a restarted leader may need its acknowledgements to commit those entries again.
     pub(super) fn on_stale_snapshot(&mut self, now: Time, term: Term) {
         (self.acknowledged_in, self.not_before) =
             (self.acknowledged_in.max(term), now.after(PAUSE_US));

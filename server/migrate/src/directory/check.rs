@@ -1,5 +1,5 @@
-//! Checks whether an etcd data directory can be taken over, and how much memory and disk space that
-//! needs. Nothing is written.
+//! Checks whether an etcd data directory can be converted to Tenure's format, and how much memory
+//! and disk space that needs. Nothing is written.
 
 use std::fmt;
 use std::path::Path;
@@ -20,7 +20,8 @@ use crate::translate::Rules;
 /// headroom for a checkpoint.
 const RESERVE_BYTES: u64 = 192 << 20;
 
-/// A summary of an etcd data directory, and of the resources that its take-over needs.
+/// A summary of an etcd data directory, and of the resources needed to convert it to Tenure's
+/// format.
 #[derive(Clone, Debug)]
 pub struct Report {
     cluster_id: u64,
@@ -38,7 +39,7 @@ pub struct Report {
     warnings: Vec<&'static str>,
 }
 
-/// Reads a data directory as a take-over would, without changing it.
+/// Does a dry run of the conversion of an etcd data directory to Tenure's format.
 ///
 /// etcd may be running on the directory. In that case the report may be out of date, and an error
 /// may be spurious.

@@ -30,9 +30,9 @@ use crate::translate::alarm_member;
 
 /// The index at which the exported log begins.
 const INDEX: u64 = 2;
-/// The modulus by which a checksum of the exported state is reduced to the term of the exported
-/// log. It keeps that term far below `TERM_FENCE`, which etcd's terms must not reach in a later
-/// migration to Tenure.
+/// The number of possible terms for the exported log, whose term is derived from a checksum of the
+/// state. The limit keeps that term far below `TERM_FENCE`, which etcd's terms must not reach in a
+/// later migration to Tenure.
 const TERMS: u64 = 100_000_000;
 
 /// A summary of a completed export. Its `Display` output is the report for the operator.
@@ -190,8 +190,8 @@ fn write_member(
     write_durably(&wal_dir.join(wal::segment_name(0, 0)), &wal::encode_segment(&records))
 }
 
-/// Adjusts the `pairs` of one bucket of an etcd backup for use in a member's own database: adds the
-/// applied index, the term, the members and the alarms.
+/// Adjusts the key-value `pairs` of one bucket of an etcd backup for use in a member's own
+/// database: adds the applied index, the term, the members and the alarms.
 ///
 /// No version is recorded, so that any etcd from 3.5 on accepts the database as its own.
 fn own_pairs(

@@ -102,7 +102,8 @@ impl Layout {
         self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE).exists()
     }
 
-    /// Whether the data directory contains etcd's data and has not been taken over yet.
+    /// Whether the data directory contains etcd's data and has not been converted to Tenure's
+    /// format yet.
     pub fn belongs_to_etcd(&self) -> bool {
         let has = |directory: &Path, is_data: fn(&str) -> bool| {
             self.etcd_files(directory).iter().any(|(name, _)| is_data(name))
@@ -124,7 +125,8 @@ impl Layout {
     }
 
     /// Returns the names and paths of etcd's files in `directory`, sorted by name. This includes
-    /// files that an interrupted take-over has moved aside.
+    /// files that an interrupted conversion to Tenure's format has moved to the backup
+    /// subdirectory.
     pub(crate) fn etcd_files(&self, directory: &Path) -> Vec<(String, PathBuf)> {
         let mut found = if self.unfinished().exists() {
             files(&directory.join(BACKUP_DIR))
@@ -197,7 +199,8 @@ impl Layout {
         remove_durably(&self.unfinished())
     }
 
-    /// Returns the backup directories in which a take-over has kept etcd's files.
+    /// Returns the backup directories to which etcd's files were moved when the data directory was
+    /// converted to Tenure's format.
     pub fn backups(&self) -> Vec<PathBuf> {
         [self.snap_dir(), self.log_dir.clone()]
             .map(|it| it.join(BACKUP_DIR))
@@ -240,7 +243,7 @@ impl Layout {
         Ok(bytes)
     }
 
-    /// Fails if the backup of the WAL belongs to another member.
+    /// Fails if the backup of etcd's WAL belongs to another member.
     fn check_owner_of_backup(&self) -> Result<(), MigrateError> {
         let path = self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE);
         let own = MemberRecord::parse(&fs::read(&path).map_err(failed("read", &path))?)

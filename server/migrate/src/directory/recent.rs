@@ -1,4 +1,5 @@
-//! The last applied entries of etcd's WAL, which a take-over keeps in the log.
+//! The last applied entries of etcd's WAL, which are copied to Tenure's log when a data directory
+//! is converted.
 //!
 //! With these entries, a member that is slightly behind can catch up on its own database. A
 //! snapshot would make its state a copy, which does not count as an independent witness when the

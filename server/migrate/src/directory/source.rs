@@ -36,8 +36,8 @@ pub(crate) struct Source {
     pub(crate) cluster_id: u64,
     pub(crate) member_id: NodeId,
     pub(crate) database: Database,
-    /// The last entry up to which the database is known to contain all effects, and the membership
-    /// at that entry.
+    /// The Raft snapshot metadata for etcd's database: the last entry whose effects the database is
+    /// known to contain, and the membership at that entry.
     pub(crate) snapshot: Snapshot,
     pub(crate) removed: Vec<NodeId>,
     /// The id of the entry just before the first entry of `log`. It is the last entry that
@@ -117,8 +117,9 @@ impl Database {
         self.minor.is_some_and(|minor| minor < OLDEST_FOLLOWED_MINOR)
     }
 
-    /// Returns `meaning`, or `Meaning::Unknown` if the database is from etcd 3.4 and that version
-    /// authorizes the request differently from Tenure.
+    /// Returns `meaning`, the decoded effect of a log entry, if Tenure can execute the entry.
+    /// Returns `Meaning::Unknown` if the database is from etcd 3.4 and that version authorizes the
+    /// request differently from Tenure.
     fn executable(&self, meaning: Meaning) -> Meaning {
         if let Meaning::Command(_, Command::AsUser(CallerCommand { caller, command })) = &meaning
             && let Caller::Etcd { name, .. } = caller
@@ -160,8 +161,8 @@ impl Database {
     }
 }
 
-/// A summary of etcd's WAL from a first pass over it: its owner, the hard state, the recorded
-/// snapshots and the last entries.
+/// A summary of etcd's WAL from a first pass over it: its member and cluster ids, the hard state,
+/// the recorded snapshots and the last entries.
 #[derive(Default)]
 struct Outline {
     metadata: Vec<Metadata>,
@@ -320,7 +321,8 @@ impl Source {
         Ok(())
     }
 
-    /// Prepends the most recent applied entries to `log`, and sets `log_start`.
+    /// Prepends the most recent applied entries of etcd's WAL to the converted `log`, so that a
+    /// lagging member can catch up without a snapshot. Sets `log_start` to the entry before them.
     fn keep_recent(&mut self, outline: Outline, rules: Rules) {
         let last_included = self.snapshot.last_included;
         let (start, recent) = outline.recent.through(last_included, &outline.marks, rules);

@@ -29,7 +29,7 @@ use crate::format::members::V2Store;
 use crate::format::snap;
 use crate::translate::Rules;
 
-/// Interval between the progress messages of a long step.
+/// Interval between the progress messages of a long step in the conversion of etcd's data.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The file lock on etcd's database. While Tenure holds the lock, a starting etcd waits for it.
@@ -58,7 +58,8 @@ impl EtcdLock {
     }
 }
 
-/// Reads etcd's WAL and metadata. This is the first half of a take-over, and writes nothing.
+/// Reads etcd's WAL and metadata. This is the first half of converting a data directory to Tenure's
+/// format, and writes nothing.
 pub(crate) fn read(options: &Options) -> Result<Source, MigrateError> {
     tracing::info!(
         data_dir = %options.data_dir.display(),
@@ -70,7 +71,7 @@ pub(crate) fn read(options: &Options) -> Result<Source, MigrateError> {
 }
 
 /// Loads etcd's database, writes Tenure's files, and moves etcd's files aside. This is the second
-/// half of a take-over.
+/// half of converting a data directory to Tenure's format.
 pub(crate) fn convert(
     options: &Options,
     source: Source,
@@ -99,7 +100,8 @@ pub(crate) fn convert(
     Ok(())
 }
 
-/// Installs the snapshot that the previous run accepted from etcd's leader, if there is one.
+/// Installs the snapshot that this member accepted from etcd's leader before it restarted, if there
+/// is one.
 ///
 /// # Errors
 ///

@@ -14,6 +14,6 @@ pub(crate) fn minor_version(text: &str) -> Option<u32> {
 
 /// The minor version of the newest etcd 3 release whose entries Tenure understands.
 pub(crate) const NEWEST_MINOR: u32 = 7;
-/// The minor version of the oldest etcd 3 release that Tenure can follow. In older releases the
-/// effect of an entry may depend on the member that applies it.
+/// The minor version of the oldest etcd 3 release whose leader a Tenure member can follow. In older
+/// releases the effect of an entry may depend on the member that applies it.
 pub(crate) const OLDEST_FOLLOWED_MINOR: u32 = 5;

@@ -130,8 +130,8 @@ pub struct Attributes {
     pub client_urls: Vec<String>,
 }
 
-/// A partial message that distinguishes a request of the v2 API, which has a method, from a
-/// [`Request`], which has no such field.
+/// A protobuf message that decodes only the `method` field of a log entry's request, to tell the
+/// two formats apart: a request of the v2 API has the field, and a v3 [`Request`] does not.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Method {
     #[prost(bytes = "bytes", optional, tag = "2")]

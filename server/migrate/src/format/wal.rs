@@ -66,7 +66,7 @@ pub struct SnapshotMark {
 /// A record of etcd's WAL.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Record {
-    /// The owner of the WAL, which etcd writes at the beginning of each segment.
+    /// The member id and the cluster id, which etcd writes at the beginning of each segment.
     Metadata(Metadata),
     /// A log entry, which replaces any earlier entries from its index on.
     Entry(Entry),

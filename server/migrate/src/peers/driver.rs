@@ -1,4 +1,5 @@
-//! Connects the bridge to the event loop and to the message streams of etcd members.
+//! Connects the `Bridge`, which translates etcd's peer protocol, to the event loop and to the
+//! message streams of etcd members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -212,8 +212,8 @@ async fn receive_message(shared: &Shared, body: Body) -> io::Result<()> {
     Ok(())
 }
 
-/// Receives a snapshot from etcd's leader, and restarts the member if the bridge accepts it. The
-/// body is a Raft message followed by the leader's database.
+/// Receives a snapshot from etcd's leader, and restarts the member to install the snapshot if it is
+/// accepted. The body is a Raft message followed by the leader's database.
 async fn receive_snapshot(shared: &Arc<Shared>, body: Body) -> io::Result<()> {
     let receiving = shared
         .receiving

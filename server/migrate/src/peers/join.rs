@@ -1,5 +1,5 @@
-//! The first start of a member in an etcd cluster, by take-over or by joining, and the checks that
-//! it makes against the other members beforehand.
+//! The first start of a member in an etcd cluster, on etcd's data directory or on an empty one, and
+//! the checks that it makes against the other members beforehand.
 
 use std::time::Duration;
 
@@ -68,8 +68,8 @@ async fn check_versions(client: &Client, urls: &[Url]) -> Result<(), MigrateErro
     Ok(())
 }
 
-/// Takes over a data directory that [belongs to etcd](Layout::belongs_to_etcd). This blocks the
-/// async runtime while it reads and writes files.
+/// Converts to Tenure's format, in place, a data directory that [belongs to
+/// etcd](Layout::belongs_to_etcd). This blocks the async runtime while it reads and writes files.
 ///
 /// # Errors
 ///
@@ -87,8 +87,8 @@ pub async fn take_over(
     take_over::convert(options, source, memory_budget_bytes)
 }
 
-/// Fails if `--name` is the name of another member than the one that owns the files. A name that no
-/// member has is accepted, because etcd permits renaming a member.
+/// Fails if `--name` is the name of another member than the one that owns the etcd data directory.
+/// A name that no member has is accepted, because etcd permits renaming a member.
 fn check_name(options: &Options, source: &Source) -> Result<(), MigrateError> {
     let members = Members::from_configuration(&source.snapshot.configuration).by_id;
     match members.get(&source.member_id).map(|own| &own.info.name) {

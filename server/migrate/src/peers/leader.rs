@@ -1,4 +1,4 @@
-//! The calls that the service forwards to etcd's leader.
+//! The client calls that this member forwards to etcd's leader.
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode};

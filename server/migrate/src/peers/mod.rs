@@ -112,9 +112,9 @@ struct Shared {
     /// The signal that the member must restart, because a snapshot is ready to be installed or has
     /// replaced the state.
     restart: Notify,
-    /// Whether the member may accept clients: its keys match those of an etcd member or, after the
-    /// switch to Tenure's protocol, the members have compared their states and this member keeps
-    /// its own.
+    /// Whether the member's data has been verified, so that it may accept clients. While etcd
+    /// leads, the data must match an etcd member's. After the switch to Tenure's protocol, the
+    /// members must have compared their data without rejecting this member's.
     is_verified: watch::Sender<bool>,
     /// The etcd leader whose keys this member has found equal to its own. It is `None` if this
     /// member's state is a copy of that leader's, since the match then proves nothing.
@@ -148,7 +148,8 @@ pub struct Migration {
 }
 
 impl Migration {
-    /// Creates a migration and attaches it to a member that is about to start.
+    /// Creates the handler of etcd's peer protocol, and attaches it to a member that is about to
+    /// start.
     pub fn attach(
         recovered: &mut Recovered<Kv>,
         options: &Options,
@@ -191,8 +192,8 @@ impl Migration {
         Migration { shared, revision }
     }
 
-    /// Returns the handle through which the service forwards calls to etcd's leader, or `None` if
-    /// the member does not follow etcd.
+    /// Returns the handle through which the member forwards client calls to etcd's leader, or
+    /// `None` if the member does not follow etcd.
     pub fn predecessor(&self) -> Option<Arc<dyn Predecessor>> {
         self.shared.is_following().then(|| self.shared.clone() as Arc<dyn Predecessor>)
     }
@@ -212,9 +213,9 @@ impl Migration {
         })
     }
 
-    /// Resolves when the member may accept clients: its keys match those of an etcd member or,
-    /// after the switch to Tenure's protocol, the members have compared their states and this
-    /// member keeps its own.
+    /// Resolves when the member's data has been verified, so that it may accept clients. While etcd
+    /// leads, the data must match an etcd member's. After the switch to Tenure's protocol, the
+    /// members must have compared their data without rejecting this member's.
     pub async fn verified(&self) {
         let _ = self.shared.is_verified.subscribe().wait_for(|&is_verified| is_verified).await;
     }

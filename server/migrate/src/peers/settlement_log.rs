@@ -1,4 +1,5 @@
-//! Log messages for the operator about the settlement of a state that was inherited from etcd.
+//! Log messages that tell the operator whether the state that a member inherited from etcd has been
+//! confirmed, rejected or replaced.
 
 use std::time::{Duration, Instant};
 
@@ -16,8 +17,8 @@ const WARN_INTERVAL: Duration = Duration::from_secs(5);
 /// replaced, and warns periodically while the member waits for the outcome.
 pub(super) struct SettlementLog {
     settlement: Settlement,
-    /// The start of the current wait, or the time of the last warning about it. `None` while the
-    /// member is not waiting.
+    /// The time at which the member began to wait for its state from etcd to be confirmed or
+    /// replaced, or last warned about that wait. `None` while the member is not waiting.
     waits_since: Option<Instant>,
 }
 

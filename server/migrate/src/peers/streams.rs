@@ -30,7 +30,7 @@ pub(super) const MAX_MESSAGE_BYTES: usize = 48 << 20;
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of messages that are queued for one outgoing stream.
 const MAX_QUEUED: usize = 4_096;
-/// The delay between two requests for a stream, as in etcd.
+/// The delay between two attempts to open a peer's stream of Raft messages, as in etcd.
 const RETRY: Duration = Duration::from_millis(100);
 /// Maximum number of distinct errors that are logged while a peer is unreachable.
 const MAX_LOGGED_ERRORS: usize = 8;
@@ -102,10 +102,10 @@ impl Reader {
 /// etcd also requests a second stream only for appends, and considers a member inactive without it.
 /// For that stream `peer` is `None`, and the body carries only keepalives.
 ///
-/// This body of keepalives is ended at growing intervals, which makes etcd reopen the stream. The
-/// reason is that etcd's own append stream to the etcd process that this member replaced breaks
-/// some time after this member has started. etcd then considers this member inactive, and refuses
-/// to add members, until a stream is opened again.
+/// The second stream is closed at growing intervals, so that etcd reopens it. This is needed
+/// because etcd may notice late that its stream to this member's former etcd process has broken.
+/// etcd then considers this member inactive, and refuses to add members, until a stream is opened
+/// again.
 pub(super) fn body(shared: Arc<Shared>, peer: Option<NodeId>) -> Body {
     let max_age = if peer.is_some() { Duration::MAX } else { shared.started.elapsed() * 3 / 2 };
     let (sender, queue) = mpsc::channel(MAX_QUEUED);

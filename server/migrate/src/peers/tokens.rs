@@ -1,6 +1,6 @@
 //! etcd's simple auth tokens. A log entry creates each token on all members. A member keeps the
 //! tokens in memory, and expires a token that has not been used on that member for some time. After
-//! a restart or the switch, clients must log in again.
+//! a restart or the switch to Tenure's protocol, clients must log in again.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -87,8 +87,8 @@ impl Tokens {
 
     /// Returns the user of a valid token, and renews the token's TTL.
     ///
-    /// The index in the token is not checked: it is no secret, and etcd uses it only to wait until
-    /// the token's entry is applied.
+    /// The log index in the token is not checked: it is no secret, and etcd uses it only to wait
+    /// until the token's entry is applied.
     pub(super) fn user_of(&self, text: &str) -> Option<String> {
         let (prefix, _) = text.split_once('.')?;
         let mut tokens = lock(&self.by_prefix);

@@ -33,7 +33,7 @@ const PAUSE_RATIO: u32 = 100;
 /// long as the member does not serve clients yet.
 const MAX_RETRY: Duration = Duration::from_secs(5);
 /// The delay before a request to a lagging etcd member is retried, and the minimum delay after an
-/// inconclusive comparison.
+/// inconclusive HashKV comparison.
 const RETRY: Duration = Duration::from_millis(200);
 /// Maximum number of attempts to get a hash from a lagging etcd member. Between attempts that
 /// member applies all entries that it knows to be committed, so if it still lags, its keys count as
@@ -43,7 +43,7 @@ const MAX_BEHIND: usize = 5;
 const HASH_TIMEOUT: Duration = Duration::from_mins(5);
 /// Minimum interval between two log messages about matching hashes.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
-/// Minimum interval between two warnings that the keys cannot be verified.
+/// Minimum interval between two warnings that this member's keys cannot be verified against etcd's.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The result of comparing another member's keys with this member's.
@@ -94,7 +94,7 @@ pub(super) struct Verifier {
     /// not be repeatable: the revision may be compacted, or the member that disagreed with the
     /// leader may be replaced.
     suspect: Option<NodeId>,
-    /// The time that this member took to compute its last hash.
+    /// The time that this member took to compute its last HashKV.
     hash_time: Mutex<Duration>,
 }
 

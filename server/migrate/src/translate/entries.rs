@@ -44,7 +44,8 @@ impl Default for Rules {
 }
 
 impl Rules {
-    /// Returns the rules that an etcd member with the same flags would use.
+    /// Returns the settings for applying entries (the learner limit and the minimum lease TTL) that
+    /// an etcd member with the same flags would use.
     pub fn from_options(options: &Options) -> Rules {
         // As in etcd: 1.5 election timeouts, in whole heartbeat intervals, rounded up to seconds.
         let heartbeat_ms = options.heartbeat_interval.as_millis().max(1);

@@ -1,8 +1,8 @@
 //! Translates etcd's entries into Tenure's, and Tenure's proposals into etcd's requests.
 //!
-//! Each member translates entries independently, and after the switch the members replicate the
-//! results to each other. So a translation depends only on the entry, on the membership before it,
-//! and on the flags that also affect the entry in etcd.
+//! Each member translates entries independently, and after the switch to Tenure's protocol the
+//! members replicate the results to each other. So a translation depends only on the entry, on the
+//! membership before it, and on the flags that also affect the entry in etcd.
 
 mod entries;
 mod membership;

@@ -25,8 +25,9 @@ use crate::format::request::{
     Attributes, Authenticate, Header, MemberAttributesSet, Proposal, Request,
 };
 
-/// Returns a request header with an id that no etcd member waits for. The id begins with the low 16
-/// bits of this member's id, whereas an etcd member's request ids begin with those of its own.
+/// Returns a header for a request that this member proposes to etcd. As in etcd, the request id
+/// begins with the low 16 bits of the proposer's member id, so that no etcd member mistakes the
+/// request for one of its own.
 fn header(member: NodeId) -> Header {
     Header { id: member.as_u64() << 48 | 1, ..Header::default() }
 }
@@ -71,8 +72,9 @@ pub fn proposal(id: ProposalId, command: Command, users: &Users) -> Option<Bytes
 /// Adds, for each read in a transaction, a comparison that needs the same permission and is always
 /// true.
 ///
-/// Before 3.7, an etcd member drops the reads of a transaction whose response it does not need, and
-/// Tenure never does. The comparisons make all members reach the same authorization decision.
+/// Before 3.7, an etcd member skips a transaction's reads, and so their permission checks, unless
+/// it has to send the response. Tenure never skips them. The comparisons make all members reach the
+/// same authorization decision.
 fn authorize_reads(TxnRequest { compare, success, failure }: &mut TxnRequest) {
     for operation in success.iter().chain(&*failure) {
         if let RequestOp::Range(RangeRequest { key, range_end, .. }) = operation {

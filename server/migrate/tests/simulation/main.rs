@@ -116,7 +116,8 @@ fn the_protocols_never_both_commit_and_no_write_is_lost_or_repeated() {
     );
 }
 
-/// Returns a world with three etcd voters, of which member 3 is the leader, and two spare machines.
+/// Returns a simulated cluster with three etcd voters, of which member 3 is the leader, and two
+/// spare machines.
 fn led_by_three() -> World {
     let mut world = World::new(1, 3, 5);
     world.etcd(3).expect("it runs").campaign(kind::VOTE, false);
@@ -205,11 +206,12 @@ fn a_majority_switches_if_the_etcd_that_is_left_cannot_win() {
     world.finish();
 }
 
-/// Two majorities can be disjoint while two membership changes are pending.
+/// Checks that Tenure members elect no leader of their own while a pending membership change lets
+/// the remaining etcd members form a separate majority.
 ///
-/// Two members have only the first change, and do not know that it is committed, so they act as two
-/// of three voters. The other three members are a majority of the five voters after the second
-/// change.
+/// Two voters are added in turn. The two etcd members have only the first change, and do not know
+/// that it is committed, so they act as two of three voters. The other three members are a majority
+/// of the five voters after the second change.
 #[test]
 fn a_pending_change_needs_the_former_voters_too() {
     let mut world = led_by_three();

@@ -86,8 +86,8 @@ fn two_members_with_different_keys_serve_nothing_until_the_third_is_there() {
 }
 
 /// Returns a simulated cluster that has switched to Tenure's protocol, and whose leader, member 3,
-/// has a wrong value. Member 1 was replaced by Tenure while it lacked 40 entries, and member 2 is
-/// still down.
+/// has a corrupt value in its store. Member 1 was migrated to Tenure while it lacked 40 entries,
+/// and member 2 is still down.
 fn wrong_leader_and_lagging_follower(kept_entries: u64) -> World {
     let mut world = led_by_three();
     fill(&mut world, 10);
@@ -174,9 +174,9 @@ fn followers_get_past_an_unknown_entry_by_etcds_snapshot() {
     }
 }
 
-/// The followers need a snapshot to get past an entry that only etcd can execute. After a restart,
-/// the leader's snapshot lacks that entry until the leader has committed it again, for which it
-/// needs the followers' acknowledgements.
+/// Checks that Tenure followers still obtain a snapshot if etcd's leader restarts and loses its
+/// commit index. They need the snapshot to get past an entry that only etcd can execute, but must
+/// first acknowledge that entry so that the leader can commit it again.
 #[test]
 fn a_leader_that_has_forgotten_the_commit_index_gets_acknowledgements_first() {
     let mut world = led_by_three();

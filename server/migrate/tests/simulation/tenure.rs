@@ -32,7 +32,7 @@ const LOG_OPTIONS: tenure_wal::Options = tenure_wal::Options {
     salt: 1,
 };
 
-/// The wrong value in a damaged database.
+/// The value that replaces a put's real value, to simulate a corrupt etcd database.
 pub(crate) const WRONG: &str = "wrong";
 /// A prefix that makes a request undecodable for Tenure, so that only etcd can execute it.
 pub(crate) const OPAQUE: &[u8] = &[0xff; 11];
@@ -49,14 +49,15 @@ pub(crate) type Tenure = Process<Hosted<Kv>, FrontEnd>;
 /// The state of a Tenure member besides its replica.
 pub(crate) struct FrontEnd {
     pub(crate) bridge: Bridge,
-    /// The key numbers of the puts that wait for a response, by request id.
+    /// The puts that wait for a response: for each request id, the number that identifies the key.
     pub(crate) puts: BTreeMap<RequestId, u64>,
     pub(crate) acknowledged: Vec<u64>,
     /// The packets to send at the next tick, each with its receiver.
     pub(crate) outbox: Vec<(u64, Packet)>,
 }
 
-/// The workload that puts a bridge between each replica and the network.
+/// The simulator workload that routes each replica's messages through a `Bridge`, the translator
+/// for etcd's peer protocol.
 #[derive(Default)]
 pub(crate) struct Bridged {
     /// The messages of etcd's protocol that have arrived since the last tick.
@@ -118,8 +119,8 @@ fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedStat
     )
 }
 
-/// Takes over the files of an etcd member that has applied the entries up to `applied`. The new
-/// log keeps the last `kept` of the applied entries.
+/// Builds a Tenure member's disks from a simulated etcd member that has applied the entries up to
+/// `applied`. The new log keeps the last `kept` of the applied entries.
 pub(crate) fn take_over(etcd: &Etcd, applied: u64, kept: u64, founders: &Configuration) -> Disks {
     let (state, mut entries) = import(etcd, applied, founders);
     let tail = entries.split_off(applied.saturating_sub(kept).max(1) as usize);
@@ -141,7 +142,7 @@ pub(crate) fn install(disks: &Disks, etcd: &Etcd, applied: u64, founders: &Confi
         .expect("a checkpoint");
 }
 
-/// Returns the plan of a cluster whose messages and fsyncs take about one tick.
+/// Returns the simulator's settings for a cluster whose messages and fsyncs take about one tick.
 pub(crate) fn plan(seed: u64, machines: usize) -> ClusterPlan {
     let mut options =
         tenure_replica::Options { checkpoint_entries: 50, reserve_bytes: 0, ..Default::default() };

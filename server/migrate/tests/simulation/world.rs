@@ -53,7 +53,8 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// Creates a world with `machines` etcd servers, of which the first `voters` form the cluster.
+    /// Creates a simulation with `machines` etcd servers, of which the first `voters` form the
+    /// cluster.
     pub(crate) fn new(seed: u64, voters: u64, machines: u64) -> World {
         let etcd = |number| {
             (number, Machine::Etcd(Box::new(Etcd::new(number, (1..=voters).collect())), true))
@@ -289,7 +290,8 @@ impl World {
         self.check_exclusion();
     }
 
-    /// Runs the timers of a Tenure member's bridge, and returns the member's packets.
+    /// Runs the timers of a Tenure member's `Bridge` (its translator for etcd's peer protocol), and
+    /// returns the member's outgoing packets.
     fn tick_bridge(&mut self, number: u64) -> Vec<(u64, Packet)> {
         let now = self.now();
         let Some(Tenure { replica, front_end, .. }) = self.tenure(number) else {
@@ -302,7 +304,7 @@ impl World {
         std::mem::take(&mut front_end.outbox)
     }
 
-    /// Delivers a message of etcd's protocol to an etcd member or to a bridge.
+    /// Delivers a message of etcd's protocol to an etcd member or to a Tenure member.
     fn deliver(&mut self, message: raftpb::Message) {
         let now = self.now();
         if message.snapshot.is_some() {
@@ -350,8 +352,8 @@ impl World {
         }
     }
 
-    /// Sends a packet, after asserting that etcd's and Tenure's protocols stay on their own sides
-    /// of the boundary term `TERM_FENCE`. Packets may be lost or long delayed. They are never
+    /// Sends a packet, after asserting that etcd's messages have terms below `TERM_FENCE`, and
+    /// Tenure's elections have terms above it. Packets may be lost or long delayed. They are never
     /// duplicated, because etcd would execute a duplicated proposal twice.
     fn send(&mut self, from: u64, to: u64, packet: Packet) {
         match &packet {
@@ -482,7 +484,7 @@ impl World {
 
     /// Ends all faults and replaces all members with Tenure. Then checks that a write succeeds,
     /// that each acknowledged write was executed exactly once, and that all members have the same
-    /// state, without a wrong value.
+    /// state, without an injected corrupt value.
     pub(crate) fn finish(&mut self) {
         self.cut_only(&[]);
         self.set_loss_ppm(0);

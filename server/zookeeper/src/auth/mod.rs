@@ -13,8 +13,8 @@ use tenure_store::znodes::{Acl, AclEntry, Code, Identity, Scheme, parse_network}
 use crate::options::Options;
 use crate::wire::jute::RawAclEntry;
 
-/// Maximum memory for the identities of one connection, enough for 3,000 digests. The identities
-/// are part of every log entry that the connection proposes.
+/// Maximum memory for the authenticated identities of one connection, enough for 3,000 ids of the
+/// digest scheme. The identities are part of every log entry that the connection proposes.
 const MAX_IDENTITIES_BYTES: usize = 256 << 10;
 /// Maximum size of an encoded ACL entry in bytes, excluding its id.
 const ENTRY_BYTES: usize = 10;
@@ -26,13 +26,13 @@ const SASL_SUPERUSER: &str = "super";
 /// authenticates again after it reconnects.
 pub(crate) struct Auth {
     options: Arc<Options>,
-    /// The client's identities, sorted.
+    /// The client's identities (each a scheme and an id) that ACLs are checked against, sorted.
     identities: Arc<[Identity]>,
     /// The nonce of the SASL challenge that awaits the client's response.
     nonce: Option<String>,
-    /// The wildcard identity [`Options::any_sasl_user`], if it was added to `identities` because
-    /// the client has authenticated with SASL under another name. The wildcard counts only for ACL
-    /// checks.
+    /// The wildcard identity [`Options::any_sasl_user`], which every SASL user receives for ACL
+    /// checks only. `None` if the client has not received it, or has authenticated under that very
+    /// name.
     implied: Option<Identity>,
 }
 

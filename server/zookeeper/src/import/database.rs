@@ -42,7 +42,8 @@ pub struct Database {
     pub(super) max_timeout_ms: u32,
     /// The tree digest that ZooKeeper recorded after the last transaction that changed anything.
     pub(super) digest: Option<i64>,
-    /// The highest zxid whose changes the fuzzy snapshot may contain.
+    /// The highest zxid whose changes the snapshot may contain. ZooKeeper's snapshots are fuzzy:
+    /// the tree keeps changing while they are written.
     pub(super) snapshot_end: i64,
 }
 
@@ -105,8 +106,8 @@ impl Database {
             .collect()
     }
 
-    /// Accepts a fuzzy snapshot as the final state, when there is no log to complete it. ZooKeeper
-    /// also starts from such a snapshot as it is.
+    /// Accepts a fuzzy snapshot (one written while the tree was changing) as the final state, when
+    /// there is no log to complete it. ZooKeeper also starts from such a snapshot as it is.
     pub(super) fn end_with_snapshot(&mut self) {
         let zxids = self.nodes.values().flat_map(|record| [record.meta.mzxid, record.meta.pzxid]);
         self.last_zxid = zxids.fold(self.last_zxid.max(self.snapshot_end), i64::max);

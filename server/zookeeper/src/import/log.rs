@@ -155,8 +155,8 @@ impl Database {
         Some(Ok(()))
     }
 
-    /// Applies a create transaction. If the fuzzy snapshot already has the znode, it is
-    /// overwritten: all its later changes are in the log too.
+    /// Applies a create transaction. If the snapshot, which was written while the tree changed,
+    /// already has the znode, the znode is overwritten: all its later changes are in the log too.
     fn create(&mut self, header: Header, opcode: i32, reader: &mut Reader) -> Option<()> {
         let path = reader.bytes()?;
         let data = reader.nullable()?;

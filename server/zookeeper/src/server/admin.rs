@@ -106,8 +106,8 @@ fn connections(server: &Server, has_details: bool) -> String {
     text + "\n"
 }
 
-/// Formats the details of a connection for `cons`. Client libraries depend on the order of the
-/// fields.
+/// Formats the details of a connection for the admin command `cons`. Client libraries depend on the
+/// order of the fields.
 fn details(peer: &Peer, session: Session) -> String {
     let LastResponse { opcode, xid, zxid, time_ms, latency_us } = peer.last;
     let Latency { count, sum_us, min_us, max_us } = peer.latency;

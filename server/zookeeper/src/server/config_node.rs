@@ -82,7 +82,7 @@ pub fn advertise(
 }
 
 /// Returns the command that corrects `/zookeeper/config`, or `None` if the znode is up to date.
-/// `own` is this member's line.
+/// `own` is the value for this member's `server.ID=` line in that znode.
 fn correction(replica: &Replica, own: Option<&str>, time_ms: i64) -> Option<TreeCommand> {
     let tree = replica.store().tree();
     let before = text(tree);

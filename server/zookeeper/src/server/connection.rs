@@ -34,15 +34,16 @@ const MAX_HANDSHAKE_BYTES: usize = 1 << 10;
 const CHUNK_BYTES: usize = 16 << 10;
 /// The size of a connection's outstanding requests at which it stops reading, for backpressure.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
-/// Maximum `Output::cost_bytes`, the estimated encoding work, of a response that the connection's
-/// task encodes itself. A longer list, such as of children, is encoded on the blocking pool.
+/// The largest estimated encoding cost (`Output::cost_bytes`) of a response that is encoded on the
+/// connection's own task. A costlier response, such as a long list of children, is encoded on the
+/// blocking pool.
 const MAX_INLINE_BYTES: usize = 128 << 10;
 /// The memory that is charged to a client for each response or watch event that waits to be
 /// encoded.
 const OUTPUT_BYTES: usize = 256;
-/// The time that a connection's responses may stay unsent before the client is charged for the
-/// memory of the old znode versions that they refer to. Several connections may share those
-/// versions, so an earlier charge would close clients that read promptly.
+/// The time after which a client with unsent responses counts as stalled. The old znode versions
+/// that those responses keep alive then count towards the client's memory usage. Counting them at
+/// once would disconnect healthy clients, since connections may share those versions.
 const STALL: Duration = Duration::from_secs(1);
 /// The time of uninterrupted work after which a connection yields to other tasks.
 const TIME_SLICE: Duration = Duration::from_millis(1);
@@ -175,7 +176,8 @@ struct Connection {
     outputs: VecDeque<Output<(Tag, Time)>>,
     /// A partly encoded response, which must be finished before any of `outputs`.
     unfinished: Option<Encoder>,
-    /// The time at which the responses and events in `outputs` were taken from the `Processor`.
+    /// The time at which the responses and events in `outputs` were taken from the member's request
+    /// processor. Used to detect a client that has stopped reading.
     taken_at: Instant,
     /// The encoded frames to send, of which the first `sent_bytes` bytes are already written.
     out: Vec<u8>,
@@ -304,8 +306,8 @@ impl Connection {
         }
     }
 
-    /// Closes the connection in the processor, and removes its watches in small batches. Their
-    /// memory stays reserved until all are removed.
+    /// Closes the connection in the member's request processor, and removes the connection's
+    /// watches in small batches. Their memory stays reserved until all are removed.
     async fn close(&mut self) {
         self.server.lock().processor.close(self.id);
         while !self.server.lock().processor.release_watches(self.id) {
@@ -396,8 +398,9 @@ impl Connection {
         requests
     }
 
-    /// Passes new requests to the processor, takes its output, and starts its next proposal.
-    /// Returns the connection's resource usage.
+    /// Passes newly received requests to the member's request processor, collects the responses and
+    /// watch events that are ready, and starts the connection's next Raft proposal. Returns the
+    /// connection's resource usage.
     fn exchange(&mut self) -> Usage {
         let requests = self.decode();
         let id = self.id;

@@ -19,8 +19,8 @@ use tokio::time::Instant;
 use crate::options::Options;
 use crate::wire::request::Tag;
 
-/// If applying one log entry has more effects than this (znode changes, results and so on), their
-/// records are freed on another thread. Freeing this many takes about a millisecond.
+/// The number of effects (znode changes, results and so on) of one applied log entry above which
+/// their memory is freed on another thread. Freeing this many takes about a millisecond.
 const MANY_EFFECTS: usize = 4096;
 /// The time that requests in flight are given to finish when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
@@ -117,7 +117,7 @@ impl State {
         }
     }
 
-    /// Wakes the connections that the processor has marked as ready.
+    /// Wakes the task of each connection for which the request processor has new work or output.
     fn wake(&mut self) {
         for id in self.processor.take_ready() {
             self.peers.get(&id).inspect(|peer| peer.ready.notify_one());
@@ -141,9 +141,9 @@ impl Server {
         Time(self.started.elapsed().as_micros() as u64)
     }
 
-    /// Periodically renews sessions without waiting for a disk, if their normal renewal through the
-    /// log is overdue. Their reads can then be served while the disks stall. Runs until it is
-    /// dropped.
+    /// Periodically renews the sessions whose normal renewal through the Raft log is overdue, in a
+    /// way that does not wait for a disk. Local reads need a recently renewed session, so this
+    /// keeps them working while the disks stall. Runs until it is dropped.
     pub(super) async fn renew_overdue(self: Arc<Self>) {
         loop {
             tokio::time::sleep(STALL_CHECK_INTERVAL).await;
@@ -163,8 +163,8 @@ impl Server {
         }
     }
 
-    /// Passes the member's applied updates to the processor until the member stops. Then closes all
-    /// connections, so that their clients move to other members.
+    /// Passes each applied update of the znode tree to the request processor until the member
+    /// stops. Then closes all connections, so that their clients move to other members.
     pub(super) async fn follow(self: Arc<Self>, mut updates: UnboundedReceiver<TreeUpdate>) {
         let mut stopping = self.service.stopping().clone();
         let drained = async {

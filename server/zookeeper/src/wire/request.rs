@@ -11,7 +11,7 @@ use super::jute::{Reader, put_bytes, put_list, put_nullable};
 use super::opcode;
 use crate::auth::Auth;
 
-/// The memory that is charged for each element of a list in a request.
+/// The memory that is charged to the client for each element of a list in a request.
 const ELEMENT_BYTES: usize = 128;
 /// For a list in a request with at least this many elements, memory is reserved before the elements
 /// are decoded. A shorter list is charged to the client afterwards.
@@ -61,7 +61,7 @@ pub(crate) struct Tag {
     pub(crate) is_last: bool,
 }
 
-/// A decoded request, with the tag for its response.
+/// A decoded request, with the information needed to encode its response.
 pub(crate) struct Decoded {
     pub(crate) tag: Tag,
     pub(crate) request: Request,

@@ -47,7 +47,7 @@ pub(crate) struct Encoder {
 struct Position {
     /// The index of the next result of a multi.
     result: usize,
-    /// The next name to encode, if encoding has paused inside a list of names.
+    /// The next name to encode, if encoding has paused inside a list of znode names.
     name: Option<Bytes>,
 }
 
@@ -235,7 +235,7 @@ fn put_body(
     true
 }
 
-/// Appends names until `out` exceeds the length `end`. Returns whether all are encoded, and
+/// Appends znode names until `out` exceeds the length `end`. Returns whether all are encoded, and
 /// otherwise stores the first remaining name in `next`.
 fn put_names<'a>(
     names: impl Iterator<Item = &'a [u8]>,

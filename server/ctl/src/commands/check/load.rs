@@ -33,14 +33,14 @@ pub(super) struct Load {
     pub(super) stop: Stop,
 }
 
-/// The condition that ends a run, unless a signal ends it first.
+/// The condition that ends the put workload of `tenure check`, unless a signal ends it first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stop {
     After(Duration),
     AfterPuts(u64),
 }
 
-/// The results of a run.
+/// The results of the put workload of `tenure check`.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct Outcome {
     pub(super) latencies_s: Vec<f64>,

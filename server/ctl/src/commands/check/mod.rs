@@ -174,7 +174,7 @@ pub(crate) async fn datascale(
     print(format!("PASS: Approximate system memory used : {used_mb:.2} MB.\n").as_bytes())
 }
 
-/// Fails if any key has the prefix, because the cleanup would delete it.
+/// Fails if any key has the prefix, because `tenure check` deletes all such keys when it ends.
 async fn refuse_keys(options: &Options, prefix: &str) -> Result<(), Failure> {
     let key = prefix.to_owned().into();
     let range_end = prefix_end(prefix.as_bytes());
