@@ -13,11 +13,11 @@ use tenure_disk::Disk;
 use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Snapshot, Term};
 
+use crate::first_term::first_term;
 use crate::identity::{HistoryId, InitialState};
 use crate::machine::StateMachine;
 use crate::recovery::{Recovery, take_checkpoint};
 use crate::state::State;
-use crate::timeline::first_term;
 use crate::{MemberInfo, RecoveryError, Start};
 
 /// The minimum increase of the term when one surviving member is forced to become a new cluster.

@@ -10,6 +10,7 @@ pub mod data_dir;
 mod disk_space;
 mod failure_detector;
 mod feature_level;
+mod first_term;
 mod force_new_cluster;
 pub mod identity;
 mod job;
@@ -31,7 +32,6 @@ mod state;
 pub mod takeover;
 #[cfg(test)]
 mod test_machine;
-mod timeline;
 
 pub use apply::{ApplyDone, ApplyError, ApplyJob, NotUnderstood};
 pub use checkpoint::fault::CheckpointFault;

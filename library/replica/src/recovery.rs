@@ -20,6 +20,7 @@ use crate::checkpoint::fault::CheckpointFault;
 use crate::checkpoint::job::{CheckpointDone, CheckpointJob};
 use crate::checkpoint::worker::CheckpointWorker;
 use crate::feature_level::{Incompatible, Release};
+use crate::first_term::first_term;
 use crate::identity::{InitialState, first_after};
 use crate::log::record::{entry_id, from_record, position};
 use crate::log::size::LogSize;
@@ -29,7 +30,6 @@ use crate::membership::cluster_state::ClusterCommand;
 use crate::proposal::command::{self, Body};
 use crate::replica::RecoveredState;
 use crate::state::State;
-use crate::timeline::first_term;
 use crate::{FeatureLevel, MemberRecord, OptionNames, Options, Replica};
 
 /// An error that prevents a member from starting from its data.

@@ -462,13 +462,13 @@ impl ClusterHooks for Kv {
         if !self.keep_leases {
             self.store.fence_leases();
         }
-        // A restored member that is forced at its first start has already begun a timeline in this
-        // term.
+        // A restored member that is forced at its first start has already made its revision jump in
+        // this term.
         if self.store.revision() == term.0 as i64 {
             return;
         }
         let before_bytes = self.store.size_bytes();
-        self.store.begin_timeline(term.0);
+        self.store.jump_revision(term.0);
         self.storage.on_compacted(before_bytes.saturating_sub(self.store.size_bytes()));
     }
 

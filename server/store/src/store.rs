@@ -76,21 +76,21 @@ impl Store {
     /// Sets the term of the next entry. Must be called for the first entry of each term, after
     /// [`Self::set_time`].
     pub fn set_term(&mut self, term: u64) {
-        if self.state.tables.cluster.awaits_timeline {
-            self.begin_timeline(term);
+        if self.state.tables.cluster.awaits_revision_jump {
+            self.jump_revision(term);
         }
         self.state.tables.tree.on_term(term, self.time_us);
     }
 
-    /// Begins a new timeline after a restore or a forced new cluster: makes the revision and the
-    /// zxid jump, so that clients notice that writes may have been lost.
+    /// Makes the revision and the zxid jump after a restore or a forced new cluster, so that
+    /// clients notice that writes may have been lost.
     ///
     /// `term` was taken from the wall clock, and is above every revision that the lost cluster, or
     /// an earlier restore, can have reached. The revision jumps to `term`, and the zxid to a
     /// multiple of it. The history is compacted, so that watches end instead of missing events. All
     /// leases get their full TTL, since a renewal may be among the lost writes. ZooKeeper sessions
     /// cannot be resumed, and keep their ephemeral znodes for one more timeout.
-    pub fn begin_timeline(&mut self, term: u64) {
+    pub fn jump_revision(&mut self, term: u64) {
         /// The minimum revision after a restore or a forced new cluster. The revision then jumps to
         /// a number taken from the wall clock, which would be too low if the clock had not been
         /// set. etcd's documentation recommends a revision bump of this size for a restore.
@@ -107,7 +107,7 @@ impl Store {
         };
         let tables = &mut self.state.tables;
         let clock = term.clamp(MIN_JUMP, 1 << 48) as i64;
-        tables.cluster.awaits_timeline = false;
+        tables.cluster.awaits_revision_jump = false;
         tables.keys.skip_to(jump(tables.keys.revision(), clock));
         tables.tree.skip_to(jump(tables.tree.zxid(), clock * ZXIDS_PER_REVISION));
         tables.leases.restart(self.time_us);

@@ -45,7 +45,7 @@ pub struct RestoreOptions {
     pub skip_hash_check: bool,
     /// Whether the cluster continues at the snapshot's revision, with its history. Clients may then
     /// see a revision twice. By default it [jumps to a higher
-    /// revision](tenure_store::Store::begin_timeline) than any that the lost cluster can have
+    /// revision](tenure_store::Store::jump_revision) than any that the lost cluster can have
     /// reached.
     pub keep_revisions: bool,
     /// Whether restored leases can be renewed. If so, a client may go on believing that it holds a
@@ -144,11 +144,11 @@ pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<(Kv, u64), R
         }
     })?;
     let term = term.ok_or(RestoreError::Record { bucket: "meta" })?;
-    let begin_timeline = !options.keep_revisions;
-    // Beginning a timeline compacts the history anyway, so the history is not imported.
+    let jump_revision = !options.keep_revisions;
+    // The revision jump compacts the history anyway, so the history is not imported.
     let options =
-        RestoreOptions { mark_compacted: options.mark_compacted || begin_timeline, ..options };
-    Ok((load(file, options, Imported { tree, begin_timeline, ..Imported::default() })?, term))
+        RestoreOptions { mark_compacted: options.mark_compacted || jump_revision, ..options };
+    Ok((load(file, options, Imported { tree, jump_revision, ..Imported::default() })?, term))
 }
 
 /// Reads the state, including the alarms, from the database of an etcd member. `applied_index` is

@@ -35,10 +35,10 @@ pub struct Imported {
     pub tree: Tree,
     /// The index of the last log entry that the state includes; 0 is treated as 1.
     pub applied_index: u64,
-    /// Whether the store [begins a timeline](Store::begin_timeline): makes its revision and zxid
-    /// jump, so that clients notice that writes may have been lost. This happens at the next entry,
-    /// which is the first entry of the new cluster's first leader.
-    pub begin_timeline: bool,
+    /// Whether the store makes its revision and zxid [jump](Store::jump_revision), so that clients
+    /// notice that writes may have been lost. This happens at the next entry, which is the first
+    /// entry of the new cluster's first leader.
+    pub jump_revision: bool,
 }
 
 /// Builds a store at `revision` from the changes in `records`, as if one log entry had made all of
@@ -69,7 +69,7 @@ pub fn import(
     }
     restoring.end_part()?;
     let mut state = restoring.into_state();
-    state.tables.cluster.awaits_timeline = rest.begin_timeline;
+    state.tables.cluster.awaits_revision_jump = rest.jump_revision;
     let Imported { leases, roles, users, is_auth_enabled, auth_revision, alarms, tree, .. } = rest;
     state.tables.tree = tree;
     for alarm in alarms {

@@ -15,7 +15,7 @@
 //!                           4 an alarm
 //!                           5 the quota: bytes
 //!                           6 a memory budget: member bytes
-//!                           7 the state is restored from a backup, and awaits its timeline
+//!                           7 the state is restored from a backup, and awaits its revision jump
 //! ```
 
 use std::collections::BTreeMap;
@@ -74,8 +74,8 @@ pub(crate) struct Cluster {
     budgets: Arc<BTreeMap<u64, u64>>,
     alarms: Alarms,
     /// Whether the revision and the zxid jump when the next term begins, as they must after a
-    /// restore: see [`Imported::begin_timeline`](crate::checkpoint::Imported::begin_timeline).
-    pub(crate) awaits_timeline: bool,
+    /// restore: see [`Imported::jump_revision`](crate::checkpoint::Imported::jump_revision).
+    pub(crate) awaits_revision_jump: bool,
 }
 
 impl Cluster {
@@ -196,14 +196,14 @@ enum Item {
     Alarm(Alarm),
     Quota(u64),
     Budget(u64, u64),
-    AwaitsTimeline,
+    AwaitsRevisionJump,
 }
 
 const DOWNGRADE_ITEM: u8 = 3;
 const ALARM_ITEM: u8 = 4;
 const QUOTA_ITEM: u8 = 5;
 const BUDGET_ITEM: u8 = 6;
-const TIMELINE_ITEM: u8 = 7;
+const REVISION_JUMP_ITEM: u8 = 7;
 
 impl Cluster {
     fn item(&self, position: usize) -> Option<Item> {
@@ -215,7 +215,7 @@ impl Cluster {
             .chain(alarms)
             .chain(self.quota_bytes.map(Item::Quota))
             .chain(budgets)
-            .chain(self.awaits_timeline.then_some(Item::AwaitsTimeline))
+            .chain(self.awaits_revision_jump.then_some(Item::AwaitsRevisionJump))
             .nth(position)
     }
 
@@ -224,7 +224,7 @@ impl Cluster {
         let optional = u64::from(self.downgrade.is_some()) + u64::from(self.quota_bytes.is_some());
         (self.alarms.iter().len() + self.budgets.len()) as u64
             + optional
-            + u64::from(self.awaits_timeline)
+            + u64::from(self.awaits_revision_jump)
     }
 }
 
@@ -234,7 +234,7 @@ fn take_item(reader: &mut Reader<'_>) -> Result<Item, DecodeError> {
         ALARM_ITEM => Alarm::decode(reader).map(Item::Alarm),
         QUOTA_ITEM => reader.varint().map(Item::Quota),
         BUDGET_ITEM => Ok(Item::Budget(reader.varint()?, reader.varint()?)),
-        TIMELINE_ITEM => Ok(Item::AwaitsTimeline),
+        REVISION_JUMP_ITEM => Ok(Item::AwaitsRevisionJump),
         other => Err(DecodeError::UnknownTag("cluster item", other)),
     }
 }
@@ -264,7 +264,7 @@ impl Items for ClusterItems {
                 put_varint(member, out);
                 put_varint(bytes, out);
             }
-            Some(Item::AwaitsTimeline) => out.push(TIMELINE_ITEM),
+            Some(Item::AwaitsRevisionJump) => out.push(REVISION_JUMP_ITEM),
             None => return false,
         }
         self.next += 1;
@@ -289,8 +289,8 @@ impl Table for Cluster {
             .budgets
             .iter()
             .flat_map(|(&member, &bytes)| [0, BUDGET_ITEM.into(), member, bytes]);
-        let timeline = self.awaits_timeline.then_some(TIMELINE_ITEM.into());
-        alarms.chain(quota).chain(budgets).chain(timeline).fold(hasher, Hasher::word).finish()
+        let jump = self.awaits_revision_jump.then_some(REVISION_JUMP_ITEM.into());
+        alarms.chain(quota).chain(budgets).chain(jump).fold(hasher, Hasher::word).finish()
     }
 
     /// Returns zero: this table is tiny, and clients expect the reported database size to be that
@@ -332,7 +332,7 @@ impl Table for Cluster {
             return Ok(());
         }
         match item {
-            Item::AwaitsTimeline => self.awaits_timeline = true,
+            Item::AwaitsRevisionJump => self.awaits_revision_jump = true,
             Item::Quota(bytes) => self.quota_bytes = Some(bytes),
             Item::Budget(member, bytes) => self.set_budget(member, bytes),
             Item::Downgrade(target) => self.downgrade = Some(target),

@@ -211,13 +211,10 @@ impl Tree {
     /// Restores a tree from the records of a [backup](Tree::backup); `None` if they are invalid.
     ///
     /// Clients may have seen later zxids than the backup has, so the restored zxid is at least 2^32
-    /// higher. With `begin_timeline` the zxid of a used tree is kept, because
-    /// [`Store::begin_timeline`](crate::Store::begin_timeline) raises it. Timeouts run from cluster
+    /// higher. With `jump_revision` the zxid of a used tree is kept, because
+    /// [`Store::jump_revision`](crate::Store::jump_revision) raises it. Timeouts run from cluster
     /// time 0, at which the restored cluster begins.
-    pub fn restored(
-        records: impl IntoIterator<Item = Bytes>,
-        begin_timeline: bool,
-    ) -> Option<Tree> {
+    pub fn restored(records: impl IntoIterator<Item = Bytes>, jump_revision: bool) -> Option<Tree> {
         let mut tree = Tree::default();
         let mut records = records.into_iter();
         let Some(header) = records.next() else { return Some(tree) };
@@ -227,7 +224,7 @@ impl Tree {
             tree.add_session(id, timeout_ms).ok()?;
         }
         tree.zxid = later_epoch(zxid, 2)
-            .map(|later| if begin_timeline && zxid > FIRST_ZXID { zxid } else { later })?;
+            .map(|later| if jump_revision && zxid > FIRST_ZXID { zxid } else { later })?;
         for record in records {
             tree.add_record(&take_record(&mut Reader::sharing(&record)).ok()?, 0, 0).ok()?;
         }

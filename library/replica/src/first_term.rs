@@ -1,9 +1,7 @@
 //! Chooses the first term of a cluster that is restored from a backup, or created by
 //! `force_new_cluster`.
 //!
-//! Both begin a new *history*: one continuous log, with its own `HistoryId`. The "timeline" in this
-//! module's name is such a history. It is not a timeline of a backup (`tenure_backup::Timeline`),
-//! of which one history can have several.
+//! Both begin a new *history*: one continuous log, with its own `HistoryId`.
 //!
 //! A new history continues from an old state of a lost cluster. That cluster has used later terms,
 //! and so may any number of earlier restores of the same backup, which the backup has no record of.
