@@ -43,7 +43,7 @@ pub struct Config {
     /// The URLs that serve only metrics and health probes.
     pub listen_metrics_urls: Vec<Url>,
     /// Whether other processes may listen on the same TCP ports (`SO_REUSEPORT`).
-    pub reuse_port: bool,
+    pub socket_reuse_port: bool,
     /// The client URLs that this member advertises.
     pub advertise_client_urls: Vec<Url>,
     /// The peer URLs that this member advertises, or `None` for etcd's default.
@@ -75,20 +75,20 @@ pub struct Config {
     pub suspect_silent_leader: bool,
     /// Whether a member that has just started waits only one or two heartbeat intervals for a
     /// leader.
-    pub campaign_at_start: bool,
+    pub initial_election_tick_advance: bool,
     /// The maximum size of a request, in bytes.
     pub max_request_bytes: usize,
     /// The maximum number of operations in a transaction.
     pub max_txn_ops: usize,
     /// The space quota in bytes, above which puts are rejected. `None` for no limit.
-    pub quota_bytes: Option<u64>,
+    pub quota_backend_bytes: Option<u64>,
     /// The memory that this member may use, in bytes. `None` for no limit.
     pub memory_budget_bytes: Option<u64>,
     /// The policy by which the leader periodically compacts the history of the keys.
     pub auto_compaction: AutoCompaction,
     /// The interval at which the whole state is checked for corruption in memory and in files. If
     /// it is zero, only the files are checked, every six hours.
-    pub corrupt_check_interval: Duration,
+    pub corrupt_check_time: Duration,
     /// The bcrypt cost for hashing passwords. Each increment doubles the time.
     pub bcrypt_cost: u32,
     /// The time after which an unused auth token expires.
@@ -125,7 +125,7 @@ pub struct Config {
     /// Whether the metrics include a latency histogram for each gRPC method.
     pub extensive_metrics: bool,
     /// The duration above which a request is logged as slow.
-    pub slow_request: Duration,
+    pub warning_unary_request_duration: Duration,
     /// The number of entries between two checkpoints. Each member varies the number by up to an
     /// eighth.
     pub snapshot_count: u64,
@@ -448,7 +448,7 @@ impl Config {
             max_txn_ops: self.max_txn_ops,
             memory_budget_bytes: self.memory_budget_bytes,
             auto_compaction: self.auto_compaction,
-            corrupt_check_interval: self.corrupt_check_interval,
+            corrupt_check_interval: self.corrupt_check_time,
             bcrypt_cost: self.bcrypt_cost,
             auth_token_ttl: self.auth_token_ttl,
             watch_progress_notify_interval: self.watch_progress_notify_interval,
@@ -463,7 +463,7 @@ impl Config {
     pub(crate) fn front_end_options(&self, on_log_level: OnLogLevel) -> tenure_etcd::Options {
         tenure_etcd::Options {
             on_log_level,
-            quota_bytes: self.quota_bytes,
+            quota_bytes: self.quota_backend_bytes,
             client_cert_auth: self.client_cert_auth,
             cors: self.cors.clone(),
             host_whitelist: self.host_whitelist.clone(),
@@ -472,7 +472,7 @@ impl Config {
             grpc_keepalive_interval: self.grpc_keepalive_interval,
             grpc_keepalive_timeout: self.grpc_keepalive_timeout,
             extensive_metrics: self.extensive_metrics,
-            slow_request: self.slow_request,
+            slow_request: self.warning_unary_request_duration,
             election_timeout_ms: self.election_timeout_ms,
         }
     }
@@ -517,7 +517,7 @@ impl Config {
         defaults
             .max_unsaved_bytes(unsaved_bytes.min(self.memory_budget_bytes.unwrap_or(u64::MAX) / 32))
             .scrub_interval(
-                Some(self.corrupt_check_interval)
+                Some(self.corrupt_check_time)
                     .filter(|interval| !interval.is_zero())
                     .unwrap_or(scrub_interval),
             )
@@ -533,14 +533,14 @@ impl Config {
             .force_new_cluster(self.force_new_cluster)
             .tls(self.peer_tls.clone())
             .tls_protocol(self.tls_protocol_with_flag_names())
-            .reuse_port(self.reuse_port)
+            .reuse_port(self.socket_reuse_port)
             .heartbeat_interval(Duration::from_millis(self.heartbeat_interval_ms))
             .election_timeout(Duration::from_millis(self.election_timeout_ms))
             .suspect_silent_leader(self.suspect_silent_leader)
-            .campaign_at_start(self.campaign_at_start)
+            .campaign_at_start(self.initial_election_tick_advance)
             .max_command_bytes(MAX_COMMAND_BYTES)
             .max_learners(self.max_learners)
-            .quota_bytes(self.quota_bytes)
+            .quota_bytes(self.quota_backend_bytes)
             .snapshot_entries(self.snapshot_count)
             .catch_up_entries(self.snapshot_catchup_entries)
             .max_unarchived_bytes(self.backup.as_ref().map_or(0, |backup| backup.max_log_bytes))

@@ -71,7 +71,7 @@ async fn open(
     flag: &'static str,
 ) -> Result<Listener, ListenError> {
     let error = |source| ListenError { whom, flag, url: url.to_string(), source };
-    config.host.bind(url, tls, config.reuse_port).await.map_err(error)
+    config.host.bind(url, tls, config.socket_reuse_port).await.map_err(error)
 }
 
 /// Logs one warning if any listener accepts unencrypted connections on a non-loopback address.

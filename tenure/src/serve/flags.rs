@@ -328,7 +328,7 @@ impl ServeArguments {
             listen_client_http_urls: client_urls(&self.listen_client_http_urls),
             listen_metrics_urls: client_urls(&self.listen_metrics_urls),
             listen_peer_urls: or_url(self.listen_peer_urls.0.clone(), DEFAULT_PEER_URL),
-            reuse_port: self.socket_reuse_port,
+            socket_reuse_port: self.socket_reuse_port,
             advertise_client_urls: or_url(
                 client_urls(&self.advertise_client_urls),
                 DEFAULT_CLIENT_URL,
@@ -345,7 +345,7 @@ impl ServeArguments {
             max_learners: self.max_learners,
             heartbeat_interval_ms: self.heartbeat_interval,
             election_timeout_ms: self.election_timeout,
-            campaign_at_start: self.initial_election_tick_advance,
+            initial_election_tick_advance: self.initial_election_tick_advance,
             suspect_silent_leader: self.suspect_silent_leader,
             max_request_bytes: self.max_request_bytes,
             max_txn_ops: self.max_txn_ops,
@@ -353,7 +353,7 @@ impl ServeArguments {
                 0 => tenure_server::available_memory_bytes(),
                 bytes => u64::try_from(bytes).ok(),
             },
-            quota_bytes: match self.quota_backend_bytes {
+            quota_backend_bytes: match self.quota_backend_bytes {
                 0 => Some(DEFAULT_QUOTA_BYTES),
                 bytes => u64::try_from(bytes).ok(),
             },
@@ -361,7 +361,7 @@ impl ServeArguments {
                 self.auto_compaction_mode,
                 self.auto_compaction_retention,
             ),
-            corrupt_check_interval: self.corrupt_check_time,
+            corrupt_check_time: self.corrupt_check_time,
             bcrypt_cost: self.bcrypt_cost,
             auth_token_ttl: Duration::from_secs(if self.auth_token_ttl == 0 {
                 DEFAULT_TOKEN_TTL_S
@@ -382,7 +382,7 @@ impl ServeArguments {
             grpc_keepalive_timeout: self.grpc_keepalive_timeout,
             watch_progress_notify_interval: self.watch_progress_notify_interval,
             extensive_metrics: self.metrics == "extensive",
-            slow_request: match self.warning_unary_request_duration {
+            warning_unary_request_duration: match self.warning_unary_request_duration {
                 Duration::ZERO => DEFAULT_SLOW_REQUEST,
                 duration => duration,
             },

@@ -139,9 +139,10 @@ async fn a_possibly_stale_member_does_not_report_an_empty_alarm_list() {
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn small_writes_in_flight_do_not_take_the_state_beyond_its_quota() {
     const QUOTA_BYTES: i64 = 4 << 20;
-    let cluster =
-        Cluster::in_process(3, |config| config.quota_bytes = Some(QUOTA_BYTES.unsigned_abs()))
-            .await;
+    let cluster = Cluster::in_process(3, |config| {
+        config.quota_backend_bytes = Some(QUOTA_BYTES.unsigned_abs())
+    })
+    .await;
     let client = cluster.members[0].client();
     let keys = ["a", "b", "c", "d"];
     for key in keys {
