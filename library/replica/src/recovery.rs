@@ -107,7 +107,7 @@ impl RecoveryError {
 #[derive(Clone, Debug)]
 pub struct Start {
     /// The member's persistent metadata. This start must already be
-    /// [counted](MemberRecord::count_start) in the record, and the record saved.
+    /// [counted](MemberRecord::begin_incarnation) in the record, and the record saved.
     pub record: MemberRecord,
     /// The settings of the member.
     pub options: Options,

@@ -4,11 +4,11 @@
 //! and lists begin with their length (4 bytes).
 //!
 //! ```text
-//! body    = cluster:8 member:8 directory:8 incarnation:8 start:8… initial_state:1+8 history:8
-//!           forced:1 fault state_machine token cluster peer_urls founders contact… pin…
+//! body    = cluster:8 member:8 directory:8 incarnation:8 incarnation_id:8… initial_state:1+8
+//!           history:8 forced:1 fault state_machine token cluster peer_urls founders contact… pin…
 //! fault   = 0 | kind:1 peer:8 [text text]
 //! contact = id:8 info
-//! pin     = id:8 directory:8 incarnation:8 start:8 term:8 index:8
+//! pin     = id:8 directory:8 incarnation:8 incarnation_id:8 term:8 index:8
 //! ```
 
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ use crate::log::record::{decode_configuration, encode_configuration};
 const FORMAT: SmallFile = SmallFile { magic: b"TENUREID", version: 2 };
 /// The number of a member's latest starts whose random ids are kept in its record. A peer that last
 /// saw an older start cannot use that start's id to detect a rolled-back data directory.
-const MAX_STARTS: usize = 1024;
+const MAX_INCARNATION_IDS: usize = 1024;
 
 /// A member's persistent metadata: everything in its data directory besides the log and the
 /// checkpoints.
@@ -40,7 +40,7 @@ pub struct MemberRecord {
     pub identity: Identity,
     /// The random ids of the member's latest starts, oldest first. The last belongs to the
     /// incarnation number `identity.incarnation`.
-    pub(crate) starts: Vec<u64>,
+    pub(crate) incarnation_ids: Vec<u64>,
     /// The initial state of the member's cluster.
     pub initial_state: InitialState,
     /// The id that distinguishes the member's log from that of other clusters with the same cluster
@@ -132,7 +132,7 @@ impl MemberRecord {
     ) -> MemberRecord {
         MemberRecord {
             identity: Identity { cluster_id, member_id, directory_id, incarnation: 0 },
-            starts: Vec::new(),
+            incarnation_ids: Vec::new(),
             initial_state: InitialState::Empty,
             history_id: None,
             was_forced: false,
@@ -212,17 +212,18 @@ impl MemberRecord {
 
     /// Increments the incarnation number, and records `id` as the random id of this start. The
     /// record must be saved before the member runs.
-    pub fn count_start(&mut self, id: u64) {
+    pub fn begin_incarnation(&mut self, id: u64) {
         self.identity.incarnation += 1;
-        self.starts.push(id);
-        self.starts.drain(..self.starts.len().saturating_sub(MAX_STARTS));
+        self.incarnation_ids.push(id);
+        self.incarnation_ids
+            .drain(..self.incarnation_ids.len().saturating_sub(MAX_INCARNATION_IDS));
     }
 
     /// The number of the member's latest start, and the random id of that start.
     pub fn incarnation(&self) -> Incarnation {
         Incarnation {
             number: self.identity.incarnation,
-            id: self.starts.last().copied().unwrap_or_default(),
+            id: self.incarnation_ids.last().copied().unwrap_or_default(),
         }
     }
 
@@ -241,8 +242,8 @@ impl MemberRecord {
         let Identity { cluster_id, member_id, directory_id, incarnation } = self.identity;
         let mut out = Vec::new();
         put_numbers(&mut out, [cluster_id, member_id.as_u64(), directory_id, incarnation]);
-        out.put_u32_le(self.starts.len() as u32);
-        put_numbers(&mut out, self.starts.iter().copied());
+        out.put_u32_le(self.incarnation_ids.len() as u32);
+        put_numbers(&mut out, self.incarnation_ids.iter().copied());
         let (kind, hash) = self.initial_state.to_parts();
         out.put_u8(kind);
         put_numbers(&mut out, [hash, HistoryId::bits(self.history_id)]);
@@ -261,14 +262,14 @@ impl MemberRecord {
         }
         out.put_u32_le(self.pins.len() as u32);
         for (id, &Pin { directory_id, incarnation, acknowledged }) in &self.pins {
-            let (number, start) = incarnation.map_or((0, 0), |it| (it.number, it.id));
+            let (number, incarnation_id) = incarnation.map_or((0, 0), |it| (it.number, it.id));
             put_numbers(
                 &mut out,
                 [
                     id.as_u64(),
                     directory_id,
                     number,
-                    start,
+                    incarnation_id,
                     acknowledged.term.0,
                     acknowledged.index.0,
                 ],
@@ -368,7 +369,7 @@ fn decode(body: &[u8]) -> Option<MemberRecord> {
             directory_id: it.number()?,
             incarnation: it.number()?,
         },
-        starts: it.list(Reader::number)?,
+        incarnation_ids: it.list(Reader::number)?,
         initial_state: InitialState::from_parts(it.byte()?, it.number()?)?,
         history_id: HistoryId::new(it.number()?),
         was_forced: it.byte()? == 1,

@@ -14,7 +14,7 @@ use crate::{MemberInfo, OptionNames};
 #[derive(Clone, Copy, Debug)]
 pub struct OwnData<'a> {
     /// The random ids of the member's latest starts, ending with the current start.
-    pub starts: &'a [u64],
+    pub incarnation_ids: &'a [u64],
     /// The member's current term, and the last durable index of its log.
     pub durable: EntryId,
     /// Whether the member has taken no part in Raft yet, so that it has no votes or entries to
@@ -338,7 +338,9 @@ impl OwnData<'_> {
                 .number
                 .checked_sub(seen.number)
                 .map(|age| usize::try_from(age).unwrap_or(usize::MAX));
-            age.is_some_and(|age| self.starts.iter().rev().nth(age).is_none_or(|&id| id == seen.id))
+            age.is_some_and(|age| {
+                self.incarnation_ids.iter().rev().nth(age).is_none_or(|&id| id == seen.id)
+            })
         };
         // Entries that were acknowledged to a leader are truncated only in a later term.
         !pin.incarnation.is_none_or(has_had) || self.durable < pin.acknowledged

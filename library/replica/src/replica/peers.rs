@@ -118,7 +118,7 @@ impl Peers {
         peer: &Hello,
     ) -> Verdict {
         let data = OwnData {
-            starts: &self.record().starts,
+            incarnation_ids: &self.record().incarnation_ids,
             durable: shared.durable(),
             is_new: is_new(&shared.node),
             is_founder: !self.record().founders.is_empty(),

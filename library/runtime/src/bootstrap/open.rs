@@ -234,7 +234,7 @@ pub(crate) async fn open<M: StateMachine>(
         log_owner::check(&directories.log_disk()?, record.identity, options.option_names)?;
     }
     record.was_forced = options.force_new_cluster && !is_forcing;
-    record.count_start(options.host.random());
+    record.begin_incarnation(options.host.random());
     directories.with_space(|| {
         log_owner::record(&directories.log_disk()?, record.identity)?;
         Ok(record.save(&member_disk)?)

@@ -375,7 +375,7 @@ mod tests {
         let id = tenure_raft::NodeId::new(1).expect("not zero");
         let mut record = MemberRecord::new(7, id, 10, tenure_raft::Configuration::default());
         let starts = [11, 12].map(|start| {
-            record.count_start(start);
+            record.begin_incarnation(start);
             record.save(&disk).expect("a disk");
             record.identity
         });

@@ -9,12 +9,12 @@ use crate::network::{Cut, LaneId};
 
 /// An event in the simulator's queue.
 ///
-/// Machines are numbered from 0. A field `start` identifies the process that the event
+/// Machines are numbered from 0. A field `generation` identifies the process that the event
 /// is meant for: the event is dropped if the machine has crashed or restarted since.
 #[derive(Clone, Debug)]
 pub(crate) enum Event<E> {
     /// An input for a member's process, which is delivered only if that process is still running.
-    To { member: usize, start: u64, input: Input },
+    To { member: usize, generation: u64, input: Input },
     /// A message arrives, unless its receiver is down or the receiver's machine now hosts a new
     /// member.
     Arrival { from: NodeId, to: NodeId, message: PeerMessage },
@@ -24,13 +24,13 @@ pub(crate) enum Event<E> {
     Fault(FaultKind),
     /// A fault hits a member in the middle of work such as a new term, a membership change or a
     /// snapshot transfer.
-    TargetedFault { member: usize, start: u64 },
+    TargetedFault { member: usize, generation: u64 },
     /// A member crashes.
-    Crash { member: usize, start: u64, crash: Crash },
+    Crash { member: usize, generation: u64, crash: Crash },
     /// A member that is down starts.
-    Start { member: usize, start: u64 },
+    Start { member: usize, generation: u64 },
     /// A paused process continues.
-    Resume { member: usize, start: u64 },
+    Resume { member: usize, generation: u64 },
     /// A member's disks have free space again, unless they were filled again after this event was
     /// scheduled.
     Emptied { member: usize, fillings: u64 },

@@ -13,11 +13,11 @@ impl<W: Workload> Cluster<W> {
     /// Connects one machine to another, unless their processes are connected already or cannot
     /// reach each other.
     pub(super) fn connect(&mut self, from: usize, to: usize) {
-        let starts = (self.members[from].start, self.members[to].start);
+        let generations = (self.members[from].generation, self.members[to].generation);
         let is_reachable = !self.network.is_cut(from, to) && self.members[to].held.is_none();
         if !is_reachable
             || from == to
-            || self.connections.insert((from, to), starts) == Some(starts)
+            || self.connections.insert((from, to), generations) == Some(generations)
         {
             return;
         }

@@ -14,9 +14,9 @@ use crate::observation::Observation;
 impl<W: Workload> Cluster<W> {
     // ---- What happens to a member ---------------------------------------------------------------
 
-    pub(super) fn on_input(&mut self, member: usize, start: u64, input: Input) {
+    pub(super) fn on_input(&mut self, member: usize, generation: u64, input: Input) {
         let it = &mut self.members[member];
-        if it.start != start {
+        if it.generation != generation {
             return;
         }
         let Some(process) = &mut it.process else { return };
@@ -64,9 +64,9 @@ impl<W: Workload> Cluster<W> {
         let Some(process) = &mut it.process else { return };
         if !process.is_batching {
             process.is_batching = true;
-            let start = it.start;
+            let generation = it.generation;
             let in_us = self.random.below(self.plan.max_batching_us + 1);
-            self.add_in(in_us, Event::To { member, start, input: Input::Batch });
+            self.add_in(in_us, Event::To { member, generation, input: Input::Batch });
         }
     }
 
@@ -75,7 +75,7 @@ impl<W: Workload> Cluster<W> {
     pub fn wake_later(&mut self, member: usize) {
         self.add_in(
             0,
-            Event::To { member, start: self.members[member].start, input: Input::Batch },
+            Event::To { member, generation: self.members[member].generation, input: Input::Batch },
         );
     }
 
@@ -204,7 +204,8 @@ impl<W: Workload> Cluster<W> {
         let at_us = at_us.max(self.now_us);
         if process.timer_at_us.is_none_or(|set_us| at_us < set_us) {
             process.timer_at_us = Some(at_us);
-            self.queue.add(at_us, Event::To { member, start: it.start, input: Input::Timer });
+            self.queue
+                .add(at_us, Event::To { member, generation: it.generation, input: Input::Timer });
         }
     }
 

@@ -38,7 +38,7 @@ impl<W: Workload> Cluster<W> {
         let it = &mut self.members[member];
         it.process = None;
         it.held = None;
-        it.start += 1;
+        it.generation += 1;
         self.network.forget(member);
     }
 
@@ -64,11 +64,11 @@ impl<W: Workload> Cluster<W> {
             && (process.workers.log_running.is_some() || it.disks.has_power_failed());
         it.last_in_force = process.in_force.clone();
         it.has_led = process.replica.node().role() == RoleKind::Leader;
-        it.start += 1;
+        it.generation += 1;
         it.faults.armed_crash = None;
         it.held = None;
         it.disks.crash(crash, &mut self.random);
-        let start = it.start;
+        let generation = it.generation;
         self.network.forget(member);
         emit!(self, Observation::Crashed { member: it.id, crash, is_in_job });
         W::on_crash(self, member, process.front_end);
@@ -82,7 +82,7 @@ impl<W: Workload> Cluster<W> {
             let troubles = &self.members[member].faults;
             let is_again = troubles.crashes_left > 0 || troubles.change_retries > 0;
             let down_us = if is_again { self.network.delay_us() } else { self.nemesis.down_us() };
-            self.add_in(down_us, Event::Start { member, start });
+            self.add_in(down_us, Event::Start { member, generation });
         }
     }
 
@@ -94,7 +94,7 @@ impl<W: Workload> Cluster<W> {
         let is_interrupted = self.nemesis.interrupts_recovery();
         let crash = self.nemesis.any_crash();
         let it = &mut self.members[member];
-        it.start += 1;
+        it.generation += 1;
         if is_interrupted {
             it.disks.arm_recovery_crash(&mut self.nemesis.random);
         }
@@ -104,7 +104,7 @@ impl<W: Workload> Cluster<W> {
         if is_damaged {
             it.disks.damage_values(true, &mut self.nemesis.random);
         }
-        let start = it.start;
+        let generation = it.generation;
         // There is no reserve at the first start, and a start that was interrupted may have used it
         // up.
         let had_space = std::mem::replace(&mut it.has_kept_space, false);
@@ -131,7 +131,7 @@ impl<W: Workload> Cluster<W> {
                 emit!(self, why);
                 it.disks.crash(crash, &mut self.random);
                 let down_us = self.nemesis.down_us();
-                self.add_in(down_us, Event::Start { member, start });
+                self.add_in(down_us, Event::Start { member, generation });
             }
         }
     }
@@ -174,13 +174,13 @@ impl<W: Workload> Cluster<W> {
         let it = &mut self.members[member];
         if it.faults.crashes_left > 0 {
             it.faults.crashes_left -= 1;
-            let start = it.start;
+            let generation = it.generation;
             let lives_us =
                 self.network.delay_us() + self.network.delay_us() + self.plan.disks.mean_sync_us;
             let crash = self.nemesis.any_crash();
             let in_us =
                 self.nemesis.random.pick(&[1, 4, 16]) * self.nemesis.random.exponential(lives_us);
-            self.add_in(in_us, Event::Crash { member, start, crash });
+            self.add_in(in_us, Event::Crash { member, generation, crash });
         }
     }
 
@@ -206,7 +206,7 @@ impl<W: Workload> Cluster<W> {
         let rotted = Observation::Fault { member: id, fault: Fault::DiskRotted { what: &what } };
         emit!(self, rotted);
         let it = &mut self.members[member];
-        it.start += 1;
+        it.generation += 1;
         let error = match it.start(&self.plan, &mut self.workload, self.now_us, &mut self.random) {
             Ok(_) if it.has_forgotten_its_starts() => {
                 // The member has lost all its data, or it would have detected the loss itself. Its

@@ -39,7 +39,7 @@ pub struct Member<W: Workload> {
     pub process: Option<Box<Process<W::Replica, W::FrontEnd>>>,
     /// A counter that increases at every start and crash. Events that carry an earlier value are
     /// dropped.
-    pub(super) start: u64,
+    pub(super) generation: u64,
     /// Whether the member's last start completed, and left a file that reserves disk space for the
     /// next start.
     pub(super) has_kept_space: bool,
@@ -93,7 +93,7 @@ impl<W: Workload<Replica: Clone, FrontEnd: Clone, Event: Clone>> Clone for Membe
             clock: self.clock,
             process: self.process.as_ref().map(|process| Box::new(process.fork_onto(&disks))),
             disks,
-            start: self.start,
+            generation: self.generation,
             has_kept_space: self.has_kept_space,
             held: self.held.clone(),
             faults: self.faults,
@@ -123,7 +123,7 @@ impl<W: Workload> Member<W> {
             disks: Disks::default(),
             clock,
             process: None,
-            start: 0,
+            generation: 0,
             has_kept_space: false,
             held: None,
             faults: FaultState::default(),
@@ -144,7 +144,7 @@ impl<W: Workload> Member<W> {
         self.has_kept_space = false;
         self.faults.armed_crash = None;
         self.end_stalls();
-        self.start += 1;
+        self.generation += 1;
     }
 
     /// Whether the process is paused.
@@ -198,7 +198,7 @@ impl<W: Workload> Member<W> {
         let drawn = random.next_u64();
         let mut record = found
             .unwrap_or_else(|| MemberRecord::new(CLUSTER_ID, self.id, drawn, self.first.clone()));
-        record.count_start(drawn);
+        record.begin_incarnation(drawn);
         record.save(identity_disk)?;
         let identity = record.identity;
         keep_space(identity_disk)?;

@@ -151,10 +151,10 @@ impl<W: Workload> Cluster<W> {
             (true, false) => it.faults.change_retries = CHANGE_RETRIES,
             (false, _) => it.faults.crashes_left = 2,
         }
-        let start = it.start;
+        let generation = it.generation;
         let crash = self.nemesis.any_crash();
         let in_us = self.network.delay_us();
-        self.add_in(in_us, Event::Crash { member, start, crash });
+        self.add_in(in_us, Event::Crash { member, generation, crash });
     }
 }
 

@@ -327,7 +327,7 @@ impl<W: Workload> Cluster<W> {
             return;
         }
         match event {
-            Event::To { member, start, input } => self.on_input(member, start, input),
+            Event::To { member, generation, input } => self.on_input(member, generation, input),
             Event::Arrival { from, to, message } => self.on_arrival(from, to, message),
             Event::Wire(way) => self.depart(way),
             Event::Fault(kind) => self.on_fault(kind),
@@ -364,11 +364,12 @@ impl<W: Workload> Cluster<W> {
     /// or it is a fault and the phase of faults is over.
     fn is_for_nobody(&self, event: &Event<W::Event>) -> bool {
         match *event {
-            Event::TargetedFault { member, start } | Event::Crash { member, start, .. } => {
-                self.nemesis.is_over || self.members[member].start != start
+            Event::TargetedFault { member, generation }
+            | Event::Crash { member, generation, .. } => {
+                self.nemesis.is_over || self.members[member].generation != generation
             }
-            Event::Start { member, start } | Event::Resume { member, start } => {
-                self.members[member].start != start
+            Event::Start { member, generation } | Event::Resume { member, generation } => {
+                self.members[member].generation != generation
             }
             // `on_input` and `on_arrival` themselves check whether an input or a message is
             // obsolete.

@@ -64,12 +64,12 @@ impl<W: Workload> Cluster<W> {
         match begun {
             Ok(Some(begun)) => {
                 process.workers.log_running = Some(begun);
-                let start = it.start;
+                let generation = it.generation;
                 if let Some(ArmedCrash::BeforeSync(crash)) = it.faults.armed_crash {
                     let in_us = self.random.below(takes_us);
-                    self.add_in(in_us, Event::Crash { member, start, crash });
+                    self.add_in(in_us, Event::Crash { member, generation, crash });
                 }
-                self.add_in(takes_us, Event::To { member, start, input: Input::LogDone });
+                self.add_in(takes_us, Event::To { member, generation, input: Input::LogDone });
             }
             Ok(None) => self.look_at_log_space(member),
             Err(error) => self.on_log_failed(member, error),
@@ -95,7 +95,7 @@ impl<W: Workload> Cluster<W> {
             process.replica.on_log_done(now, LogDone::Space { is_lacking });
         }
         if sets_retry {
-            let retry = Event::To { member, start: it.start, input: Input::LogRetry };
+            let retry = Event::To { member, generation: it.generation, input: Input::LogRetry };
             let retry_us = self.plan.replica.space_retry_us;
             self.add_in(retry_us, retry);
         }
@@ -168,8 +168,8 @@ impl<W: Workload> Cluster<W> {
         };
         let it = &self.members[member];
         emit!(self, Observation::ApplyBegun { member: it.id, takes_us });
-        let start = it.start;
-        self.add_in(takes_us, Event::To { member, start, input: Input::ApplyDone });
+        let generation = it.generation;
+        self.add_in(takes_us, Event::To { member, generation, input: Input::ApplyDone });
     }
 
     // ---- The checkpoints' worker ----------------------------------------------------------------
@@ -179,7 +179,7 @@ impl<W: Workload> Cluster<W> {
         let it = &mut self.members[member];
         let takes_us =
             takes_us.max(it.faults.checkpoints_stalled_until_us.saturating_sub(self.now_us));
-        let start = it.start;
+        let generation = it.generation;
         let Some(process) = &mut it.process else { return };
         let view = process.view(it.clock.time_at(self.now_us));
         let job = view.replica.next_checkpoint_task().expect("a job is queued");
@@ -209,7 +209,10 @@ impl<W: Workload> Cluster<W> {
             _ => {}
         }
         let bytes_us = self.plan.disks.checkpoint_us(handled_bytes::<W>(done, replica));
-        self.add_in(takes_us + bytes_us, Event::To { member, start, input: Input::CheckpointDone });
+        self.add_in(
+            takes_us + bytes_us,
+            Event::To { member, generation, input: Input::CheckpointDone },
+        );
     }
 
     /// Draws the part of a checkpoint job's duration that does not depend on its size, in

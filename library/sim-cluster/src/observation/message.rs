@@ -25,7 +25,8 @@ impl fmt::Display for ShownMessage<'_> {
             PeerMessage::Forward(Forward { term, incarnation, oldest_attempt, commands }) => {
                 write!(
                     f,
-                    "{} → {} Forward for {term} boot {incarnation} from {oldest_attempt} +{}",
+                    "{} → {} Forward for {term} incarnation {incarnation} \
+                     from {oldest_attempt} +{}",
                     self.from,
                     self.to,
                     commands.len()
@@ -34,21 +35,22 @@ impl fmt::Display for ShownMessage<'_> {
             PeerMessage::ForwardRefused(ForwardRefused { term, incarnation, attempts, why }) => {
                 write!(
                     f,
-                    "{} → {} ForwardRefused for {term} boot {incarnation} {attempts:?}: {why:?}",
+                    "{} → {} ForwardRefused for {term} incarnation {incarnation} \
+                     {attempts:?}: {why:?}",
                     self.from, self.to
                 )
             }
             PeerMessage::ForwardProbe(ForwardProbe { term, incarnation, attempts, .. }) => {
                 write!(
                     f,
-                    "{} → {} ForwardProbe for {term} boot {incarnation} {attempts:?}",
+                    "{} → {} ForwardProbe for {term} incarnation {incarnation} {attempts:?}",
                     self.from, self.to
                 )
             }
             PeerMessage::ForwardMissing(ForwardMissing { term, incarnation, attempts }) => {
                 write!(
                     f,
-                    "{} → {} ForwardMissing for {term} boot {incarnation} {attempts:?}",
+                    "{} → {} ForwardMissing for {term} incarnation {incarnation} {attempts:?}",
                     self.from, self.to
                 )
             }

@@ -10,7 +10,7 @@ fn id(number: u64) -> NodeId {
 
 fn full_record() -> MemberRecord {
     let mut record = MemberRecord::new(7, id(1), 100, Configuration::from_voters([1, 2].map(id)));
-    record.count_start(11);
+    record.begin_incarnation(11);
     let seen =
         Pin { directory_id: 200, incarnation: None, acknowledged: EntryId::new(Index(9), Term(2)) };
     MemberRecord {
@@ -84,10 +84,13 @@ fn only_leftovers_count_as_an_empty_directory() {
 #[test]
 fn the_oldest_starts_are_forgotten() {
     let mut record = full_record();
-    (0..2 * MAX_STARTS as u64).for_each(|id| record.count_start(id));
-    assert_eq!(record.starts.len(), MAX_STARTS);
+    (0..2 * MAX_INCARNATION_IDS as u64).for_each(|id| record.begin_incarnation(id));
+    assert_eq!(record.incarnation_ids.len(), MAX_INCARNATION_IDS);
     assert_eq!(
         record.incarnation(),
-        Incarnation { number: 2 * MAX_STARTS as u64 + 1, id: 2 * MAX_STARTS as u64 - 1 }
+        Incarnation {
+            number: 2 * MAX_INCARNATION_IDS as u64 + 1,
+            id: 2 * MAX_INCARNATION_IDS as u64 - 1
+        }
     );
 }

@@ -7,7 +7,7 @@ use super::*;
 
 const DURABLE: EntryId = EntryId { term: Term(3), index: Index(70) };
 const ESTABLISHED: OwnData<'_> = OwnData {
-    starts: &[11, 12, 13],
+    incarnation_ids: &[11, 12, 13],
     durable: DURABLE,
     is_new: false,
     is_founder: true,

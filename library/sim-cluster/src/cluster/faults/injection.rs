@@ -94,9 +94,9 @@ impl<W: Workload> Cluster<W> {
             } else {
                 ArmedCrash::BeforeSync(crash)
             });
-            let start = it.start;
+            let generation = it.generation;
             let soon_us = self.nemesis.random.below(ARMED_US);
-            self.add_in(soon_us, Event::Crash { member, start, crash });
+            self.add_in(soon_us, Event::Crash { member, generation, crash });
         }
     }
 
@@ -107,8 +107,8 @@ impl<W: Workload> Cluster<W> {
         let network_us = self.network.delay_us();
         let disk_us = self.plan.disks.mean_sync_us;
         if let Some(in_us) = self.nemesis.targeted_fault_in_us(network_us, disk_us) {
-            let start = self.members[member].start;
-            self.add_in(in_us, Event::TargetedFault { member, start });
+            let generation = self.members[member].generation;
+            self.add_in(in_us, Event::TargetedFault { member, generation });
         }
     }
 
@@ -188,9 +188,9 @@ impl<W: Workload> Cluster<W> {
     /// Schedules a notification to `member`, after `in_us` microseconds, that its connection to
     /// `peer` broke.
     pub(crate) fn add_unreachable(&mut self, in_us: u64, member: usize, peer: usize) {
-        let start = self.members[member].start;
+        let generation = self.members[member].generation;
         let peer = self.members[peer].id;
-        self.add_in(in_us, Event::To { member, start, input: Input::Unreachable(peer) });
+        self.add_in(in_us, Event::To { member, generation, input: Input::Unreachable(peer) });
     }
 
     // ---- Processes and clocks -------------------------------------------------------------------
@@ -203,9 +203,9 @@ impl<W: Workload> Cluster<W> {
         }
         it.held = Some(Vec::new());
         let id = it.id;
-        let start = it.start;
+        let generation = it.generation;
         self.show_fault(id, Fault::Paused { lasts_us });
-        self.add_in(lasts_us, Event::Resume { member, start });
+        self.add_in(lasts_us, Event::Resume { member, generation });
     }
 
     /// Resumes the process of `member`, if it is paused.
@@ -269,7 +269,7 @@ impl<W: Workload> Cluster<W> {
     /// might.
     pub fn fill(&mut self, member: usize, lasts_us: u64) {
         let it = &mut self.members[member];
-        if it.process.is_none() && it.start == 0 || it.is_lost {
+        if it.process.is_none() && it.generation == 0 || it.is_lost {
             return;
         }
         it.disks.fill();

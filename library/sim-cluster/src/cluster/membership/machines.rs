@@ -22,9 +22,9 @@ impl<W: Workload> Cluster<W> {
             let it = &self.members[member];
             if is_new(it.id) && !self.operators.restartable.contains(&member) {
                 self.operators.restartable.push(member);
-                let start = it.start;
+                let generation = it.generation;
                 let in_us = self.nemesis.down_us();
-                self.add_in(in_us, Event::Start { member, start });
+                self.add_in(in_us, Event::Start { member, generation });
             }
         }
     }
