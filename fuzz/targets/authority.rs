@@ -10,8 +10,8 @@ mod masker;
 fuzz_target!(|bytes: &[u8]| {
     let Some((&chunk_bytes, frames)) = bytes.split_first() else { return };
     let masked = |chunk_bytes: usize| {
-        let (mut masker, mut data) =
-            (masker::Masker::default(), [masker::PREFACE, frames].concat());
+        let mut masker = masker::Masker::default();
+        let mut data = [masker::PREFACE, frames].concat();
         data.chunks_mut(chunk_bytes).for_each(|chunk| masker.mask(chunk));
         data
     };

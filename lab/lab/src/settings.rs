@@ -212,7 +212,7 @@ impl Settings {
         plan.cluster.faults = FaultPlan { mean_down_us: MILLISECOND_US, ..FaultPlan::default() };
         plan.cluster.max_clock_drift_ppm = 0;
         plan.cluster.mean_apply_us = 0;
-        plan.cluster.publishes_names = false;
+        plan.cluster.publish_names = false;
         plan.rules_off = vec![CALM_RULE];
         self.set_replica(&mut plan);
         plan

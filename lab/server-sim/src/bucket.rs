@@ -142,7 +142,8 @@ impl FaultyBucket {
         let mut random = self.random();
         let names = self.names();
         let Some(count) = Some(names.len() as u64).filter(|&count| count > 0) else { return };
-        let [name, other] = [(); 2].map(|()| &names[random.below(count) as usize]);
+        let name = &names[random.below(count) as usize];
+        let other = &names[random.below(count) as usize];
         let objects = &mut self.state().objects;
         let mut object = objects[name].object.to_vec();
         let at = random.below(object.len().max(1) as u64) as usize;

@@ -56,7 +56,10 @@ fn main() -> ExitCode {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = if arguments.log { 1 } else { arguments.jobs.unwrap_or(cores) };
     let began = Instant::now();
-    let [taken, played, failed, simulated_ms] = [0; 4].map(AtomicU64::new);
+    let taken = AtomicU64::new(0);
+    let played = AtomicU64::new(0);
+    let failed = AtomicU64::new(0);
+    let simulated_ms = AtomicU64::new(0);
     let coverage = Mutex::new(Coverage::default());
     let work = || {
         while arguments.keep_going || failed.load(Relaxed) == 0 {

@@ -68,7 +68,7 @@ impl Plan {
             replica.raft.max_uncommitted_bytes.min(sendable_bytes.max(1_000) as usize);
         // Operators that request single changes never configure quorums, so such runs may start
         // with configured quorums instead.
-        let sets_quorums = random.chance(CERTAIN_PPM / 3) && faults.asks_any_member;
+        let sets_quorums = random.chance(CERTAIN_PPM / 3) && faults.ask_any_member;
         let first_commit_votes = sets_quorums.then(|| random.between(1, members as u64));
         let mut plan = Plan {
             faults_us,
@@ -103,7 +103,7 @@ impl Plan {
                 max_batching_us: random.pick(&[0, 0, 0, 50, 500]),
                 max_clock_drift_ppm: random.pick(&[0, 200, 50_000]),
                 other_catch_up_entries: random.pick(&[replica.catch_up_entries, 1_000]),
-                publishes_names: true,
+                publish_names: true,
                 replica,
                 log: tenure_wal::Options {
                     first_segment_bytes: first_segment_bytes(seed),
@@ -310,7 +310,7 @@ fn reconfigure_without_restarts(plan: &mut Plan) {
         partition_us: Some(5 * timeout_us),
         mean_partition_us: 4 * timeout_us,
         member_change_us: Some(timeout_us),
-        asks_any_member: true,
+        ask_any_member: true,
         at_leader_ppm: 500_000,
         ..FaultPlan::default()
     };

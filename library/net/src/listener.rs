@@ -15,7 +15,7 @@ pub struct Listener {
     pub tls: Option<Arc<Tls>>,
     /// Whether connections without TLS are accepted. If the address is listed with both schemes,
     /// this is set in addition to `tls`.
-    pub accepts_plain_text: bool,
+    pub accept_plain_text: bool,
 }
 
 impl Listener {
@@ -28,6 +28,6 @@ impl Listener {
     /// Wraps a socket that already listens at `url`. Uses `tls` if the URL's scheme is encrypted.
     pub fn new(socket: SocketListener, url: &Url, tls: Option<&Arc<Tls>>) -> Listener {
         let tls = if url.is_encrypted() { tls.cloned() } else { None };
-        Listener { socket, tls, accepts_plain_text: !url.is_encrypted() }
+        Listener { socket, tls, accept_plain_text: !url.is_encrypted() }
     }
 }

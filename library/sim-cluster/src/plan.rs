@@ -28,7 +28,7 @@ pub struct ClusterPlan {
     pub max_clock_drift_ppm: u64,
     /// Whether each member proposes its own name for the cluster's configuration, which takes one
     /// log entry per member.
-    pub publishes_names: bool,
+    pub publish_names: bool,
     /// The options of each member's replica.
     pub replica: tenure_replica::Options,
     /// The replica option `catch_up_entries` for machines with odd numbers: the number of entries
@@ -157,7 +157,7 @@ pub struct FaultPlan {
     /// Whether operators request single membership changes from any member, as clients of the
     /// service do. Otherwise they propose arbitrary configurations directly to the leader's Raft
     /// core.
-    pub asks_any_member: bool,
+    pub ask_any_member: bool,
     /// The mean interval between permanent losses of a member and its disk.
     pub disk_loss_us: Option<u64>,
     /// The mean interval between disk corruptions: a bit is flipped or a file is lost while the

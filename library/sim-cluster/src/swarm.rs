@@ -26,7 +26,7 @@ impl ClusterPlan {
             mean_apply_us: 0,
             max_batching_us: 0,
             max_clock_drift_ppm: 0,
-            publishes_names: true,
+            publish_names: true,
             other_catch_up_entries: replica.catch_up_entries,
             replica,
             log: tenure_wal::Options { segment_bytes: 16 << 10, ..tenure_wal::Options::default() },
@@ -117,10 +117,10 @@ impl FaultPlan {
     /// them from separate random streams.
     pub fn draw(random: &mut Random, election_timeout_us: u64) -> FaultPlan {
         let timeout_us = election_timeout_us;
-        let asks_any_member = random.chance(400_000);
+        let ask_any_member = random.chance(400_000);
         // An operator that asks for a change cannot know which members will be lost before it is
         // made.
-        let never_lost_ppm = if asks_any_member { CERTAIN_PPM } else { 700_000 };
+        let never_lost_ppm = if ask_any_member { CERTAIN_PPM } else { 700_000 };
         FaultPlan {
             process_crash_us: rate(random, 400_000, timeout_us, 30 * timeout_us),
             power_loss_us: rate(random, 400_000, timeout_us, 30 * timeout_us),
@@ -144,7 +144,7 @@ impl FaultPlan {
             connection_loss_us: rate(random, 600_000, timeout_us / 2, 20 * timeout_us),
             clock_change_us: rate(random, 800_000, 4 * timeout_us, 20 * timeout_us),
             member_change_us: rate(random, 600_000, timeout_us, 30 * timeout_us),
-            asks_any_member,
+            ask_any_member,
             disk_loss_us: rate(random, never_lost_ppm, 10 * timeout_us, 60 * timeout_us),
             rot_us: rate(random, never_lost_ppm, 4 * timeout_us, 60 * timeout_us),
             bad_sectors_ppm: 0,

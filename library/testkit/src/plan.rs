@@ -43,7 +43,7 @@ fn faults(random: &mut Random, is_upgrade: bool) -> FaultPlan {
         // never does, nor does one that was added again by bypassing the replica's checks.
         faults.disk_loss_us = None;
         faults.rot_us = None;
-        faults.asks_any_member = true;
+        faults.ask_any_member = true;
     }
     faults
 }

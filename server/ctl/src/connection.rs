@@ -19,10 +19,10 @@ use super::{Failure, exit};
 /// The delay before a request is retried after its endpoints were unavailable.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-mod lasting;
 mod preface;
+mod retrying;
 
-pub(crate) use lasting::RetryingConnection;
+pub(crate) use retrying::RetryingConnection;
 pub(crate) use tenure_connection::Connection;
 
 /// The kind of a request, which determines whether it may be retried on another endpoint.

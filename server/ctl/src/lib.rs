@@ -37,7 +37,7 @@ use std::pin::Pin;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-pub use commands::put_back::KeyRestore;
+pub use commands::key_restore::KeyRestore;
 pub use commands::restore::{MemberArguments, RestoreArguments};
 pub use options::Format;
 use options::Options;

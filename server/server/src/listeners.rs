@@ -40,7 +40,7 @@ pub(crate) async fn for_clients(
             });
             if url.is_encrypted() || !has_both {
                 let mut listener = open(config, url, tls, whom, flag).await?;
-                listener.accepts_plain_text |= has_both;
+                listener.accept_plain_text |= has_both;
                 listeners.push((scope, listener));
             }
         }
@@ -76,7 +76,7 @@ async fn open(
 
 /// Logs one warning if any listener accepts unencrypted connections on a non-loopback address.
 pub(crate) fn warn_of_plain_text<'a>(listeners: impl Iterator<Item = &'a Listener>) {
-    let plain = listeners.filter(|listener| listener.accepts_plain_text);
+    let plain = listeners.filter(|listener| listener.accept_plain_text);
     let addresses = plain.filter_map(|listener| listener.socket.address());
     let open: Vec<String> = addresses
         .filter(|address| !address.ip().is_loopback())

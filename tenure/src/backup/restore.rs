@@ -57,13 +57,14 @@ pub(crate) struct RestoreArguments {
     #[arg(long, value_name = "PREFIX", help_heading = "Restore into a live cluster")]
     prefix: Option<OsString>,
     #[command(flatten, next_help_heading = "Restore into a live cluster")]
-    put_back: KeyRestore,
+    key_restore: KeyRestore,
     #[command(flatten)]
     connection: Options,
 }
 
 pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
-    let RestoreArguments { to, source, output, member, prefix, put_back, connection } = arguments;
+    let RestoreArguments { to, source, output, member, prefix, key_restore, connection } =
+        arguments;
     // Check the arguments before the replay, which may take a long time.
     if let (Target::Point(point), Some(timeline)) = (to, source.timeline)
         && point.timeline != timeline
@@ -101,7 +102,7 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
 
     if let Some(prefix) = prefix {
         let prefix = prefix.into_vec();
-        return put_back.run(&connection, &prefix, &mut pairs(&state, &prefix)).await;
+        return key_restore.run(&connection, &prefix, &mut pairs(&state, &prefix)).await;
     }
     let cannot_write = |error: std::io::Error| format!("cannot write the snapshot: {error}");
     let directory = output.as_deref().map_or(work_dir, nearest_directory);

@@ -67,7 +67,7 @@ pub(crate) async fn post(port: u16, path: &str, body: &Value) -> (u16, Value) {
 /// The JSON gateway returns the fields of the gRPC responses for lease, key-value and member list
 /// requests. `aw==` and `dg==` are the base64 encodings of the key `k` and the value `v`.
 #[tokio::test]
-async fn json_responses_match_grpc_responses() {
+async fn responses_have_the_expected_json() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let port = cluster.members[0].client_port;
     let (status, granted) = post(port, "/v3/lease/grant", &json!({ "TTL": "60", "ID": 7 })).await;

@@ -19,35 +19,38 @@ use crate::users::{auth, enable, get, put, sign_in, with};
 /// Returns valid requests for a range of methods that read or change the cluster's state, each with
 /// the name of its method.
 fn requests() -> Vec<(&'static str, Bytes)> {
-    fn of(path: &'static str, message: &impl Message) -> (&'static str, Bytes) {
+    fn encoded(path: &'static str, message: &impl Message) -> (&'static str, Bytes) {
         (path, framed(message))
     }
     let peer_urls = vec!["http://127.0.0.1:1".to_owned()];
     vec![
-        of("KV/Range", &get("z", "", true)),
-        of("KV/Put", &put("z")),
-        of("KV/Compact", &pb::CompactionRequest { revision: 1, physical: false }),
-        of("Lease/LeaseGrant", &pb::LeaseGrantRequest { id: 0, ttl: 60 }),
-        of("Lease/LeaseLeases", &()),
-        of(
+        encoded("KV/Range", &get("z", "", true)),
+        encoded("KV/Put", &put("z")),
+        encoded("KV/Compact", &pb::CompactionRequest { revision: 1, physical: false }),
+        encoded("Lease/LeaseGrant", &pb::LeaseGrantRequest { id: 0, ttl: 60 }),
+        encoded("Lease/LeaseLeases", &()),
+        encoded(
             "Cluster/MemberAdd",
             &pb::MemberAddRequest { peer_urls: peer_urls.clone(), is_learner: true },
         ),
-        of("Cluster/MemberRemove", &pb::MemberRemoveRequest { id: 7 }),
-        of("Cluster/MemberUpdate", &pb::MemberUpdateRequest { id: 7, peer_urls }),
-        of("Cluster/MemberPromote", &pb::MemberPromoteRequest { id: 7 }),
-        of("Cluster/MemberList", &()),
-        of("Maintenance/Alarm", &()),
-        of("Maintenance/Status", &()),
-        of("Maintenance/Defragment", &()),
-        of("Maintenance/Hash", &()),
-        of("Maintenance/HashKV", &()),
-        of("Maintenance/Snapshot", &()),
-        of("Maintenance/MoveLeader", &pb::MoveLeaderRequest { target_id: 7 }),
-        of("Maintenance/Downgrade", &pb::DowngradeRequest { action: 0, version: "3.6".into() }),
-        of("Auth/UserList", &()),
-        of("Auth/RoleList", &()),
-        of("Auth/AuthDisable", &()),
+        encoded("Cluster/MemberRemove", &pb::MemberRemoveRequest { id: 7 }),
+        encoded("Cluster/MemberUpdate", &pb::MemberUpdateRequest { id: 7, peer_urls }),
+        encoded("Cluster/MemberPromote", &pb::MemberPromoteRequest { id: 7 }),
+        encoded("Cluster/MemberList", &()),
+        encoded("Maintenance/Alarm", &()),
+        encoded("Maintenance/Status", &()),
+        encoded("Maintenance/Defragment", &()),
+        encoded("Maintenance/Hash", &()),
+        encoded("Maintenance/HashKV", &()),
+        encoded("Maintenance/Snapshot", &()),
+        encoded("Maintenance/MoveLeader", &pb::MoveLeaderRequest { target_id: 7 }),
+        encoded(
+            "Maintenance/Downgrade",
+            &pb::DowngradeRequest { action: 0, version: "3.6".into() },
+        ),
+        encoded("Auth/UserList", &()),
+        encoded("Auth/RoleList", &()),
+        encoded("Auth/AuthDisable", &()),
     ]
 }
 

@@ -69,7 +69,7 @@ fn c5_cluster_stays_available_during_membership_changes() {
 fn c5_any_member_reports_the_true_result_of_a_change() {
     let marks = [Mark::Joint, Mark::MembersChanged, Mark::QuorumKept];
     changing(seeds(&[7_029], 7_000..7_050), &marks, |plan| {
-        plan.cluster.faults.asks_any_member = true;
+        plan.cluster.faults.ask_any_member = true;
         plan.cluster.faults.disk_loss_us = None;
     });
 }

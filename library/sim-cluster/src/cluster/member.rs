@@ -210,7 +210,7 @@ impl<W: Workload> Member<W> {
         let launch = Launch { start, disks: self.disks.clone(), now: self.clock.time_at(now_us) };
         let mut process = workload.start(launch, random)?;
         let is_torn = process.workers.had_torn_tail;
-        if plan.publishes_names {
+        if plan.publish_names {
             process.replica.publish(MemberInfo {
                 name: self.id.to_string(),
                 directory_id: Some(identity.directory_id),

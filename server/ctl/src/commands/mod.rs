@@ -2,13 +2,13 @@
 
 pub(crate) mod check;
 pub(crate) mod cluster;
+pub(crate) mod key_restore;
 pub(crate) mod kv;
 pub(crate) mod leases;
 pub(crate) mod locks;
 pub(crate) mod maintenance;
 pub(crate) mod members;
 pub(crate) mod mirror;
-pub(crate) mod put_back;
 pub(crate) mod restore;
 pub(crate) mod snapshots;
 pub(crate) mod txn;

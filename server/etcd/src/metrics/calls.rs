@@ -63,8 +63,12 @@ impl CallMetrics {
         are_timed: bool,
         slow: Duration,
     ) -> CallMetrics {
-        let [started, handled, received, sent] = [(); 4].map(|()| Counters::default());
-        let [received_bytes, sent_bytes] = [(); 2].map(|()| Counter::default());
+        let started = Counters::default();
+        let handled = Counters::default();
+        let received = Counters::default();
+        let sent = Counters::default();
+        let received_bytes = Counter::default();
+        let sent_bytes = Counter::default();
         let seconds = Family::<Labels, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
         let metrics_of = |method: MethodDescriptor| {
             let service = method.parent_service().full_name().to_owned();

@@ -129,7 +129,7 @@ impl Cluster {
     pub(crate) fn stopped(size: u64, options: Options) -> Cluster {
         let mut plan = ClusterPlan::without_faults(1, size as usize, options.clone());
         plan.spares = MACHINES - plan.members;
-        plan.publishes_names = false;
+        plan.publish_names = false;
         plan.network.min_delay_us = 0;
         plan.network.mean_extra_delay_us = 0;
         plan.network.bandwidth_bytes_per_s = u64::MAX;

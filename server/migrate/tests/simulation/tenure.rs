@@ -151,7 +151,7 @@ pub(crate) fn plan(seed: u64, machines: usize) -> ClusterPlan {
     options.raft.heartbeat_interval_us = 50_000;
     let mut plan = ClusterPlan::without_faults(seed, machines, options);
     plan.log = LOG_OPTIONS;
-    plan.publishes_names = false;
+    plan.publish_names = false;
     plan.disks.mean_sync_us = TICK_US;
     plan.network.min_delay_us = TICK_US;
     plan.network.mean_extra_delay_us = 0;

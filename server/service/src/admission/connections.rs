@@ -79,7 +79,7 @@ pub struct Incoming {
     remote: RemoteAddr,
     permit: OwnedSemaphorePermit,
     tls: Option<Arc<Tls>>,
-    accepts_plain_text: bool,
+    accept_plain_text: bool,
 }
 
 /// A connection that has completed its TLS handshake, if any, and is ready for a front end to
@@ -246,14 +246,14 @@ impl Acceptor {
             }
         };
         let tls = listener.tls.clone();
-        let accepts_plain_text = listener.accepts_plain_text;
+        let accept_plain_text = listener.accept_plain_text;
         Incoming {
             connections: connections.clone(),
             socket,
             remote,
             permit,
             tls,
-            accepts_plain_text,
+            accept_plain_text,
         }
     }
 }
@@ -265,14 +265,14 @@ impl Incoming {
         self,
         serve: impl FnOnce(Accepted) -> F + Send + 'static,
     ) {
-        let Incoming { connections, socket, remote, permit, tls, accepts_plain_text } = self;
+        let Incoming { connections, socket, remote, permit, tls, accept_plain_text } = self;
         let (slot, evicted) = connections.limiter.join(remote.host());
         let open = Open::count(&connections.metrics.open);
         tokio::spawn(async move {
             let run = async {
                 let stream = match tls {
                     None => Stream::Plain(socket),
-                    Some(_) if accepts_plain_text && is_plain_text(&socket).await => {
+                    Some(_) if accept_plain_text && is_plain_text(&socket).await => {
                         Stream::Plain(socket)
                     }
                     Some(tls) => connections.handshake(&tls, socket, remote).await?,

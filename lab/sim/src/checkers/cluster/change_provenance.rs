@@ -345,7 +345,7 @@ mod tests {
         NodeId::new(id).unwrap()
     }
 
-    fn of(voters: &[(u64, u32)], learners: &[(u64, Learner)]) -> Configuration {
+    fn configuration(voters: &[(u64, u32)], learners: &[(u64, Learner)]) -> Configuration {
         Configuration {
             voters: Voters::weighted(voters.iter().map(|&(id, votes)| (node(id), votes))),
             old_voters: None,
@@ -369,26 +369,26 @@ mod tests {
     #[test]
     fn unrequested_membership_change_is_detected() {
         let replaced = MemberChange::Promote { id: node(4), votes: None, replaces: Some(node(3)) };
-        let before = of(&[(1, 1), (2, 1), (3, 2)], &[(4, Learner::Waits)]);
+        let before = configuration(&[(1, 1), (2, 1), (3, 2)], &[(4, Learner::Waits)]);
         let checker = |next: &Configuration, term: u64| {
             let begun = Begun { term: Term(term), ..begun(&before, next) };
             provenance(replaced.clone(), false)
                 .check_begun(1, &begun, |_| true)
                 .map_err(|broken| broken.checker)
         };
-        checker(&of(&[(1, 1), (2, 1), (4, 2)], &[]), 3).unwrap();
+        checker(&configuration(&[(1, 1), (2, 1), (4, 2)], &[]), 3).unwrap();
         assert_eq!(
-            checker(&of(&[(1, 1), (2, 1), (4, 2)], &[]), 4),
+            checker(&configuration(&[(1, 1), (2, 1), (4, 2)], &[]), 4),
             Err(CHECKER),
             "asked for in another term"
         );
         assert_eq!(
-            checker(&of(&[(1, 1), (2, 1), (4, 1)], &[]), 3),
+            checker(&configuration(&[(1, 1), (2, 1), (4, 1)], &[]), 3),
             Err(CHECKER),
             "one vote too few"
         );
         assert_eq!(
-            checker(&of(&[(1, 1), (2, 1), (3, 2), (4, 2)], &[]), 3),
+            checker(&configuration(&[(1, 1), (2, 1), (3, 2), (4, 2)], &[]), 3),
             Err(CHECKER),
             "nobody is replaced"
         );
@@ -396,23 +396,26 @@ mod tests {
 
     #[test]
     fn only_joining_learners_may_be_promoted_automatically() {
-        let before = of(&[(1, 1)], &[(2, JOINS), (3, Learner::Waits)]);
+        let before = configuration(&[(1, 1)], &[(2, JOINS), (3, Learner::Waits)]);
         let checker = |next: Configuration| {
             ChangeProvenance::default().check_begun(1, &begun(&before, &next), |_| true)
         };
-        checker(of(&[(1, 1), (2, 2)], &[(3, Learner::Waits)])).unwrap();
+        checker(configuration(&[(1, 1), (2, 2)], &[(3, Learner::Waits)])).unwrap();
         assert_eq!(
-            checker(of(&[(1, 1), (2, 1)], &[(3, Learner::Waits)])).unwrap_err().checker,
+            checker(configuration(&[(1, 1), (2, 1)], &[(3, Learner::Waits)])).unwrap_err().checker,
             CHECKER
         );
-        assert_eq!(checker(of(&[(1, 1), (3, 1)], &[(2, JOINS)])).unwrap_err().checker, CHECKER);
+        assert_eq!(
+            checker(configuration(&[(1, 1), (3, 1)], &[(2, JOINS)])).unwrap_err().checker,
+            CHECKER
+        );
     }
 
     #[test]
     fn exceeding_the_learner_limit_is_detected() {
-        let one = of(&[(1, 1)], &[(2, Learner::Waits)]);
-        let two = of(&[(1, 1)], &[(2, Learner::Waits), (3, Learner::Waits)]);
-        let none = of(&[(1, 1)], &[]);
+        let one = configuration(&[(1, 1)], &[(2, Learner::Waits)]);
+        let two = configuration(&[(1, 1)], &[(2, Learner::Waits), (3, Learner::Waits)]);
+        let none = configuration(&[(1, 1)], &[]);
         let add =
             |id| MemberChange::Add { id: node(id), peer_urls: Vec::new(), learner: Learner::Waits };
         provenance(add(2), false).check_begun(1, &begun(&none, &one), |_| true).unwrap();
@@ -423,8 +426,8 @@ mod tests {
 
     #[test]
     fn change_that_leaves_no_reachable_quorum_is_detected_unless_forced() {
-        let before = of(&[(1, 1), (2, 1), (3, 1)], &[]);
-        let next = of(&[(1, 1), (2, 1)], &[]);
+        let before = configuration(&[(1, 1), (2, 1), (3, 1)], &[]);
+        let next = configuration(&[(1, 1), (2, 1)], &[]);
         let removal = || MemberChange::Remove { id: node(3) };
         let checker = |force, there: u64| {
             provenance(removal(), force)
@@ -437,8 +440,8 @@ mod tests {
 
     #[test]
     fn promotion_of_a_lagging_learner_is_detected() {
-        let before = of(&[(1, 1)], &[(2, JOINS)]);
-        let next = of(&[(1, 1), (2, 2)], &[]);
+        let before = configuration(&[(1, 1)], &[(2, JOINS)]);
+        let next = configuration(&[(1, 1), (2, 2)], &[]);
         let committed = vec![(100, Index(5)), (200, Index(9))];
         let mut provenance = ChangeProvenance { committed, ..ChangeProvenance::default() };
         let checker = |provenance: &ChangeProvenance, holds: u64| {
@@ -462,7 +465,7 @@ mod tests {
         let peer_urls = vec!["http://2.example:1".to_owned()];
         let provenance =
             provenance(MemberChange::Update { id: node(2), peer_urls: peer_urls.clone() }, false);
-        let before = of(&[(1, 1), (2, 1)], &[]);
+        let before = configuration(&[(1, 1), (2, 1)], &[]);
         let next = with_info(&before, 2, &MemberInfo { peer_urls, ..MemberInfo::default() });
         let checker = |term| {
             let begun = Begun { term: Term(term), ..begun(&before, &next) };
@@ -477,7 +480,7 @@ mod tests {
         let said = MemberInfo { name: "m2".into(), directory_id: Some(7), ..MemberInfo::default() };
         let peer_urls = vec!["http://2.example:1".to_owned()];
         let known = MemberInfo { peer_urls, ..MemberInfo::default() };
-        let before = with_info(&of(&[(1, 1), (2, 1)], &[]), 2, &known);
+        let before = with_info(&configuration(&[(1, 1), (2, 1)], &[]), 2, &known);
         let mut provenance = ChangeProvenance::default();
         provenance.said.insert(node(2), said.clone());
         let checker = |info: MemberInfo| {

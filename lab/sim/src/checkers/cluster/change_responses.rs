@@ -327,7 +327,7 @@ mod tests {
         NodeId::new(id).unwrap()
     }
 
-    fn of(ids: &[u64]) -> Configuration {
+    fn with_voters(ids: &[u64]) -> Configuration {
         Configuration {
             voters: Voters::from_ids(ids.iter().map(|&id| node(id))),
             ..Configuration::default()
@@ -336,7 +336,7 @@ mod tests {
 
     #[test]
     fn acknowledged_change_that_was_not_applied_is_detected() {
-        let past = [(Index(0), of(&[1, 2, 3])), (Index(5), of(&[1, 2]))];
+        let past = [(Index(0), with_voters(&[1, 2, 3])), (Index(5), with_voters(&[1, 2]))];
         let done = |asked, applied, gone: u64| {
             let is_gone = |then: &Configuration| !then.is_member(node(gone));
             check_done(&past, node(1), Index(asked), Index(applied), &is_gone)
@@ -352,15 +352,17 @@ mod tests {
     #[test]
     fn a_member_that_is_about_to_lose_its_vote_can_be_promoted() {
         let promote = MemberChange::Promote { id: node(2), votes: None, replaces: None };
-        let joint =
-            Configuration { old_voters: Some(Voters::from_ids([node(1), node(2)])), ..of(&[1]) };
+        let joint = Configuration {
+            old_voters: Some(Voters::from_ids([node(1), node(2)])),
+            ..with_voters(&[1])
+        };
         assert!(!is_noop(&promote, &joint, |_| true));
-        assert!(is_noop(&promote, &of(&[1, 2]), |_| true));
+        assert!(is_noop(&promote, &with_voters(&[1, 2]), |_| true));
     }
 
     #[test]
     fn a_refusal_without_a_reason_is_detected() {
-        let past = [(Index(0), of(&[1])), (Index(5), of(&[1, 2]))];
+        let past = [(Index(0), with_voters(&[1])), (Index(5), with_voters(&[1, 2]))];
         let assess_since = |asked, id, refusal| {
             let change = MemberChange::Remove { id: node(id) };
             check_refusal(&past, Index(asked), 1, &change, false, &refusal)

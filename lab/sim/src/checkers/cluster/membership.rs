@@ -56,7 +56,7 @@ impl Checker for Membership {
                     &history.configurations,
                     *entry,
                     next,
-                    moment.plan.cluster.faults.asks_any_member,
+                    moment.plan.cluster.faults.ask_any_member,
                 )
             }
             Observation::Started { member, .. } => {

@@ -83,7 +83,7 @@ impl<W: Workload> Cluster<W> {
     /// Begins a random membership change. Depending on the plan, it is requested from any member,
     /// or proposed to the leader's Raft core.
     pub(crate) fn begin_change(&mut self, leader: Option<usize>) {
-        if self.plan.faults.asks_any_member {
+        if self.plan.faults.ask_any_member {
             self.ask_for_change(None);
         } else if let Some(leader) = leader {
             self.propose_members(leader);
