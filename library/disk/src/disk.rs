@@ -125,11 +125,19 @@ pub fn read_exact_at(file: &impl DiskFile, offset: u64, buffer: &mut [u8]) -> io
 }
 
 /// Whether the disk has a file called `name`.
+///
+/// # Errors
+///
+/// Fails if the directory cannot be listed.
 pub fn exists<D: Disk>(disk: &D, name: &str) -> io::Result<bool> {
     Ok(disk.list()?.iter().any(|existing| existing == name))
 }
 
 /// Removes a file if it exists. Returns whether it existed.
+///
+/// # Errors
+///
+/// Fails if the directory cannot be listed, or the file cannot be removed.
 pub fn remove_if_exists<D: Disk>(disk: &D, name: &str) -> io::Result<bool> {
     let is_there = exists(disk, name)?;
     if is_there {

@@ -81,6 +81,10 @@ impl RealDisk {
     /// preallocation would guarantee nothing. On Linux the directory therefore gets the `NOCOW`
     /// attribute. That also disables the file system's checksums, but the log's records have their
     /// own. File systems that always overwrite in place ignore the attribute.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::open`].
     pub fn open_for_log(path: impl Into<PathBuf>) -> Result<Self, DiskError> {
         let disk = Self { uses_direct_io: true, ..Self::open(path)? };
         #[cfg(target_os = "linux")]

@@ -9,6 +9,10 @@ pub const TEMPORARY_SUFFIX: &str = ".new";
 
 /// Replaces the content of a small file atomically and durably: after a crash it has the old
 /// content or the new.
+///
+/// # Errors
+///
+/// Fails if the disk is full, or a disk operation fails. The file may then have either content.
 pub fn replace_file<D: Disk>(disk: &D, name: &str, bytes: &[u8]) -> io::Result<()> {
     let temporary = &format!("{name}{TEMPORARY_SUFFIX}");
     if let Err(error) = write(disk, temporary, bytes) {
@@ -31,6 +35,10 @@ fn write<D: Disk>(disk: &D, temporary: &str, bytes: &[u8]) -> io::Result<()> {
 
 /// Removes the temporary files that an earlier process left behind. No other process may be using
 /// the directory.
+///
+/// # Errors
+///
+/// Fails if the directory cannot be listed, or a file cannot be removed.
 pub fn clear_leftovers<D: Disk>(disk: &D) -> io::Result<()> {
     for name in disk.list()?.iter().filter(|name| name.ends_with(TEMPORARY_SUFFIX)) {
         disk.remove(name)?;

@@ -94,6 +94,11 @@ impl SmallFile {
     }
 
     /// Validates the content of a file and returns its body.
+    ///
+    /// # Errors
+    ///
+    /// [`FrameError::Damaged`] if the content is too short, or has the wrong checksum or magic
+    /// number, and [`FrameError::UnknownVersion`] if it has another format version.
     pub fn decode<'a>(&self, bytes: &'a [u8]) -> Result<&'a [u8], FrameError> {
         let damaged = || FrameError::Damaged;
         let (covered, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or_else(damaged)?;
@@ -110,11 +115,16 @@ impl SmallFile {
 
     /// Reads and validates the file `name`, and returns its body, or `None` if the file does not
     /// exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be read, is damaged, or has another format version.
     pub fn load<D: Disk>(&self, disk: &D, name: &str) -> Result<Option<Vec<u8>>, SmallFileError> {
         if exists(disk, name)? { self.read(disk, name).map(Some) } else { Ok(None) }
     }
 
-    /// Reads and validates the file `name`, and returns its body. A missing file is an I/O error.
+    /// Reads and validates the file `name`, and returns its body. Fails if the file is missing (an
+    /// I/O error), unreadable or damaged, or has another format version.
     pub fn read<D: Disk>(&self, disk: &D, name: &str) -> Result<Vec<u8>, SmallFileError> {
         let file = disk.open(name)?;
         let len = usize::try_from(file.len_bytes()?).unwrap_or(usize::MAX);

@@ -14,6 +14,10 @@ pub(crate) const SPACE_BYTES: u64 = 1 << 20;
 
 /// Reserves space for small files in [`SPACE_FILE`]: 1 MiB, or as little as 128 KiB if the disk is
 /// nearly full. If even that is not available, removes the file and returns `Ok`.
+///
+/// # Errors
+///
+/// Fails if a disk operation fails for another reason than a full disk.
 pub fn keep_space<D: Disk>(disk: &D) -> io::Result<()> {
     let is_there = exists(disk, SPACE_FILE)?;
     let opened = if is_there { disk.open(SPACE_FILE) } else { disk.create(SPACE_FILE) };
@@ -40,6 +44,10 @@ pub fn keep_space<D: Disk>(disk: &D) -> io::Result<()> {
 
 /// Ensures that `file` has `bytes` of disk space: by a reservation if the file system supports
 /// that, and otherwise by extending the file.
+///
+/// # Errors
+///
+/// Fails if the disk is full, or a disk operation fails.
 pub fn reserve<F: DiskFile>(file: &mut F, bytes: u64) -> io::Result<()> {
     // Without support for reservations, only writing zeros allocates the space.
     if file.reserve(bytes)? { Ok(()) } else { file.allocate(bytes) }

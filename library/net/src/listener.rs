@@ -21,6 +21,10 @@ pub struct Listener {
 impl Listener {
     /// Listens at `url`, and uses `tls` if the URL's scheme is encrypted. `reuse_port` sets
     /// `SO_REUSEPORT`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the address cannot be resolved or bound, for example because it is in use.
     pub async fn bind(url: &Url, tls: Option<&Arc<Tls>>, reuse_port: bool) -> io::Result<Listener> {
         Ok(Listener::new(SocketListener::open(url, reuse_port).await?, url, tls))
     }

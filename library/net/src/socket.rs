@@ -71,6 +71,10 @@ impl fmt::Display for RemoteAddr {
 }
 
 /// Connects to the address of a URL.
+///
+/// # Errors
+///
+/// Fails if the address cannot be resolved or reached, or refuses the connection.
 pub async fn connect(url: &Url) -> io::Result<Socket> {
     match url.socket() {
         Some(path) => {
@@ -105,6 +109,10 @@ pub async fn peek(socket: &Socket) -> io::Result<Option<u8>> {
 impl SocketListener {
     /// Listens at the address of a URL. With `reuse_port`, a TCP port can be shared with other
     /// processes that also set `SO_REUSEPORT`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the address cannot be resolved or bound, for example because it is in use.
     pub async fn open(url: &Url, reuse_port: bool) -> io::Result<SocketListener> {
         match url.socket() {
             Some(path) => UnixSocket::open(path).await.map(SocketListener::File),
@@ -113,6 +121,10 @@ impl SocketListener {
     }
 
     /// Accepts the next connection.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the system call fails, for example because no file descriptor is left.
     pub async fn accept(&self) -> io::Result<(Socket, RemoteAddr)> {
         match self {
             SocketListener::Tcp(listener) => {

@@ -102,6 +102,10 @@ impl<M: StateMachine> State<M> {
 
     /// Writes the state machine's snapshot to `out`, as for a checkpoint: the whole state, or only
     /// the changes after the version `since`, a value of `Incremental::cursor`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the state machine cannot save its state, or `out` cannot be written.
     pub fn save_machine(&self, since: Option<u128>, out: &mut dyn Write) -> io::Result<()> {
         let mut out = SnapshotWriter::new(out, self.feature_level());
         out.older = self.cluster.older_state::<M>();

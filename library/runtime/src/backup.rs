@@ -150,6 +150,10 @@ pub struct CheckpointReader<'a, M: StateMachine> {
 
 impl<M: StateMachine> CheckpointReader<'_, M> {
     /// Reads the next chunk.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the checkpoint cannot be read, or the member has stopped.
     pub async fn next(&mut self) -> Result<CheckpointChunk, BackupError> {
         let min_index = self.min_index;
         let offset = self.offset;

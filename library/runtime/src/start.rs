@@ -73,6 +73,11 @@ pub struct Recovered<M: StateMachine> {
 
 impl<M: StateMachine> Recovered<M> {
     /// Binds the peer ports and recovers the data directory, without starting the member.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the options or TLS files are invalid, a peer port cannot be bound, the data
+    /// directory cannot be used, or a new member cannot join its cluster.
     pub async fn open(options: Options, machine: M) -> Result<Recovered<M>, StartError> {
         options.check()?;
         let urls = options.listen_urls()?;
@@ -134,6 +139,10 @@ impl<M: StateMachine> Recovered<M> {
     }
 
     /// Starts the recovered member.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a thread cannot be started.
     pub fn start(self, observer: impl Observer<M>) -> Result<Member<M>, StartError> {
         self.spawn(Box::new(observer))
             .map_err(|source| StartError::Io { what: "cannot start a thread", source })

@@ -60,7 +60,8 @@ pub(crate) struct Extensions {
 }
 
 impl Certificate {
-    /// Parses a certificate in DER. The error is a human-readable message.
+    /// Parses a certificate in DER. Fails with a human-readable message if it is malformed or
+    /// unsupported.
     pub fn parse(der: &[u8]) -> Result<Certificate, String> {
         let (rest, parsed) = X509Certificate::from_der(der)
             .map_err(|error| format!("it is not a valid certificate ({error})"))?;

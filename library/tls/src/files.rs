@@ -13,7 +13,7 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer};
 use crate::pem::{self, Block};
 use crate::{Certificate, PublicKey, TlsError, provider};
 
-/// Reads the whole file. The error names the file.
+/// Reads the whole file. Fails if it cannot be read, with an error that names the file.
 pub fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
     fs::read(file).map_err(|error| TlsError::new(file, &error))
 }
@@ -66,6 +66,10 @@ fn load_private_key(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
 }
 
 /// Reads the first public key in a PEM file, which may be a bare key or the key of a certificate.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read or has no public key, or if the first key is invalid.
 pub fn read_public_key(file: &Path) -> Result<PublicKey, TlsError> {
     let parse = |block: &Block| match block.label.as_str() {
         "CERTIFICATE" => {
@@ -103,6 +107,10 @@ pub fn identity(certificate_file: &Path, key_file: &Path) -> Result<Arc<Certifie
 
 /// Reads a file with one or more revocation lists, in DER or PEM, and returns the [serial
 /// numbers](Certificate::serial_number) of all revoked certificates.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read, has no list, or has an invalid one.
 pub fn revoked_serial_numbers(file: &Path) -> Result<BTreeSet<Vec<u8>>, TlsError> {
     /// Whether `bytes` begin like a CRL in DER: with a SEQUENCE whose length is in the long form,
     /// since a CRL includes a signature. Text never contains these bytes.

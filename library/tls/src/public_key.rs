@@ -108,7 +108,8 @@ impl Algorithm {
 }
 
 impl PublicKey {
-    /// Parses a `SubjectPublicKeyInfo` in DER. The error is a human-readable message.
+    /// Parses a `SubjectPublicKeyInfo` in DER. Fails with a human-readable message if it is
+    /// malformed or unsupported.
     pub fn parse(der: &[u8]) -> Result<PublicKey, String> {
         let (_, info) = SubjectPublicKeyInfo::from_der(der)
             .map_err(|_| "it is not a valid public key".to_owned())?;

@@ -50,6 +50,10 @@ enum Trust {
 impl Verifier {
     /// Creates a verifier that trusts the certificates in a PEM file, and all certificates that
     /// chain to them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be read, or its certificates are missing or invalid.
     pub fn from_file(file: &Path) -> Result<Verifier, TlsError> {
         let trusted = files::certificates(file)?;
         let hints = trusted.iter().map(|certificate| certificate.subject.clone().into()).collect();

@@ -96,6 +96,10 @@ impl<D: ForkedDisk> Wal<D> {
 impl<D: Disk> Wal<D> {
     /// Whether there is a log on this disk, that is, at least one segment. Files that were only
     /// preallocated for future segments do not count.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be listed.
     pub fn exists(disk: &D) -> Result<bool, WalError> {
         Segments::any(disk)
     }
@@ -103,12 +107,20 @@ impl<D: Disk> Wal<D> {
     /// Frees disk space while the log is not open: removes the files that it keeps for reuse as
     /// segments, and one of the two files that reserve space for a full disk. Returns whether any
     /// file was removed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a disk operation fails.
     pub fn remove_spares(disk: &D) -> Result<bool, WalError> {
         Segments::remove_spares(disk)
     }
 
     /// Removes a log that is not open: its segments, and the files that it keeps for future
     /// segments. Other files stay.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a disk operation fails.
     pub fn remove(disk: &D) -> Result<(), WalError> {
         Segments::remove_all(disk)
     }
@@ -127,6 +139,10 @@ impl<D: Disk> Wal<D> {
 
     /// Like [`Self::open`], but returns only the entries after `index`. The earlier entries are
     /// verified without being kept in memory, and remain in the log.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::open`].
     pub fn open_after(
         disk: D,
         options: Options,
@@ -257,6 +273,10 @@ impl<D: Disk> Wal<D> {
 
     /// Makes everything appended so far durable: with one `fdatasync`, or none if there is nothing
     /// new.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a disk operation fails, or an earlier failure has poisoned the log.
     pub fn sync(&mut self) -> Result<(), WalError> {
         self.guarded(Self::sync_tail)
     }
@@ -340,6 +360,11 @@ impl<D: Disk> Wal<D> {
     /// Removes the entries up to and including `through`, and recycles the segments that are no
     /// longer needed. Does nothing if those entries are already compacted.
     ///
+    /// # Errors
+    ///
+    /// Fails if there is no space to record the change, a disk operation fails, or an earlier
+    /// failure has poisoned the log.
+    ///
     /// # Panics
     ///
     /// If `through` is after the start of the log but is not one of its entries.
@@ -362,6 +387,11 @@ impl<D: Disk> Wal<D> {
 
     /// Removes all entries and continues the log after `start`, the last entry of a snapshot. The
     /// hard state is kept. The reset is durable when this returns.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is no space to record the change, a disk operation fails, or an earlier
+    /// failure has poisoned the log.
     pub fn reset(&mut self, start: Position) -> Result<(), WalError> {
         self.guarded(|wal| wal.try_reset(start))
     }
@@ -381,6 +411,10 @@ impl<D: Disk> Wal<D> {
     ///
     /// Call this when the disk is idle; otherwise the append that starts a segment does the work. A
     /// full disk is not an error here, because space may be freed before that append.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a disk operation fails, or an earlier failure has poisoned the log.
     pub fn prepare(&mut self, max_bytes: u64) -> Result<bool, WalError> {
         self.guarded(|wal| wal.segments.prepare(max_bytes))
     }
@@ -399,12 +433,20 @@ impl<D: Disk> Wal<D> {
 
     /// Frees disk space by removing the files that the log keeps for reuse as segments. The file
     /// for the next segment and the log's space reservations stay.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a disk operation fails, or an earlier failure has poisoned the log.
     pub fn release_spares(&mut self) -> Result<(), WalError> {
         self.guarded(|wal| wal.segments.release_spares())
     }
 
     /// Closes the log cleanly: syncs it, and adds an empty record that proves all earlier records
     /// to be synced. Any later corruption of those records is then detected when the log is opened.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a disk operation fails, or an earlier failure has poisoned the log.
     pub fn close(mut self) -> Result<(), WalError> {
         self.sync()?;
         let last = self.index.last();

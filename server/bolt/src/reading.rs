@@ -119,6 +119,10 @@ pub fn read(
 }
 
 /// Like [`read`], and also passes the offset of each value in the file.
+///
+/// # Errors
+///
+/// The same as for [`read`].
 pub fn read_with_offsets(
     file: &dyn Source,
     bucket: &str,

@@ -43,6 +43,10 @@ impl Chain {
     }
 
     /// Adds a replica at the tail. The replica stays in the chain until `session` ends.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Session::txn`].
     pub async fn join(
         &self,
         session: &Session,
@@ -53,11 +57,20 @@ impl Chain {
     }
 
     /// Reads the current chain.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::NoResponse`] if no member responds in time, and [`ClientError::Refused`] if
+    /// the cluster rejects the request.
     pub async fn read(&self, client: &Client) -> Result<Replicas, ClientError> {
         self.replicas(client).await.map(|(replicas, _)| replicas)
     }
 
     /// Waits until the list of replicas differs from `known`, and returns the new chain.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no member responds in time, or the cluster rejects the read or the watch.
     pub async fn changed(
         &self,
         client: &Client,

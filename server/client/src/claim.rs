@@ -100,6 +100,10 @@ impl Claim {
     }
 
     /// Releases the lock or leadership, so that the next waiting session acquires it.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Session::txn`].
     pub async fn release(self) -> Result<(), ClientError> {
         // The comparison protects a later claim of the same session, which has the same key.
         let is_held = self.is_held();

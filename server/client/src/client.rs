@@ -70,6 +70,11 @@ impl Client {
     }
 
     /// Like [`Client::new`], with user authentication or TLS.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Endpoint`] if an endpoint or the TLS settings are invalid, or if the list is
+    /// empty.
     pub fn with_credentials<T: AsRef<str>>(
         endpoints: impl IntoIterator<Item = T>,
         credentials: Credentials,
@@ -119,6 +124,10 @@ impl Client {
 
     /// Creates a client of the comma-separated endpoints in the environment variable
     /// `TENURE_ENDPOINTS`. If the variable is not set, uses the endpoints of `tenure dev`.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Endpoint`] if an endpoint is invalid.
     pub fn from_environment() -> Result<Client, ClientError> {
         let endpoints = std::env::var("TENURE_ENDPOINTS");
         Client::new(endpoints.as_deref().unwrap_or(DEV_ENDPOINTS).split(','))
@@ -137,6 +146,11 @@ impl Client {
 
     /// Reads a key serializably: from one member's local state, which may be stale. Returns `None`
     /// if the key does not exist.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::NoResponse`] if no member responds in time, and [`ClientError::Refused`] if
+    /// the cluster rejects the request.
     pub async fn get_local(&self, key: impl Into<Bytes>) -> Result<Option<KeyValue>, ClientError> {
         let request =
             RangeRequest { key: key.into(), serializable: true, ..RangeRequest::default() };
@@ -145,6 +159,11 @@ impl Client {
 
     /// Reads a key linearizably: the read sees every write that completed before this call. Returns
     /// `None` if the key does not exist.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::NoResponse`] if no member responds in time, and [`ClientError::Refused`] if
+    /// the cluster rejects the request.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<KeyValue>, ClientError> {
         let request = RangeRequest { key: key.into(), ..RangeRequest::default() };
         Ok(self.range(request).await?.kvs.into_iter().next().map(KeyValue::from))
@@ -183,6 +202,11 @@ impl Client {
 
     /// Returns all key-values whose keys begin with `prefix`, in order of creation, and the
     /// revision of the read.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::NoResponse`] if no member responds in time, and [`ClientError::Refused`] if
+    /// the cluster rejects the request.
     pub async fn get_all(
         &self,
         prefix: impl Into<Bytes>,
@@ -215,6 +239,11 @@ impl Client {
     }
 
     /// Sends an arbitrary range request.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::NoResponse`] if no member responds in time, and [`ClientError::Refused`] if
+    /// the cluster rejects the request.
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, ClientError> {
         self.call(|channel| {
             let request = request.clone();

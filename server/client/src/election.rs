@@ -33,6 +33,11 @@ impl Election {
 
     /// Returns the leader's key-value, or `None` if there is no leader. The value is the one that
     /// the leader published, and the create revision is the leader's term.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::NoResponse`] if no member responds in time, and [`ClientError::Refused`] if
+    /// the cluster rejects the request.
     pub async fn leader(&self, client: &Client) -> Result<Option<KeyValue>, ClientError> {
         let (claims, _) = client.get_all(prefix(&self.name)).await?;
         Ok(claims.into_iter().next())

@@ -24,6 +24,10 @@ impl Queue {
     }
 
     /// Appends a value to the queue.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Session::txn`].
     pub async fn push(
         &self,
         session: &Session,

@@ -20,12 +20,21 @@ impl Register {
     }
 
     /// Reads the value of the register. Returns `None` if the register has no value.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::NoResponse`] if no member responds in time, and [`ClientError::Refused`] if
+    /// the cluster rejects the request.
     pub async fn get(&self, client: &Client) -> Result<Option<Bytes>, ClientError> {
         Ok(client.get(self.key.clone()).await?.map(|pair| pair.value))
     }
 
     /// Sets the register to `new` if its value is `expected`, and returns whether it was set. An
     /// `expected` of `None` matches a register without a value.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Session::txn`].
     pub async fn test_and_set(
         &self,
         session: &Session,

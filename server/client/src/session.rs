@@ -82,6 +82,11 @@ impl Session {
     ///
     /// `ttl` is rounded down to whole seconds, with a minimum of one second. The server may enforce
     /// a higher minimum.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::NoResponse`] if no member responds in time, and [`ClientError::Refused`] if
+    /// the cluster rejects the request.
     pub async fn begin(client: &Client, ttl: Duration) -> Result<Session, ClientError> {
         let asked = Instant::now();
         let ttl_s = ttl.as_secs().max(1);
@@ -127,6 +132,11 @@ impl Session {
 
     /// Ends the session by revoking its lease, which deletes all attached keys. Succeeds if the
     /// lease has already expired.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::NoResponse`] if no member responds in time, and [`ClientError::Refused`] if
+    /// the cluster rejects the request.
     pub async fn end(self) -> Result<(), ClientError> {
         self.inner.stop();
         let request = LeaseRevokeRequest { id: self.lease };
@@ -143,6 +153,10 @@ impl Session {
 
     /// Puts a key-value that is not attached to the lease, and so outlives the session. Returns the
     /// revision of the write.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Session::txn`].
     pub async fn put(
         &self,
         key: impl Into<Bytes>,
@@ -154,6 +168,10 @@ impl Session {
 
     /// Creates a key that is attached to the session's lease. Returns the revision of the write, or
     /// `None` if the key already exists, in which case nothing is written.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Session::txn`].
     pub async fn create(
         &self,
         key: impl Into<Bytes>,
@@ -170,6 +188,10 @@ impl Session {
     }
 
     /// Deletes a key. Returns the store's revision after the deletion.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Session::txn`].
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<i64, ClientError> {
         let delete = DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() };
         Ok(revision(

@@ -86,6 +86,11 @@ impl Settings {
 
     /// Reads all values of the most recently published version of the settings. Returns `None` if
     /// nothing has been published.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::NoResponse`] if no member responds in time, and [`ClientError::Refused`] if
+    /// the cluster rejects the request.
     pub async fn read(
         &self,
         client: &Client,

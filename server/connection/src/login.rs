@@ -25,6 +25,11 @@ impl Token {
     pub const ANONYMOUS: Token = Token(None);
 
     /// Logs a user in. Returns [`Token::ANONYMOUS`] if the cluster has authentication disabled.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name or the password is wrong, the call fails, or the token in the response is
+    /// malformed.
     pub async fn log_in(channel: &Channel, name: &str, password: &str) -> Result<Token, Status> {
         match authenticate(Token::ANONYMOUS.attach(channel.clone()), name, password).await {
             Ok(token) => token.get_ref().parse(),

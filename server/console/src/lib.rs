@@ -112,6 +112,10 @@ impl Console {
     }
 
     /// Serves the console's web page and the API calls that it makes, until the process exits.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the HTTP server stops with an I/O error.
     pub async fn serve(self, znodes: ReadZnode) -> anyhow::Result<()> {
         let Console { listener, port, secret, cluster } = self;
         server::run(listener, port, &secret, cluster, znodes).await.context("the server failed")

@@ -68,6 +68,10 @@ impl Connector {
     }
 
     /// Connects to the endpoint. With TLS, also performs the handshake.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the endpoint cannot be reached, or the handshake fails.
     pub async fn connect(self) -> io::Result<Stream> {
         let socket = match &self.address {
             Address::Network(authority) => {

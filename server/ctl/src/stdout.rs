@@ -3,7 +3,7 @@
 
 use std::io::{self, ErrorKind, Write};
 
-/// Writes `bytes` to standard output, and flushes it. A closed pipe is not an error.
+/// Writes `bytes` to standard output, and flushes it. Fails on any I/O error except a closed pipe.
 pub fn write(bytes: impl AsRef<[u8]>) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(bytes.as_ref()).and_then(|()| stdout.flush()) {

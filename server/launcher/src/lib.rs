@@ -55,6 +55,10 @@ pub fn initial_cluster<N: AsRef<str>>(members: impl IntoIterator<Item = (N, Stri
 }
 
 /// Opens a log file for appending, so that the output of earlier runs is kept.
+///
+/// # Errors
+///
+/// Fails if the file cannot be opened or created.
 pub fn open_log(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).open(path)
 }
@@ -66,12 +70,20 @@ pub struct Process(Child);
 impl Process {
     /// Starts `command`, and appends its standard output and standard error to the file at
     /// `log_path`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log file cannot be opened, or the program cannot be executed.
     pub fn start(mut command: Command, log_path: &Path) -> io::Result<Process> {
         let log = open_log(log_path)?;
         Process::spawn(command.stdout(log.try_clone()?).stderr(log))
     }
 
     /// Starts `command` without redirecting its output.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the program cannot be executed.
     pub fn spawn(command: &mut Command) -> io::Result<Process> {
         command.spawn().map(Process)
     }

@@ -157,6 +157,10 @@ impl Service {
 
     /// Checks the caller's permission like [`Self::permit`], against this member's current state,
     /// which may be stale.
+    ///
+    /// # Errors
+    ///
+    /// Fails if permission is denied, or if [`Self::state`] fails.
     pub async fn permit_here(&self, access: Access<'_>) -> Result<(), Error> {
         if self.is_auth_enabled() { self.permit(&self.state().await?.0, access) } else { Ok(()) }
     }
@@ -187,6 +191,10 @@ impl Service {
 
     /// Executes a request like [`Self::execute`]. A request with a `serial` is executed only once,
     /// no matter how often it is retried.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::execute`].
     pub fn execute_once<R: Operation>(
         &self,
         request: R,
@@ -210,6 +218,10 @@ impl Service {
 
     /// Replicates a command on znodes, whose approximate size is `size_bytes`, and waits until it
     /// is applied. Its results arrive in the [tree updates](crate::Running::take_tree_updates).
+    ///
+    /// # Errors
+    ///
+    /// Fails if admission control rejects the command, or the cluster cannot execute it.
     pub async fn execute_on_tree(
         &self,
         command: TreeCommand,
@@ -341,6 +353,10 @@ impl Service {
 
     /// Returns this member's status. The status comes from the event loop, so a response also shows
     /// that the event loop is running.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the member has stopped.
     pub async fn status(&self) -> Result<Status, Error> {
         Ok(self.shared.member.inspect(Replica::kv_status).await?)
     }

@@ -72,6 +72,10 @@ impl Snapshot {
 
     /// Reads a range as [`Snapshot::range`] does, but builds the response's key-value pairs only on
     /// demand.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::range`].
     pub fn select(&self, request: &RangeRequest) -> Result<Selection, Rejection> {
         let selection = self.select_within(request, Budget::UNLIMITED)?;
         Ok(selection.expect("without a limit nothing is given up"))
@@ -79,6 +83,10 @@ impl Snapshot {
 
     /// Like [`Self::select`], but returns `None` if the read might scan more keys or collect more
     /// bytes than `budget` allows.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::range`].
     pub fn select_within(
         &self,
         request: &RangeRequest,
@@ -113,6 +121,10 @@ impl Snapshot {
 
     /// Like [`Self::read_txn`], with large reads deferred as in [`crate::Store::apply_lazily`].
     /// Returns `None` if the transaction's comparisons examine more than `max_compared_keys` keys.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::read_txn`].
     pub fn read_txn_lazily(
         &self,
         request: &TxnRequest,

@@ -120,6 +120,10 @@ impl Client {
     }
 
     /// Authenticates with the digest scheme. `credentials` has the form `user:password`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server rejects the credentials, or the connection fails.
     pub async fn authenticate(&mut self, credentials: &str) -> Result<(), ClientError> {
         let put = |out: &mut Vec<u8>| {
             out.put_i32(0);
@@ -130,6 +134,11 @@ impl Client {
     }
 
     /// Returns the names of a znode's children, in ascending order.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server rejects the request, for example because the znode does not exist, or if
+    /// the connection fails.
     pub async fn children(&mut self, path: &str) -> Result<Vec<String>, ClientError> {
         let mut names = self.read(opcode::GET_CHILDREN, path, |reader| reader.list(text)).await?;
         names.sort_unstable();
@@ -137,16 +146,31 @@ impl Client {
     }
 
     /// Returns a znode's data and metadata. Null data is returned as empty.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server rejects the request, for example because the znode does not exist, or if
+    /// the connection fails.
     pub async fn get(&mut self, path: &str) -> Result<(Bytes, Stat), ClientError> {
         self.read(opcode::GET_DATA, path, |reader| Some((reader.bytes()?, reader.stat()?))).await
     }
 
     /// Returns a znode's metadata.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server rejects the request, for example because the znode does not exist, or if
+    /// the connection fails.
     pub async fn stat(&mut self, path: &str) -> Result<Stat, ClientError> {
         self.read(opcode::EXISTS, path, Reader::stat).await
     }
 
     /// Returns a znode's ACL.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server rejects the request, for example because the znode does not exist, or if
+    /// the connection fails.
     pub async fn acl(&mut self, path: &str) -> Result<Vec<Permission>, ClientError> {
         let take = |reader: &mut Reader| {
             reader.list(|reader| {
@@ -174,6 +198,11 @@ impl Client {
 
     /// Creates a persistent znode, and returns its path. With `is_sequential`, the server appends a
     /// sequence number to the path.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server rejects the request, for example because the znode exists or has no
+    /// parent, or if the connection fails.
     pub async fn create(
         &mut self,
         path: &str,

@@ -145,6 +145,11 @@ impl Tls {
     }
 
     /// Performs the server side of a TLS handshake.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this member has no certificate, the connection breaks, or either side rejects the
+    /// handshake.
     pub async fn accept(&self, stream: Socket) -> io::Result<Stream> {
         let server = self.contents().server.clone();
         let server = server.ok_or_else(|| io::Error::other("this member has no certificate"))?;
@@ -190,6 +195,10 @@ impl Tls {
 
 /// Performs the TLS handshake on a new outgoing connection if `url` is encrypted, and otherwise
 /// returns the connection as plaintext.
+///
+/// # Errors
+///
+/// Fails if the connection breaks, or either side rejects the handshake.
 pub async fn connect(url: &Url, stream: Socket, tls: &Tls) -> io::Result<Stream> {
     if url.is_encrypted() {
         tls.connect(url.host(), stream).await

@@ -173,12 +173,20 @@ impl<D: Disk> CheckpointWorker<D> {
     }
 
     /// Whether the directory contains a checkpoint. No worker needs to be open on it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be listed.
     pub fn has_checkpoint(disk: &D) -> Result<bool, CheckpointFault> {
         let names = disk.list().map_err(fault("list", disk.path_of("")))?;
         Ok(names.iter().any(|name| id_of(name, MANIFEST_SUFFIX).is_some()))
     }
 
     /// Removes the temporary files of interrupted jobs from a directory that no worker has open.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be listed, or a file cannot be removed.
     pub fn clear_leftovers(disk: &D) -> Result<(), CheckpointFault> {
         remove_if_exists(disk, INCOMING_FILE)
             .map_err(fault("remove", disk.path_of(INCOMING_FILE)))?;
@@ -187,6 +195,10 @@ impl<D: Disk> CheckpointWorker<D> {
 
     /// Releases the space reserved for the next checkpoint, in a directory that no worker has open.
     /// Returns whether any space was reserved.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be listed, or the file cannot be removed.
     pub fn remove_reserve(disk: &D) -> Result<bool, CheckpointFault> {
         remove_if_exists(disk, RESERVE_FILE).map_err(fault("remove", disk.path_of(RESERVE_FILE)))
     }

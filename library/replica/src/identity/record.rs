@@ -196,6 +196,10 @@ impl MemberRecord {
     /// Replaces the identity file while the member is running. Unlike [`save`](Self::save), it uses
     /// the space that is reserved for a full disk only if `fault` is set, because the member's next
     /// start needs that space.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk is full, or a disk operation fails.
     pub fn update<D: Disk>(&self, disk: &D) -> Result<(), IdentityError> {
         if self.fault.is_some() { self.save(disk) } else { self.replace(disk) }
     }

@@ -45,6 +45,11 @@ pub fn to_record(entry: &Entry) -> Record {
 }
 
 /// Decodes a log record as an entry.
+///
+/// # Errors
+///
+/// Fails if the record's kind is unknown, its configuration is malformed, or its index, term or
+/// time is out of range.
 pub fn from_record(record: Record) -> Result<Entry, RecordError> {
     from_parts(record.index, record.term, record.time, record.kind, record.data)
 }

@@ -103,6 +103,10 @@ impl<D: Disk> LogWorker<D> {
 
     /// Retries the job that waits for space, like [`begin`](Self::begin). Returns `None` if no job
     /// waits, or there is still no space.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a disk operation of the log fails, or has failed before. The error is fatal.
     pub fn retry(&mut self) -> Result<Option<StartedJob>, WalError> {
         match self.waiting.take() {
             Some(job) => self.begin(job),
@@ -165,8 +169,8 @@ impl<D: Disk> LogWorker<D> {
         Ok(())
     }
 
-    /// Syncs the log if the begun job has written to it, and returns the job's result. An error is
-    /// fatal.
+    /// Syncs the log if the begun job has written to it, and returns the job's result. Fails if the
+    /// sync fails, which is fatal.
     pub fn finish(&mut self, begun: StartedJob) -> Result<LogDone, WalError> {
         if begun.needs_sync {
             self.wal.sync()?;
@@ -175,6 +179,10 @@ impl<D: Disk> LogWorker<D> {
     }
 
     /// Runs a job to completion. Returns `None` if it has to wait for disk space.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a disk operation of the log fails, or has failed before. The error is fatal.
     pub fn run(&mut self, job: LogJob) -> Result<Option<LogDone>, WalError> {
         let begun = self.begin(job)?;
         begun.map(|begun| self.finish(begun)).transpose()
@@ -182,6 +190,10 @@ impl<D: Disk> LogWorker<D> {
 
     /// Prepares up to `max_bytes` more of the log's next segment. Call it when the worker is idle.
     /// Returns whether there is nothing more to prepare for now.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a disk operation of the log fails, or has failed before. The error is fatal.
     pub fn prepare(&mut self, max_bytes: u64) -> Result<bool, WalError> {
         self.wal.prepare(max_bytes)
     }
@@ -198,6 +210,10 @@ impl<D: Disk> LogWorker<D> {
     }
 
     /// Closes the log cleanly.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a disk operation of the log fails, or has failed before. The error is fatal.
     pub fn close(self) -> Result<(), WalError> {
         self.wal.close()
     }

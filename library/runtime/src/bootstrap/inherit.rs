@@ -23,6 +23,10 @@ use crate::options::Options;
 /// Writes `state`, which was imported from another Raft implementation, as the member's only
 /// checkpoint. If the member has run before, `state` must include all entries that the member has
 /// applied.
+///
+/// # Errors
+///
+/// Fails if the data directory is in use, or cannot be written.
 pub fn write_state<M: StateMachine>(
     options: &Options,
     state: InheritedState<M>,
@@ -34,6 +38,10 @@ pub fn write_state<M: StateMachine>(
 /// Writes a log that was taken over from another Raft implementation. Its first entry follows
 /// `start`, which must not be later than the last entry included in the state passed to
 /// `write_state`.
+///
+/// # Errors
+///
+/// Fails if the data directory is in use, or cannot be written.
 pub fn write_log(options: &Options, start: EntryId, log: &InheritedLog) -> Result<(), StartError> {
     assert!(!options.is_bootstrapped(), "the log of a member is never replaced");
     let _lock = Directories::new(options).member_disk()?;
@@ -58,6 +66,10 @@ pub struct InheritedMember {
 /// Assigns the data directory to a member that migrates from another Raft implementation, by
 /// writing the member's metadata file. The member is then started as usual, with a
 /// [`Predecessor`](crate::unstable::Predecessor).
+///
+/// # Errors
+///
+/// Fails if the data directory is in use, or cannot be written.
 pub fn claim<M: StateMachine>(
     options: &Options,
     inherited: InheritedMember,
@@ -91,6 +103,10 @@ pub struct Stopped<M> {
 }
 
 /// Reads the data directory of a stopped member. `machine` must be in its initial state.
+///
+/// # Errors
+///
+/// Fails if the data directory is in use, belongs to no member, or cannot be recovered.
 pub fn read_stopped<M: StateMachine>(
     options: &Options,
     machine: M,

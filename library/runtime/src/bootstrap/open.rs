@@ -120,6 +120,11 @@ fn was_refused(record: &MemberRecord) -> bool {
 /// cluster treats the state as the result of entry 1. `term` is the term of the cluster that the
 /// state comes from. Members reject each other unless they were restored with the same `term` and
 /// the same [state hash](StateMachine::state_hash).
+///
+/// # Errors
+///
+/// Fails if the data directory already has a member's data or cannot be written, or if the options
+/// do not describe a valid initial cluster.
 pub async fn restore_state<M: StateMachine>(
     options: &Options,
     machine: M,
@@ -135,6 +140,11 @@ pub async fn restore_state<M: StateMachine>(
 
 /// Creates the data directory of a restored member, except for its checkpoint. Returns the
 /// checkpoint directory, and the configuration of the new cluster.
+///
+/// # Errors
+///
+/// Fails if the data directory already has a member's data or cannot be written, or if the options
+/// do not describe a valid initial cluster.
 pub async fn prepare_restore<M: StateMachine>(
     options: &Options,
     initial_state: InitialState,

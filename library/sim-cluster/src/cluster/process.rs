@@ -42,6 +42,10 @@ pub struct Launch {
 
 impl Launch {
     /// Recovers `machine`, which must be in its initial state, from the member's disks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a disk operation fails, or the log or the checkpoint cannot be used.
     pub fn recover<M: StateMachine>(
         self,
         machine: M,

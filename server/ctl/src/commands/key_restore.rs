@@ -102,8 +102,8 @@ impl KeyRestore {
     /// Compares the cluster's keys under `prefix` with the backup, and prints the differences. With
     /// `--apply`, also restores the keys.
     ///
-    /// `old` yields the backup's keys that have the prefix, in key order. An error is a message for
-    /// the user.
+    /// `old` yields the backup's keys that have the prefix, in key order. Fails with a message for
+    /// the user if the backup or the cluster cannot be read, or a key cannot be restored.
     pub async fn run(
         self,
         options: &Options,

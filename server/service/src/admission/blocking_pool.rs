@@ -150,6 +150,10 @@ impl BlockingPool {
     ///
     /// This is for the response to a request that was already executed, and so can no longer be
     /// rejected.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request is shed, or the wait times out.
     pub async fn permits_for_executed(&self) -> Result<(Permit, Permit), Error> {
         let response = self.responses.acquire_unbounded().await?;
         Ok((self.reads.acquire_unbounded().await?, response))

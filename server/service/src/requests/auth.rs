@@ -32,6 +32,10 @@ impl Service {
 
     /// Enables authentication with a newly generated secret for signing tokens. Returns the store's
     /// revision.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::execute`].
     pub async fn enable_auth(&self) -> Result<i64, Error> {
         Ok(self.execute(UserCommand::Enable { secret: self.random_secret() }, 0).await?.revision)
     }

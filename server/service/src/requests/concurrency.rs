@@ -52,6 +52,10 @@ pub struct HeldLock {
 impl Service {
     /// Executes a transaction that [`tenure_kv::lock`] has built. The size of its keys and values
     /// counts against the limit on request size.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::execute`].
     pub async fn execute_for_lock(
         &self,
         request: TxnRequest,

@@ -39,6 +39,10 @@ impl Service {
     /// `is_pipelined` says that the client's stream has other renewals in flight. Such a renewal
     /// first waits for a permit, so that a client with many leases cannot delay a client with a
     /// single lease.
+    ///
+    /// # Errors
+    ///
+    /// Fails if admission control rejects a pipelined renewal, or the member has stopped.
     pub async fn keep_alive(
         &self,
         lease: i64,
