@@ -35,7 +35,8 @@ pub(crate) fn members(configuration: &Configuration) -> String {
         .concat()
 }
 
-/// Returns the label of a lease or lock request.
+/// Returns the label of a lease or lock request. The label shows the lease's id as the client,
+/// because a script uses a client's number as the id of its lease.
 pub(crate) fn lease_request(action: LeaseAction) -> String {
     let client = action.id();
     match action {

@@ -78,6 +78,7 @@ impl From<prost::DecodeError> for DecodeError {
 ///
 /// A [`DecodeError`] if the frame is not a valid message.
 pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
+    // This must come first, because decoding allocates memory for every item of a list.
     check_lists(&frame)?;
     let body = pb::Frame::decode(frame)?.body.ok_or(DecodeError::Missing("the body"))?;
     Ok(match body {
@@ -128,6 +129,7 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         }
         pb::frame::Body::StateReport(pb::StateReport { origin, hash, data_hash, rank }) => {
             let digest = Digest { hash, data_hash, rank };
+            // No member has the id 0, so that origin encodes the absence of a report.
             let report = NodeId::new(origin).map(|origin| StateReport { origin, digest });
             Frame::Message(PeerMessage::Takeover(TakeoverMessage::StateReport(report)))
         }

@@ -90,8 +90,7 @@ pub struct Members {
     pub cluster_id: u64,
     /// The members of the cluster.
     pub members: Vec<MemberAddress>,
-    /// How the cluster began: empty, restored from a backup, or migrated from another Raft
-    /// implementation.
+    /// The state with which the cluster began, for example empty or restored from a backup.
     pub initial_state: InitialState,
     /// The random id that distinguishes this cluster from others with the same `cluster_id`, if the
     /// sender knows it yet. If not, `members` is empty.

@@ -26,7 +26,8 @@ pub enum Error {
     /// The client did not read the response in time.
     #[error("the response was not read in time")]
     Stalled,
-    /// The client has cancelled the request.
+    /// The client has cancelled the request, or the proposal for a ZooKeeper client's handshake has
+    /// timed out.
     #[error("canceled")]
     Canceled,
     /// The client's lease expired while the client was waiting for a lock.

@@ -65,6 +65,9 @@ impl History {
 
     /// Whether a store whose last test write has the number `head` also contains the write with the
     /// number `earlier`. Always true if `earlier` is `None`.
+    ///
+    /// Comparing the numbers is not enough: the history branches where a disaster has lost writes,
+    /// so a lower number may be on another branch.
     pub(super) fn contains(&self, head: Head, earlier: Head) -> bool {
         earlier.is_none_or(|earlier| self.ancestors(head).any(|number| number == earlier))
     }

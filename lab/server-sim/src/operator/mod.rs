@@ -44,7 +44,8 @@ pub(crate) async fn upgrade(cluster: &Cluster) {
     }
 }
 
-/// Waits until all running members are connected, and know the length of each other's logs.
+/// Waits until the healthy members serve requests, and then sleeps for 3 s. That gives them time to
+/// connect and to learn the length of each other's logs, but does not check that they have.
 async fn let_members_meet(cluster: &Cluster) {
     cluster.settle().await;
     sleep(Duration::from_secs(3)).await;

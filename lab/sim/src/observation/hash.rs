@@ -12,6 +12,7 @@ use tenure_sim_cluster::observation::kind_of;
 use super::{Activity, Fault, Observation};
 use crate::workload::ClientResponse;
 
+/// Adds the kind of an observation and its main facts to the hash by which runs are compared.
 pub(crate) fn hash_observation<H: Hasher>(observation: &Observation<'_>, state: &mut H) {
     discriminant(observation).hash(state);
     let mut put = |facts: &[u64]| put_all(facts, state);

@@ -148,6 +148,7 @@ pub(crate) fn outcome_of(
 ) -> Option<Outcome> {
     let response = match (action, result) {
         (_, Ok(response)) => response,
+        // `Touch` keeps the key's value, so it is rightly rejected if the key does not exist.
         (Action::Touch { .. }, Err(Rejection::KeyNotFound)) => {
             return Some(Outcome::NothingToKeep { revision });
         }
@@ -192,6 +193,7 @@ pub(crate) fn outcome_of(
                 _ => return None,
             };
             let TxnResponse { revision, succeeded, .. } = *txn;
+            // `PutIf` shares the outcome of `CompareTwo`, but reads only one key.
             Some(Outcome::SwappedTwo { revision, succeeded, current: [current, None] })
         }
         (Action::CompareSome { first, .. }, Response::Keys(KeyResponse::Txn(txn))) => {

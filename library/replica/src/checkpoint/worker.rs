@@ -295,6 +295,8 @@ impl<D: Disk> CheckpointWorker<D> {
             self.disk.create(TEMPORARY_SEGMENT).map_err(fault("create", path.clone()))?,
         );
         let newest = self.checkpoints.last().map_or(&[][..], |newest| &newest.segments);
+        // The new segment has only the changes since the kept ones, so none of those may be
+        // damaged.
         let kept = if self.is_suspect {
             0
         } else {
@@ -309,6 +311,7 @@ impl<D: Disk> CheckpointWorker<D> {
             PartError::Machine(error) => CheckpointFault::Save { why: error.to_string() },
             PartError::Damaged(_) => unreachable!("nothing is read"),
         })?;
+        // The segment must be durable before a manifest refers to it.
         let Output { mut file, len_bytes, crc } = file;
         file.sync().map_err(fault("sync", path))?;
         segments.push(Segment {

@@ -428,8 +428,8 @@ impl<W: Workload> Cluster<W> {
         (0..self.members.len()).filter(is_member).collect()
     }
 
-    /// Whether all members use the committed configuration, which is not joint and has no learner
-    /// that awaits automatic promotion.
+    /// Whether the committed configuration is not joint, and all its members that are not lost use
+    /// it. Unless a member is lost, it must also have no learner that awaits automatic promotion.
     pub fn is_settled(&self) -> bool {
         let configuration = self.history.configuration();
         let is_lost =

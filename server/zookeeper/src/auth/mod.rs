@@ -31,8 +31,9 @@ pub(crate) struct Auth {
     /// The nonce of the SASL challenge that awaits the client's response.
     nonce: Option<String>,
     /// The wildcard identity [`Options::any_sasl_user`], which every SASL user receives for ACL
-    /// checks only. `None` if the client has not received it, or has authenticated under that very
-    /// name.
+    /// checks only. It is also in `identities`, and is remembered here so that it can be left out
+    /// of the client's own identities, for example when an ACL with the scheme `auth` is resolved.
+    /// `None` if the client has not received it, or has authenticated under that very name.
     implied: Option<Identity>,
 }
 

@@ -344,8 +344,11 @@ impl Connection {
         self.server.options.max_request_bytes * if self.is_importing && may_import { 2 } else { 1 }
     }
 
-    /// Decodes the complete frames in the input. A request that has changed the client's identities
-    /// is returned with the new identities.
+    /// Decodes the complete frames in the input. Stops early, and pauses the connection, once its
+    /// queued requests reach `MAX_QUEUED_BYTES`.
+    ///
+    /// An authentication request takes effect here, so that it applies to the frames after it. If
+    /// it has changed the client's identities, it is returned with the new identities.
     fn decode(&mut self) -> Vec<(request::Decoded, Option<Arc<[Identity]>>)> {
         let mut requests = Vec::new();
         let mut queued_bytes = if self.input.is_empty() {

@@ -219,6 +219,7 @@ impl Model {
             | Action::GetOld { .. }
             | Action::GetStale { .. } => panic!("{action:?} is no write of keys"),
         };
+        // The revision advances only now, so that all changes of one transaction share it.
         self.revisions.push(outcome.revision());
         outcome
     }

@@ -27,7 +27,8 @@ pub(crate) fn shape_of<T: DeserializeOwned>() -> Shape {
 
 struct Tracer<'a> {
     run: &'a dyn Fn(Probe<'_>) -> Option<Stop>,
-    /// The path to the type that is being traced: the position of the child at each level.
+    /// The path from the outermost type to the one that is being traced. Each number is the
+    /// position of a field, variant or element within the type that encloses it.
     path: Vec<usize>,
     /// The Rust type names of the types that enclose the one being traced, used to detect recursive
     /// types.

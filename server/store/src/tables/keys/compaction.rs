@@ -51,7 +51,8 @@ impl Keys {
     /// compaction.
     ///
     /// Also subtracts these versions, and the older ones superseded exactly at `revision`, from the
-    /// table's size totals.
+    /// table's size totals. The surviving versions are subtracted too, because `compact` then adds
+    /// all of them with `set_bases`, and they would otherwise count twice.
     fn predecessors_across(&mut self, revision: i64) -> Vec<Revision> {
         let mut needed = Vec::new();
         for record in self.history.iter_from(revision) {
