@@ -44,12 +44,12 @@ use report::Tally;
 
 const USAGE: &str = "tests/faults/run [--minutes N] [--seed N] [--members N] [--only WORDS,…]
 
-  --minutes N  for so long, 0.5 for instance (15)
-  --seed N     draw the faults from this seed (a fresh one)
-  --members N  of so many members (3)
-  --only WORDS,…  only faults with one of these in their name, as the report has it
+  --minutes N     duration of the run; may be a fraction, such as 0.5 (default: 15)
+  --seed N        seed that determines the faults (default: taken from the clock)
+  --members N     number of members (default: 3)
+  --only WORDS,…  inject only the faults whose name in the report contains one of these words
 
-TENURE names another binary than the one of this tree.";
+Set TENURE to test a different binary from the one built in this tree.";
 /// Maximum time that a member may take to serve a read after its first start.
 const START_BOUND: Duration = Duration::from_secs(20);
 
@@ -102,7 +102,7 @@ fn number<T: FromStr + PartialOrd>(
     range: RangeInclusive<T>,
 ) -> Result<T, String> {
     let number = word.parse().ok().filter(|number| range.contains(number));
-    number.ok_or_else(|| format!("{option} {word}: no number that would do"))
+    number.ok_or_else(|| format!("{option} {word}: not a number in the allowed range"))
 }
 
 /// Returns the path of the binary that the members run.
