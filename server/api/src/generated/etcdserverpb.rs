@@ -3,10 +3,10 @@
 pub struct ResponseHeader {
     #[prost(uint64, tag = "1")]
     pub cluster_id: u64,
-    /// The member that answered.
+    /// The id of the member that sent the response.
     #[prost(uint64, tag = "2")]
     pub member_id: u64,
-    /// The store's newest revision when the request was served; a past revision asked for does not show here.
+    /// The store's latest revision when the request was served, even if the request read an older one.
     #[prost(int64, tag = "3")]
     pub revision: i64,
     #[prost(uint64, tag = "4")]
@@ -18,24 +18,25 @@ pub struct RangeRequest {
     pub key: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub range_end: ::prost::bytes::Bytes,
-    /// At most so many pairs; 0 (or less) for no limit.
+    /// The maximum number of pairs to return; 0 or less for no limit.
     #[prost(int64, tag = "3")]
     pub limit: i64,
-    /// The revision to read at; 0 (or less) for the newest.
+    /// The revision to read at; 0 or less for the latest.
     #[prost(int64, tag = "4")]
     pub revision: i64,
     #[prost(enumeration = "range_request::SortOrder", tag = "5")]
     pub sort_order: i32,
     #[prost(enumeration = "range_request::SortTarget", tag = "6")]
     pub sort_target: i32,
-    /// Answer from this member's own state, which may lag behind the cluster's.
+    /// Whether to read this member's local state, which may be stale.
     #[prost(bool, tag = "7")]
     pub serializable: bool,
     #[prost(bool, tag = "8")]
     pub keys_only: bool,
     #[prost(bool, tag = "9")]
     pub count_only: bool,
-    /// Bounds on the pairs' revisions, inclusive; 0 for none.
+    /// This field and the next three are inclusive bounds on the revisions of the returned pairs; 0
+    /// for no bound.
     #[prost(int64, tag = "10")]
     pub min_mod_revision: i64,
     #[prost(int64, tag = "11")]
@@ -138,14 +139,14 @@ pub struct RangeResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(message, repeated, tag = "2")]
     pub kvs: ::prost::alloc::vec::Vec<super::mvccpb::KeyValue>,
-    /// The limit cut something off.
+    /// Whether pairs were omitted because of the limit.
     #[prost(bool, tag = "3")]
     pub more: bool,
-    /// Keys in the range, whatever the limit and the bounds on revisions left out.
+    /// The number of keys in the range, including those omitted by the limit or the revision bounds.
     #[prost(int64, tag = "4")]
     pub count: i64,
 }
-/// One piece of a streamed range. Only the last one carries header, more and count.
+/// One chunk of a streamed range. Only the last chunk has `header`, `more` and `count`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RangeStreamResponse {
     #[prost(message, optional, tag = "1")]
@@ -159,13 +160,13 @@ pub struct PutRequest {
     pub value: ::prost::bytes::Bytes,
     #[prost(int64, tag = "3")]
     pub lease: i64,
-    /// Answer with the pair that was there before.
+    /// Whether to return the previous pair.
     #[prost(bool, tag = "4")]
     pub prev_kv: bool,
-    /// Keep the value that is there.
+    /// Whether the key keeps its current value.
     #[prost(bool, tag = "5")]
     pub ignore_value: bool,
-    /// Keep the lease that is there.
+    /// Whether the key keeps its current lease.
     #[prost(bool, tag = "6")]
     pub ignore_lease: bool,
 }
@@ -182,7 +183,7 @@ pub struct DeleteRangeRequest {
     pub key: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub range_end: ::prost::bytes::Bytes,
-    /// Answer with the pairs that were deleted.
+    /// Whether to return the deleted pairs.
     #[prost(bool, tag = "3")]
     pub prev_kv: bool,
 }
@@ -241,10 +242,10 @@ pub struct Compare {
     pub target: i32,
     #[prost(bytes = "bytes", tag = "3")]
     pub key: ::prost::bytes::Bytes,
-    /// With it, every key of the range must satisfy the comparison.
+    /// If this is set, every key in the range must satisfy the comparison.
     #[prost(bytes = "bytes", tag = "64")]
     pub range_end: ::prost::bytes::Bytes,
-    /// What to compare with. A member that does not match `target` reads as zero.
+    /// The operand of the comparison. It counts as zero if its variant does not match `target`.
     #[prost(oneof = "compare::TargetUnion", tags = "4, 5, 6, 7, 8")]
     pub target_union: ::core::option::Option<compare::TargetUnion>,
 }
@@ -337,7 +338,7 @@ pub mod compare {
             }
         }
     }
-    /// What to compare with. A member that does not match `target` reads as zero.
+    /// The operand of the comparison. It counts as zero if its variant does not match `target`.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum TargetUnion {
         #[prost(int64, tag = "4")]
@@ -352,7 +353,8 @@ pub mod compare {
         Lease(i64),
     }
 }
-/// If every comparison holds do `success`, else `failure`: all of it at one revision, or none of it.
+/// Executes `success` if all comparisons hold, and `failure` otherwise. The transaction is atomic,
+/// and all its writes have the same revision.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TxnRequest {
     #[prost(message, repeated, tag = "1")]
@@ -368,7 +370,7 @@ pub struct TxnResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(bool, tag = "2")]
     pub succeeded: bool,
-    /// One for each operation of the branch that was done.
+    /// One response for each operation of the executed branch.
     #[prost(message, repeated, tag = "3")]
     pub responses: ::prost::alloc::vec::Vec<ResponseOp>,
 }
@@ -376,7 +378,7 @@ pub struct TxnResponse {
 pub struct CompactionRequest {
     #[prost(int64, tag = "1")]
     pub revision: i64,
-    /// Answer only when the history is gone from this member's memory and disk too.
+    /// Whether to respond only after the history is removed from this member's memory and disk.
     #[prost(bool, tag = "2")]
     pub physical: bool,
 }
@@ -389,12 +391,12 @@ pub struct CompactionResponse {
 pub struct Member {
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Empty until the member has started.
+    /// The member's name; empty until the member has started.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "3")]
     pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Empty until the member has started.
+    /// The member's advertised client URLs; empty until the member has started.
     #[prost(string, repeated, tag = "4")]
     pub client_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "5")]
@@ -470,7 +472,7 @@ pub struct MemberPromoteResponse {
 pub struct AlarmRequest {
     #[prost(enumeration = "alarm_request::AlarmAction", tag = "1")]
     pub action: i32,
-    /// 0 for all members.
+    /// The id of the member that the alarm concerns; 0 for all members.
     #[prost(uint64, tag = "2")]
     pub member_id: u64,
     #[prost(enumeration = "AlarmType", tag = "3")]
@@ -538,12 +540,12 @@ pub struct StatusRequest {}
 pub struct StatusResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
-    /// The version of etcd whose behaviour is spoken, digits and dots only.
+    /// The etcd version that the member is compatible with. It has only digits and dots.
     #[prost(string, tag = "2")]
     pub version: ::prost::alloc::string::String,
     #[prost(int64, tag = "3")]
     pub db_size: i64,
-    /// 0 while there is none.
+    /// The id of the leader, or 0 if the member knows of none.
     #[prost(uint64, tag = "4")]
     pub leader: u64,
     #[prost(uint64, tag = "5")]
@@ -552,7 +554,7 @@ pub struct StatusResponse {
     pub raft_term: u64,
     #[prost(uint64, tag = "7")]
     pub raft_applied_index: u64,
-    /// What ails the member, and the alarms in force.
+    /// The member's current errors and the active alarms.
     #[prost(string, repeated, tag = "8")]
     pub errors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(int64, tag = "9")]
@@ -577,7 +579,7 @@ pub struct DowngradeInfo {
 pub struct DefragmentRequest {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DefragmentResponse {
-    /// etcd never sets it.
+    /// etcd never sets this field.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -592,7 +594,7 @@ pub struct HashResponse {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HashKvRequest {
-    /// Hash the history up to here; 0 for all of it.
+    /// The revision up to which the history is hashed; 0 for the latest.
     #[prost(int64, tag = "1")]
     pub revision: i64,
 }
@@ -602,7 +604,7 @@ pub struct HashKvResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(uint32, tag = "2")]
     pub hash: u32,
-    /// -1 before the first compaction.
+    /// The revision of the latest compaction, or -1 if there has been none.
     #[prost(int64, tag = "3")]
     pub compact_revision: i64,
     #[prost(int64, tag = "4")]
@@ -628,7 +630,7 @@ pub struct MoveLeaderRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MoveLeaderResponse {
-    /// etcd never sets it.
+    /// etcd never sets this field.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -711,21 +713,21 @@ pub struct WatchCreateRequest {
     pub key: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub range_end: ::prost::bytes::Bytes,
-    /// The first revision of interest; 0: whatever comes.
+    /// The first revision to report; 0 for all changes after the watch is created.
     #[prost(int64, tag = "3")]
     pub start_revision: i64,
-    /// Say now and then up to where there was nothing.
+    /// Whether to send periodic progress notifications while the watch has no events.
     #[prost(bool, tag = "4")]
     pub progress_notify: bool,
-    /// What to leave out.
+    /// The kinds of events to omit.
     #[prost(enumeration = "watch_create_request::FilterType", repeated, tag = "5")]
     pub filters: ::prost::alloc::vec::Vec<i32>,
     #[prost(bool, tag = "6")]
     pub prev_kv: bool,
-    /// Within the stream; 0: one that is free.
+    /// The id of the watch, unique within the stream. If it is 0, the server chooses one.
     #[prost(int64, tag = "7")]
     pub watch_id: i64,
-    /// Large responses may come in pieces.
+    /// Whether a large response may be split into fragments.
     #[prost(bool, tag = "8")]
     pub fragment: bool,
 }
@@ -773,26 +775,26 @@ pub struct WatchCancelRequest {
     #[prost(int64, tag = "1")]
     pub watch_id: i64,
 }
-/// Up to where have all watches of the stream been told?
+/// Requests the revision up to which all watches of the stream have received their events.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchProgressRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
-    /// -1: of no single watch.
+    /// The id of the watch, or -1 if the response does not belong to a single watch.
     #[prost(int64, tag = "2")]
     pub watch_id: i64,
     #[prost(bool, tag = "3")]
     pub created: bool,
     #[prost(bool, tag = "4")]
     pub canceled: bool,
-    /// Not 0: changes that the watch would have to show are gone below this revision.
+    /// If this is not 0, the watch needs changes that the compaction at this revision has discarded.
     #[prost(int64, tag = "5")]
     pub compact_revision: i64,
     #[prost(string, tag = "6")]
     pub cancel_reason: ::prost::alloc::string::String,
-    /// Another piece follows.
+    /// Whether another fragment of this response follows.
     #[prost(bool, tag = "7")]
     pub fragment: bool,
     #[prost(message, repeated, tag = "11")]
@@ -800,10 +802,10 @@ pub struct WatchResponse {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaseGrantRequest {
-    /// In seconds.
+    /// The requested time to live, in seconds.
     #[prost(int64, tag = "1")]
     pub ttl: i64,
-    /// 0: one that is free.
+    /// The id of the new lease. If it is 0, the server chooses one.
     #[prost(int64, tag = "2")]
     pub id: i64,
 }
@@ -813,7 +815,7 @@ pub struct LeaseGrantResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(int64, tag = "2")]
     pub id: i64,
-    /// What was granted, in seconds.
+    /// The granted time to live, in seconds.
     #[prost(int64, tag = "3")]
     pub ttl: i64,
     #[prost(string, tag = "4")]
@@ -840,7 +842,7 @@ pub struct LeaseKeepAliveResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(int64, tag = "2")]
     pub id: i64,
-    /// How long it lasts from now on, in seconds; 0: there is no such lease.
+    /// The time to live after the renewal, in seconds; 0 if the lease does not exist.
     #[prost(int64, tag = "3")]
     pub ttl: i64,
 }
@@ -848,7 +850,7 @@ pub struct LeaseKeepAliveResponse {
 pub struct LeaseTimeToLiveRequest {
     #[prost(int64, tag = "1")]
     pub id: i64,
-    /// Whether to name the keys that are attached to it.
+    /// Whether to return the keys that are attached to the lease.
     #[prost(bool, tag = "2")]
     pub keys: bool,
 }
@@ -858,7 +860,7 @@ pub struct LeaseTimeToLiveResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(int64, tag = "2")]
     pub id: i64,
-    /// What is left, in whole seconds; -1: there is no such lease.
+    /// The remaining time to live, in whole seconds; -1 if the lease does not exist.
     #[prost(int64, tag = "3")]
     pub ttl: i64,
     #[prost(int64, tag = "4")]
@@ -884,7 +886,7 @@ pub struct LeaseLeasesResponse {
 #[repr(i32)]
 pub enum AlarmType {
     None = 0,
-    /// The space quota is used up.
+    /// The space quota is exhausted.
     Nospace = 1,
     /// The members' states differ.
     Corrupt = 2,
@@ -1011,7 +1013,7 @@ pub mod kv_client {
             req.extensions_mut().insert(GrpcMethod::new("etcdserverpb.KV", "Range"));
             self.inner.unary(req, path, codec).await
         }
-        /// A range in pieces, all of one revision; since etcd 3.7.
+        /// Streams a range in chunks, which are all read at the same revision. Added in etcd 3.7.
         pub async fn range_stream(
             &mut self,
             request: impl tonic::IntoRequest<super::RangeRequest>,
@@ -1096,7 +1098,7 @@ pub mod kv_client {
             req.extensions_mut().insert(GrpcMethod::new("etcdserverpb.KV", "Txn"));
             self.inner.unary(req, path, codec).await
         }
-        /// Drops the history below a revision.
+        /// Discards the history before a revision.
         pub async fn compact(
             &mut self,
             request: impl tonic::IntoRequest<super::CompactionRequest>,
@@ -1144,7 +1146,7 @@ pub mod kv_server {
             >
             + std::marker::Send
             + 'static;
-        /// A range in pieces, all of one revision; since etcd 3.7.
+        /// Streams a range in chunks, which are all read at the same revision. Added in etcd 3.7.
         async fn range_stream(
             &self,
             request: tonic::Request<super::RangeRequest>,
@@ -1167,7 +1169,7 @@ pub mod kv_server {
             &self,
             request: tonic::Request<super::TxnRequest>,
         ) -> std::result::Result<tonic::Response<super::TxnResponse>, tonic::Status>;
-        /// Drops the history below a revision.
+        /// Discards the history before a revision.
         async fn compact(
             &self,
             request: tonic::Request<super::CompactionRequest>,
@@ -1190,7 +1192,7 @@ pub mod watch_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Who is told of which changes.
+    /// Streams the changes of keys to clients.
     #[derive(Debug, Clone)]
     pub struct WatchClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1322,7 +1324,7 @@ pub mod lease_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Keys that go when nobody renews what they are attached to.
+    /// Manages leases. A lease expires unless it is renewed, and its keys are then deleted.
     #[derive(Debug, Clone)]
     pub struct LeaseClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1586,7 +1588,7 @@ pub mod cluster_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// The members of the cluster.
+    /// Lists and changes the members of the cluster.
     #[derive(Debug, Clone)]
     pub struct ClusterClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1842,7 +1844,7 @@ pub mod maintenance_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Health, hashes, backups and other care for one member.
+    /// Status, alarms, hashes, snapshots and other administrative calls.
     #[derive(Debug, Clone)]
     pub struct MaintenanceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2180,7 +2182,7 @@ pub struct AuthStatusResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(bool, tag = "2")]
     pub enabled: bool,
-    /// Grows with every change of users and roles.
+    /// A counter that increases with every change to users or roles.
     #[prost(uint64, tag = "3")]
     pub auth_revision: u64,
 }
@@ -2195,7 +2197,7 @@ pub struct AuthenticateRequest {
 pub struct AuthenticateResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
-    /// Goes into the metadata `token` of every other call.
+    /// The token to send with later calls, in the metadata field `token`.
     #[prost(string, tag = "2")]
     pub token: ::prost::alloc::string::String,
 }
@@ -2207,7 +2209,7 @@ pub struct AuthUserAddRequest {
     pub password: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "3")]
     pub options: ::core::option::Option<super::authpb::UserAddOptions>,
-    /// Between members of etcd; ignored.
+    /// Ignored. etcd uses this field between its members.
     #[prost(string, tag = "4")]
     pub hashed_password: ::prost::alloc::string::String,
 }
@@ -2253,7 +2255,7 @@ pub struct AuthUserChangePasswordRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub password: ::prost::alloc::string::String,
-    /// Between members of etcd; ignored.
+    /// Ignored. etcd uses this field between its members.
     #[prost(string, tag = "3")]
     pub hashed_password: ::prost::alloc::string::String,
 }
@@ -2365,7 +2367,8 @@ pub mod auth_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Users and roles. While they are enabled, every other call needs a token from Authenticate.
+    /// Manages users and roles. While authentication is enabled, a client identifies itself with a token
+    /// from Authenticate, or with its certificate.
     #[derive(Debug, Clone)]
     pub struct AuthClient<T> {
         inner: tonic::client::Grpc<T>,

@@ -3,7 +3,7 @@
 pub struct CampaignRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub name: ::prost::bytes::Bytes,
-    /// 0 lets the member grant one of a minute.
+    /// The candidate's lease. If it is 0, the member grants a lease of 60 seconds.
     #[prost(int64, tag = "2")]
     pub lease: i64,
     #[prost(bytes = "bytes", tag = "3")]
@@ -16,15 +16,15 @@ pub struct CampaignResponse {
     #[prost(message, optional, tag = "2")]
     pub leader: ::core::option::Option<LeaderKey>,
 }
-/// What a leader shows to proclaim and to resign.
+/// The proof of leadership, which Proclaim and Resign require.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaderKey {
     #[prost(bytes = "bytes", tag = "1")]
     pub name: ::prost::bytes::Bytes,
-    /// Exists for as long as its owner leads.
+    /// The key that exists as long as its owner is the leader.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
-    /// The key's create revision: the fencing token.
+    /// The key's create revision, which can serve as a fencing token.
     #[prost(int64, tag = "3")]
     pub rev: i64,
     #[prost(int64, tag = "4")]
@@ -39,7 +39,7 @@ pub struct LeaderRequest {
 pub struct LeaderResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
-    /// The leader's key, and what it has to say.
+    /// The leader's key and its published value.
     #[prost(message, optional, tag = "2")]
     pub kv: ::core::option::Option<super::mvccpb::KeyValue>,
 }
@@ -77,7 +77,7 @@ pub mod election_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// One of many leads, for as long as its lease lasts.
+    /// Elects one client as the leader, until it resigns or its lease expires.
     #[derive(Debug, Clone)]
     pub struct ElectionClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -147,7 +147,7 @@ pub mod election_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Waits until the caller leads.
+        /// Waits until the caller is elected.
         pub async fn campaign(
             &mut self,
             request: impl tonic::IntoRequest<super::CampaignRequest>,
@@ -172,7 +172,7 @@ pub mod election_client {
                 .insert(GrpcMethod::new("v3electionpb.Election", "Campaign"));
             self.inner.unary(req, path, codec).await
         }
-        /// Changes what the leader has to say.
+        /// Replaces the value that the leader publishes.
         pub async fn proclaim(
             &mut self,
             request: impl tonic::IntoRequest<super::ProclaimRequest>,
@@ -197,7 +197,7 @@ pub mod election_client {
                 .insert(GrpcMethod::new("v3electionpb.Election", "Proclaim"));
             self.inner.unary(req, path, codec).await
         }
-        /// Who leads.
+        /// Returns the current leader.
         pub async fn leader(
             &mut self,
             request: impl tonic::IntoRequest<super::LeaderRequest>,
@@ -219,7 +219,7 @@ pub mod election_client {
                 .insert(GrpcMethod::new("v3electionpb.Election", "Leader"));
             self.inner.unary(req, path, codec).await
         }
-        /// Who leads, now and from now on.
+        /// Streams the current leader, and later changes of the leader or its value.
         pub async fn observe(
             &mut self,
             request: impl tonic::IntoRequest<super::LeaderRequest>,
@@ -281,7 +281,7 @@ pub mod election_server {
     /// Generated trait containing gRPC methods that should be implemented.
     #[async_trait]
     pub trait Election: std::marker::Send + std::marker::Sync + 'static {
-        /// Waits until the caller leads.
+        /// Waits until the caller is elected.
         async fn campaign(
             &self,
             request: tonic::Request<super::CampaignRequest>,
@@ -289,7 +289,7 @@ pub mod election_server {
             tonic::Response<super::CampaignResponse>,
             tonic::Status,
         >;
-        /// Changes what the leader has to say.
+        /// Replaces the value that the leader publishes.
         async fn proclaim(
             &self,
             request: tonic::Request<super::ProclaimRequest>,
@@ -297,7 +297,7 @@ pub mod election_server {
             tonic::Response<super::ProclaimResponse>,
             tonic::Status,
         >;
-        /// Who leads.
+        /// Returns the current leader.
         async fn leader(
             &self,
             request: tonic::Request<super::LeaderRequest>,
@@ -308,7 +308,7 @@ pub mod election_server {
             >
             + std::marker::Send
             + 'static;
-        /// Who leads, now and from now on.
+        /// Streams the current leader, and later changes of the leader or its value.
         async fn observe(
             &self,
             request: tonic::Request<super::LeaderRequest>,

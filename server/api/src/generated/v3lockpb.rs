@@ -3,7 +3,7 @@
 pub struct LockRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub name: ::prost::bytes::Bytes,
-    /// 0 lets the member grant one of a minute.
+    /// The lease to attach the lock to. If it is 0, the member grants a lease of 60 seconds.
     #[prost(int64, tag = "2")]
     pub lease: i64,
 }
@@ -11,7 +11,7 @@ pub struct LockRequest {
 pub struct LockResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
-    /// Exists for as long as the lock is held. Its create revision is the fencing token.
+    /// The key that exists while the lock is held. Its create revision can serve as a fencing token.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
 }
@@ -37,7 +37,7 @@ pub mod lock_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Locks that belong to a lease, and go with it.
+    /// Distributed locks. A lock is attached to a lease, and is released when that lease ends.
     #[derive(Debug, Clone)]
     pub struct LockClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -107,7 +107,7 @@ pub mod lock_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Waits until the lock is the caller's.
+        /// Waits until the caller holds the lock.
         pub async fn lock(
             &mut self,
             request: impl tonic::IntoRequest<super::LockRequest>,
@@ -160,7 +160,7 @@ pub mod lock_server {
     /// Generated trait containing gRPC methods that should be implemented.
     #[async_trait]
     pub trait Lock: std::marker::Send + std::marker::Sync + 'static {
-        /// Waits until the lock is the caller's.
+        /// Waits until the caller holds the lock.
         async fn lock(
             &self,
             request: tonic::Request<super::LockRequest>,
