@@ -140,7 +140,7 @@ async fn a_possibly_stale_member_does_not_report_an_empty_alarm_list() {
 async fn small_writes_in_flight_do_not_take_the_state_beyond_its_quota() {
     const QUOTA_BYTES: i64 = 4 << 20;
     let cluster = Cluster::in_process(3, |config| {
-        config.quota_backend_bytes = Some(QUOTA_BYTES.unsigned_abs())
+        config.quota_backend_bytes = Some(QUOTA_BYTES.unsigned_abs());
     })
     .await;
     let client = cluster.members[0].client();
