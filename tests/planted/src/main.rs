@@ -28,17 +28,17 @@ const USAGE: &str =
     [--write] [--list]
     [--build] [--unproven] [--exhaustive] [--servers]
 
-  --only NAME…   these faults alone
-  --tenth K      every tenth of them, the K-th and so on
-  --max-seeds N  give a fault up after so many seeds (10000)
-  --from N       begin with this seed (1)
-  --head         plant them in what was committed last, not in the files as they are
-  --write        put the table into its page in docs/internals (only with all faults)
-  --list         say what there is, and do nothing
-  --build        plant and build them, and hunt none
-  --exhaustive   have the model checker look for those of the Raft core
-  --servers      those of tests/planted/servers, with the simulator of whole servers
-  --unproven     hunt those that are known not to be found: has that changed?";
+  --only NAME…   search only for these faults
+  --tenth K      search for every tenth fault, starting with the K-th
+  --max-seeds N  maximum seeds for each fault (default 10000)
+  --from N       first seed (default 1)
+  --head         plant the faults in the last commit instead of the working tree
+  --write        update the table in docs/internals (only after a search for all faults)
+  --list         list the faults, and exit
+  --build        build both simulators with the faults, and exit
+  --exhaustive   search for the faults of the Raft core with the model checker
+  --servers      search for the faults of tests/planted/servers, in whole servers
+  --unproven     search for the faults that no seed has detected so far";
 
 /// The command-line arguments, which `USAGE` describes.
 #[derive(Debug)]
@@ -126,12 +126,15 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
     let began = Instant::now();
     // Plants all faults even if only some are tested, so that every run checks that they all still
     // apply.
-    let binary =
-        tree::build(&root, &target_dir(&root), arguments.source, arguments.simulator, &faults)?;
-    println!("{} faults planted and built in {} s", faults.len(), began.elapsed().as_secs());
+    let planted = if arguments.unproven { faults.clone() } else { tree::proven_faults(&root)? };
+    let simulators: &[Simulator] =
+        if arguments.build { &Simulator::ALL } else { &[arguments.simulator] };
+    let binaries = tree::build(&root, &target_dir(&root), arguments.source, simulators, &planted)?;
+    println!("{} faults planted and built in {} s", planted.len(), began.elapsed().as_secs());
     if arguments.build {
         return Ok(true);
     }
+    let binary = binaries.join(arguments.simulator.binary());
     if arguments.exhaustive {
         return exhaustive::search_all(&binary, &chosen);
     }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::fault::{Edit, Fault};
+use crate::fault::{self, Edit, Fault};
 use crate::place;
 
 /// The environment variable that names the fault to enable.
@@ -17,6 +17,24 @@ const BINARY: &str = "tenure-planted";
 
 /// The name of the copy's binary for the simulator of whole servers.
 const SERVERS_BINARY: &str = "tenure-server-sim-planted";
+
+/// The crates that the simulators link but hardly run: TLS, the JSON gateway and the migration.
+/// Leaving them unoptimized shortens the build.
+const UNOPTIMIZED: [&str; 13] = [
+    "aws-lc-rs",
+    "aws-lc-sys",
+    "axum",
+    "axum-core",
+    "num-bigint",
+    "prost-reflect",
+    "prost-types",
+    "rustls",
+    "rustls-webpki",
+    "tenure",
+    "tenure-migrate",
+    "tenure-tls",
+    "x509-parser",
+];
 
 /// The source of the module `planted`, which is added to each crate that has planted faults.
 const SWITCH: &str = "//! Which of the planted faults is on.
@@ -89,6 +107,17 @@ pub enum Simulator {
 }
 
 impl Simulator {
+    /// Both simulators.
+    pub const ALL: [Simulator; 2] = [Simulator::Core, Simulator::Servers];
+
+    /// The file name of this simulator's binary with the planted faults.
+    pub fn binary(self) -> &'static str {
+        match self {
+            Simulator::Core => BINARY,
+            Simulator::Servers => SERVERS_BINARY,
+        }
+    }
+
     /// The directory of this simulator's faults, relative to the root of the repository.
     pub fn faults(self) -> &'static str {
         match self {
@@ -98,38 +127,41 @@ impl Simulator {
     }
 }
 
-/// Copies the tree below `root` into `target_dir`, plants the faults, and builds the copy. Returns
-/// the path of the binary.
+/// Reads the faults of both simulators, except for the unproven ones.
+pub fn proven_faults(root: &Path) -> Result<Vec<Fault>, String> {
+    let mut faults = Vec::new();
+    for simulator in Simulator::ALL {
+        faults.extend(fault::read_all(&root.join(simulator.faults()))?);
+    }
+    Ok(faults)
+}
+
+/// Copies the tree below `root` into `target_dir`, plants the faults, and builds `simulators` in
+/// the copy. Returns the directory of the binaries.
 pub fn build(
     root: &Path,
     target_dir: &Path,
     source: Source,
-    simulator: Simulator,
+    simulators: &[Simulator],
     faults: &[Fault],
 ) -> Result<PathBuf, String> {
     let mut files = read_tree(root, source)?;
     plant(&mut files, faults)?;
-    let (directory, package, binary) = match simulator {
-        Simulator::Core => {
-            keep_simulator_only(&mut files)?;
-            ("tree", "tenure", BINARY)
-        }
-        Simulator::Servers => {
-            let manifest = "lab/server-sim/Cargo.toml";
-            let renamed = self::source(&files, manifest).replace(
-                "[[bin]]\nname = \"tenure-server-sim\"",
-                &format!("[[bin]]\nname = \"{SERVERS_BINARY}\""),
-            );
-            files.insert(manifest.to_owned(), renamed.into());
-            ("servers", "tenure-server-sim", SERVERS_BINARY)
-        }
-    };
-    mark_version(&mut files, directory)?;
-    let tree = target_dir.join("planted").join(directory);
+    keep_simulator_only(&mut files)?;
+    rename_server_simulator(&mut files);
+    mark_version(&mut files)?;
+    let tree = target_dir.join("planted/tree");
     write_tree(&tree, &files)?;
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // Not `--locked`: dependencies that the copy does not need are removed from its Cargo.lock.
-    cargo.args(["build", "--release", "--offline", "--quiet", "-p", package]);
+    cargo.args(["build", "--release", "--offline", "--quiet"]);
+    // Always selecting both packages gives their dependencies the same features, so that the two
+    // simulators share one build.
+    cargo.args(["--package", "tenure", "--package", "tenure-server-sim"]);
+    cargo.args(simulators.iter().flat_map(|simulator| ["--bin", simulator.binary()]));
+    for package in UNOPTIMIZED {
+        cargo.args(["--config", &format!("profile.release.package.{package}.opt-level=0")]);
+    }
     // The environment of this program must not affect the build of the copy.
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("CARGO_PKG") || name == "CARGO_MANIFEST_DIR" {
@@ -138,7 +170,7 @@ pub fn build(
     }
     let status = cargo.current_dir(&tree).env("CARGO_TARGET_DIR", target_dir).status();
     match status {
-        Ok(status) if status.success() => Ok(target_dir.join("release").join(binary)),
+        Ok(status) if status.success() => Ok(target_dir.join("release")),
         Ok(status) => {
             Err(format!("the planted tree in {} does not build: {status}", tree.display()))
         }
@@ -243,6 +275,8 @@ pub fn plant(files: &mut BTreeMap<String, Vec<u8>>, faults: &[Fault]) -> Result<
         let top = files
             .get_mut(&format!("{name}/src/lib.rs"))
             .ok_or_else(|| format!("{name} is no library"))?;
+        // The edits must be valid in any context, so some have redundant parentheses or paths.
+        top.splice(..0, *b"#![allow(unused_parens, unused_qualifications)] ");
         top.extend_from_slice(b"\nmod planted;\n");
     }
     Ok(())
@@ -250,12 +284,11 @@ pub fn plant(files: &mut BTreeMap<String, Vec<u8>>, faults: &[Fault]) -> Result<
 
 /// Gives the copy's crates a distinct version. Otherwise Cargo would confuse them with the
 /// workspace's crates, and link them into the workspace's next build.
-fn mark_version(files: &mut BTreeMap<String, Vec<u8>>, mark: &str) -> Result<(), String> {
+fn mark_version(files: &mut BTreeMap<String, Vec<u8>>) -> Result<(), String> {
     let manifest = source(files, "Cargo.toml");
     let (head, rest) =
         manifest.split_once("\nversion = \"").ok_or("the workspace has no version")?;
-    let marked =
-        format!("{head}\nversion = \"{}", rest.replacen('"', &format!("+planted-{mark}\""), 1));
+    let marked = format!("{head}\nversion = \"{}", rest.replacen('"', "+planted\"", 1));
     files.insert("Cargo.toml".to_owned(), marked.into());
     Ok(())
 }
@@ -302,6 +335,16 @@ fn keep_simulator_only(files: &mut BTreeMap<String, Vec<u8>>) -> Result<(), Stri
             .into();
     files.insert("tenure/src/main.rs".to_owned(), MAIN.into());
     Ok(())
+}
+
+/// Renames the binary of `tenure-server-sim`, so that it does not overwrite the workspace's.
+fn rename_server_simulator(files: &mut BTreeMap<String, Vec<u8>>) {
+    let manifest = "lab/server-sim/Cargo.toml";
+    let renamed = source(files, manifest).replace(
+        "[[bin]]\nname = \"tenure-server-sim\"",
+        &format!("[[bin]]\nname = \"{SERVERS_BINARY}\""),
+    );
+    files.insert(manifest.to_owned(), renamed.into());
 }
 
 /// An edit whose byte range in its file has been located.
@@ -369,7 +412,6 @@ fn remove_others(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fault;
 
     fn edit<'a>(name: &'a str, place: Range<usize>, put: &'a str) -> Planted<'a> {
         Planted { name, place, put }
@@ -392,17 +434,13 @@ mod tests {
     fn every_fault_applies_to_the_current_source() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let files = read_tree(&root, Source::WorkingTree).unwrap();
-        let mut faults = Vec::new();
-        let mut misfits = Vec::new();
-        for directory in
-            [Simulator::Core, Simulator::Servers].map(|simulator| root.join(simulator.faults()))
-        {
-            for set in [fault::read_all(&directory), fault::read(&directory.join("unproven.txt"))]
-                .map(Result::unwrap)
-            {
-                misfits.extend(plant(&mut files.clone(), &set).err());
-                faults.extend(set);
-            }
+        let mut faults = proven_faults(&root).unwrap();
+        let mut misfits = Vec::from_iter(plant(&mut files.clone(), &faults).err());
+        for simulator in Simulator::ALL {
+            let unproven =
+                fault::read(&root.join(simulator.faults()).join("unproven.txt")).unwrap();
+            misfits.extend(plant(&mut files.clone(), &unproven).err());
+            faults.extend(unproven);
         }
         assert!(misfits.is_empty(), "{}", misfits.join("\n"));
         let names: BTreeSet<&str> = faults.iter().map(|fault| fault.name.as_str()).collect();
