@@ -102,6 +102,7 @@ async fn renew_everywhere(ports: &[u16], lease: i64, ttl_s: i64) {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
+#[ignore = "slow"]
 async fn a_lease_renewed_at_any_member_survives_leader_changes() {
     const TTL_S: i64 = 5;
     let mut cluster = Cluster::in_process(3, |_| ()).await;

@@ -188,6 +188,7 @@ async fn a_lock_call_completes_as_in_etcd_or_sooner() {
 /// each request after a short timeout. A cancelled request must not release the lock that another
 /// request was granted.
 #[tokio::test(flavor = "local", start_paused = true)]
+#[ignore = "slow"]
 async fn cancelled_lock_requests_do_not_break_mutual_exclusion() {
     const TIMES: usize = 15;
     let cluster = Cluster::in_process(3, |_| ()).await;

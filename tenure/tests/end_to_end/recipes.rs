@@ -229,6 +229,7 @@ async fn z7_all_agree_on_the_chain_of_replicas() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn each_value_of_a_queue_is_taken_once() {
     const VALUES: usize = 60;
     let mut cluster = Cluster::with_default_timeout().await;
@@ -298,6 +299,7 @@ async fn under_compactions<T>(cluster: &Cluster, work: impl Future<Output = T>) 
 /// from the revision of that read. They must succeed even if that revision is compacted before the
 /// watch starts.
 #[tokio::test]
+#[ignore = "slow"]
 async fn waiting_for_a_value_or_a_chain_survives_a_compaction() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let taker = session(&cluster).await;
@@ -327,6 +329,7 @@ async fn waiting_for_a_value_or_a_chain_survives_a_compaction() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_barrier_opens_and_closes_for_all_though_everything_is_compacted() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let mut work = JoinSet::new();

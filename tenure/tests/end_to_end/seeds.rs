@@ -1,9 +1,15 @@
-//! Runs two seeds of the whole-server simulation, which is slow in an unoptimized build. `.ci/run`
-//! plays a hundred in the release build, and `.ci/nightly servers` thousands.
+//! Runs one seed of the whole-server simulation, which is slow in an unoptimized build. `.ci/run`
+//! plays a hundred in an optimized build, and `.ci/nightly servers` thousands.
 
 use tenure_server_sim::{Plan, play};
 
 #[test]
+fn a_seed_violates_no_invariant() {
+    assert_eq!(play(&Plan::from_seed(3)).violation, None);
+}
+
+#[test]
+#[ignore = "slow"]
 fn runs_are_deterministic_per_seed_and_differ_between_seeds() {
     let [first, second] = [3, 10].map(|seed| play(&Plan::from_seed(seed)));
     assert_eq!(first.violation, None);

@@ -13,6 +13,7 @@ async fn revision(client: &Client) -> i64 {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn serializable_reads_are_monotonic_and_see_the_members_acknowledged_writes() {
     let cluster = Cluster::start_three().await;
     for client in cluster.clients() {

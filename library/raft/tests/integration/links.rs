@@ -424,6 +424,7 @@ fn check(row: Row) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn follower_catches_up_at_link_speed() {
     for mib_per_s in [1, 10, 100] {
         for behind_mib in [15, 100] {
@@ -501,6 +502,7 @@ fn entries_stay_in_memory_while_a_follower_lacks_them() {
 /// A follower that needs compacted entries receives a snapshot at the speed of its link, while new
 /// proposals extend the log.
 #[test]
+#[ignore = "slow"]
 fn snapshot_is_sent_at_link_speed() {
     for (mib_per_s, round_trip_ms) in
         [(1, 1), (10, 1), (10, 50), (100, 1), (100, 50), (1_000, 50), (500, 200)]

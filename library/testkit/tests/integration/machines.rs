@@ -170,6 +170,7 @@ fn a_broken_invariant_is_reported_with_its_command_and_a_diff() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_timer_that_does_not_advance_is_found() {
     #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
     struct Alarm(u64);

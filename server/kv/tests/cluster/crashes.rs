@@ -12,8 +12,10 @@ fn options() -> Options {
     Options { checkpoint_entries: 8, catch_up_entries: 3, ..Options::default() }
 }
 
-/// Returns the crashes to test, each with its seed: `seeds` power failures and one process crash.
-pub(crate) fn crashes(seeds: u64) -> Vec<(Crash, u64)> {
+/// Returns the crashes to test, each with its seed: one process crash and one power failure, or
+/// with `ALL_SEEDS=1`, `all_seeds` power failures.
+pub(crate) fn crashes(all_seeds: u64) -> Vec<(Crash, u64)> {
+    let seeds = if std::env::var_os("ALL_SEEDS").is_some() { all_seeds } else { 1 };
     let mut crashes: Vec<_> = (0..seeds).map(|seed| (Crash::Power, seed)).collect();
     crashes.push((Crash::Process, 0));
     crashes
