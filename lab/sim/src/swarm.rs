@@ -229,6 +229,7 @@ fn has_no_faults(faults: &FaultPlan) -> bool {
         faults.rot_us,
         faults.full_disk_us,
         faults.unknown_peer_us,
+        faults.replay_us,
     ];
     let is_rare = faults.transfer_us.is_none_or(|interval_us| interval_us >= RARE_US);
     kinds.iter().all(Option::is_none)

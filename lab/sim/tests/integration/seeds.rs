@@ -161,3 +161,13 @@ fn members_behind_slow_links_catch_up_from_the_retained_log() {
 fn operators_do_not_remove_the_intact_copies_of_damaged_values() {
     run(Plan::from_seed(579_673_334)).unwrap_or_else(|failure| panic!("{failure}"));
 }
+
+/// Replayed messages cause extra responses, so the message budget of a fault-free run does not
+/// apply.
+#[test]
+fn responses_to_replayed_messages_are_not_a_violation() {
+    let mut plan = Plan::from_seed(42);
+    assert!(plan.is_calm());
+    plan.cluster.faults.replay_us = Some(100_000);
+    run(plan).unwrap();
+}
