@@ -18,7 +18,8 @@
 //! `in` applies to the same function as the previous edit. Lines that begin with `#` are comments.
 //!
 //! A fault of whole servers may have a line like `needs Backup, Disaster(Forced)`. The search then
-//! skips the seeds whose plan lacks one of these texts.
+//! skips the seeds whose plan lacks one of these texts. For the other simulator, the line has
+//! arguments of `tenure sim --set`, such as `needs replay-ms=100`, which apply to every seed.
 
 use std::path::Path;
 
@@ -31,7 +32,7 @@ pub struct Fault {
     pub name: String,
     /// A one-line description of the bug.
     pub what: String,
-    /// Texts that a seed's plan must contain for the fault to take effect.
+    /// The conditions under which the fault takes effect, from its `needs` line.
     pub needs: Vec<String>,
     /// The edits that plant the fault.
     pub edits: Vec<Edit>,

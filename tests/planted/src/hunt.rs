@@ -6,7 +6,6 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::fault::Fault;
 use crate::tree::{Simulator, VARIABLE};
 
 /// The interval at which the simulator's process is polled for its exit.
@@ -65,17 +64,16 @@ impl Outcome {
     }
 }
 
-/// Plays seeds with `fault` enabled, or with no fault if it is `None`.
-pub fn hunt(binary: &Path, fault: Option<&Fault>, bounds: Bounds) -> Outcome {
+/// Plays seeds with the named fault enabled, or with no fault if it is `None`. `needs` selects or
+/// adjusts the seeds' plans, as the module `fault` describes.
+pub fn hunt(binary: &Path, fault: Option<&str>, needs: &[String], bounds: Bounds) -> Outcome {
     let Bounds { simulator, from, max_seeds, time_limit } = bounds;
     let mut command = Command::new(binary);
     command.args((simulator == Simulator::Core).then_some("sim"));
     command.args(["--from", &from.to_string(), "--seeds", &max_seeds.to_string()]);
     command.env_remove(VARIABLE).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    if let Some(fault) = fault {
-        command.env(VARIABLE, &fault.name);
-        command.args(fault.needs.iter().flat_map(|text| ["--having", text]));
-    }
+    command.envs(fault.map(|name| (VARIABLE, name)));
+    command.args(simulator.arguments_for(needs));
     let mut child = match command.spawn() {
         Ok(child) => child,
         Err(error) => return Outcome::Broken(format!("{}: {error}", binary.display())),

@@ -155,7 +155,10 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
         } else {
             "server-simulation.md"
         };
-        table::write(&root.join("docs/internals").join(page), &table::markdown(&rows))?;
+        table::write(
+            &root.join("docs/internals").join(page),
+            &table::markdown(&rows, arguments.from),
+        )?;
     }
     Ok(is_sound && missed == 0)
 }
@@ -194,7 +197,7 @@ fn bounds(simulator: Simulator, from: u64, max_seeds: u64) -> Bounds {
 fn hunt_nothing(binary: &Path, &Arguments { simulator, from, .. }: &Arguments) -> bool {
     let sound_seeds = if simulator == Simulator::Core { 500 } else { 50 };
     let began = Instant::now();
-    let outcome = hunt(binary, None, bounds(simulator, from, sound_seeds));
+    let outcome = hunt(binary, None, &[], bounds(simulator, from, sound_seeds));
     let seconds = began.elapsed().as_secs_f64();
     match outcome {
         Outcome::Passed => {
@@ -218,12 +221,13 @@ fn hunt_nothing(binary: &Path, &Arguments { simulator, from, .. }: &Arguments) -
 /// cause, and the outcome becomes `Broken`.
 fn check_innocence(
     binary: &Path,
+    fault: &Fault,
     &Arguments { simulator, from, .. }: &Arguments,
     outcome: Outcome,
 ) -> Outcome {
     let Outcome::Caught { seeds, .. } = &outcome else { return outcome };
     let seed = from + seeds - 1;
-    match hunt(binary, None, bounds(simulator, seed, 1)) {
+    match hunt(binary, None, &fault.needs, bounds(simulator, seed, 1)) {
         Outcome::Passed => outcome,
         Outcome::Caught { checker, .. } => {
             Outcome::Broken(format!("seed {seed} fails without it, too: {checker}"))
@@ -235,9 +239,10 @@ fn check_innocence(
 fn hunt_one<'a>(binary: &Path, fault: &'a Fault, arguments: &Arguments) -> Row<'a> {
     let began = Instant::now();
     let &Arguments { simulator, from, .. } = arguments;
-    let outcome = hunt(binary, Some(fault), bounds(simulator, from, arguments.max_seeds));
+    let outcome =
+        hunt(binary, Some(&fault.name), &fault.needs, bounds(simulator, from, arguments.max_seeds));
     let took = began.elapsed();
-    let outcome = check_innocence(binary, arguments, outcome);
+    let outcome = check_innocence(binary, fault, arguments, outcome);
     let Fault { name, what, .. } = fault;
     println!("{name:<12} {what}\n{:12} {outcome} ({:.1} s)", "", took.as_secs_f64());
     if let Outcome::Caught { cause, seeds, .. } = &outcome {
@@ -245,11 +250,14 @@ fn hunt_one<'a>(binary: &Path, fault: &'a Fault, arguments: &Arguments) -> Row<'
         if !arguments.only.is_empty() {
             let seed = arguments.from + seeds - 1;
             let flags = match simulator {
-                Simulator::Core => format!("sim --seed {seed} --short"),
+                Simulator::Core => {
+                    let settings = simulator.arguments_for(&fault.needs).join(" ");
+                    format!("sim --seed {seed} --short {settings}")
+                }
                 Simulator::Servers => format!("--from {seed} --log"),
             };
             println!("{:12} again: {VARIABLE}={name} {} {flags}", "", binary.display());
         }
     }
-    Row { fault, outcome, took }
+    Row { fault, outcome }
 }

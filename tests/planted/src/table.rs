@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use crate::fault::Fault;
 use crate::hunt::Outcome;
@@ -17,24 +16,19 @@ pub struct Row<'a> {
     pub fault: &'a Fault,
     /// The outcome of the search.
     pub outcome: Outcome,
-    /// The duration of the search.
-    pub took: Duration,
 }
 
-/// Returns the table in Markdown, with one row per fault.
-pub fn markdown(rows: &[Row<'_>]) -> String {
+/// Returns the table in Markdown, with one row per fault. `from` is the first seed of the search.
+pub fn markdown(rows: &[Row<'_>], from: u64) -> String {
     let mut text =
-        String::from("| fault | what is wrong | caught by | seeds | s |\n|---|---|---|---|---|\n");
-    for Row { fault, outcome, took } in rows {
-        let seeds = match outcome {
-            Outcome::Caught { seeds, .. } => seeds.to_string(),
+        String::from("| fault | what is wrong | caught by | seed |\n|---|---|---|---|\n");
+    for Row { fault, outcome } in rows {
+        let seed = match outcome {
+            Outcome::Caught { seeds, .. } => (from + seeds - 1).to_string(),
             Outcome::Passed | Outcome::Broken(_) => "–".into(),
         };
         let Fault { name, what, .. } = fault;
-        let seconds = took.as_secs_f64().ceil();
-        let row = [name, what, &outcome.verdict_of(), &seeds, &format!("{seconds:.0}")]
-            .map(String::as_str)
-            .join(" | ");
+        let row = [name, what, &outcome.verdict_of(), &seed].map(String::as_str).join(" | ");
         text.extend(["| ", &row, " |\n"]);
     }
     text

@@ -118,6 +118,15 @@ impl Simulator {
         }
     }
 
+    /// Returns this simulator's command-line arguments for the `needs` of a fault.
+    pub fn arguments_for(self, needs: &[String]) -> Vec<&str> {
+        let flag = match self {
+            Simulator::Core => "--set",
+            Simulator::Servers => "--having",
+        };
+        needs.iter().flat_map(|need| [flag, need]).collect()
+    }
+
     /// The directory of this simulator's faults, relative to the root of the repository.
     pub fn faults(self) -> &'static str {
         match self {
