@@ -2,6 +2,9 @@
 //!
 //! Source: the behaviour of etcd 3.7.3.
 
+/// The full name of the gRPC service for watches.
+pub(crate) const WATCH: &str = "etcdserverpb.Watch";
+
 /// The access rule of a method: the callers that may use it while authentication is enabled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Rule {

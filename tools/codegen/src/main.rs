@@ -23,11 +23,7 @@ fn main() -> ExitCode {
         for entry in fs::read_dir(out.path()).expect("a directory") {
             let entry = entry.expect("an entry");
             let checked_in = package.join("src/generated").join(entry.file_name());
-            let mut generated = fs::read(entry.path()).expect("a file");
-            if checked_in.extension().is_some_and(|it| it == "rs") {
-                generated =
-                    without_routers(std::str::from_utf8(&generated).expect("code is text")).into();
-            }
+            let generated = fs::read(entry.path()).expect("a file");
             if !only_checks {
                 fs::write(&checked_in, generated).expect("it can be written");
             } else if !fs::read(&checked_in).is_ok_and(|it| it == generated) {
@@ -49,33 +45,19 @@ fn api(sources: &Path, out: &Path) {
     fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec()).expect("a file");
     rename_fields(&mut files);
     // Keys and values remain slices of the buffer in which they arrived.
-    tonic_prost_build::configure().bytes(".").out_dir(out).compile_fds(files).expect("code");
+    // No server code is generated, because the server routes requests itself.
+    tonic_prost_build::configure()
+        .build_server(false)
+        .bytes(".")
+        .out_dir(out)
+        .compile_fds(files)
+        .expect("code");
 }
 
 fn peer(sources: &Path, out: &Path) {
     let files = protox::compile(["peer.proto"], [sources]).expect("the file compiles");
     // Commands and entries are slices of the buffer in which they arrived.
     prost_build::Config::new().bytes(["."]).out_dir(out).compile_fds(files).expect("code");
-}
-
-/// Removes tonic's routers from generated code, keeping only the trait and the name of each
-/// service. The server routes requests itself, and the routers would be 3,000 more lines to
-/// compile.
-fn without_routers(mut code: &str) -> String {
-    let mut kept = String::new();
-    while let Some(at) = code.find("\n    pub trait ") {
-        let (before, rest) =
-            code.split_at(at + code[at..].find("\n    }\n").expect("the trait ends") + 6);
-        let (router, after) = rest.split_at(rest.find("\n}\n").expect("the module ends"));
-        let name =
-            router.lines().find(|line| line.contains("const SERVICE_NAME")).expect("it has a name");
-        // Cuts the reference to the removed router from the trait's comment.
-        let (before, comment) =
-            before.rsplit_once(" for use with ").expect("the trait has a comment");
-        kept.extend([before, &comment[comment.find('.').expect("a sentence")..], "\n", name]);
-        code = after;
-    }
-    kept + code
 }
 
 fn rename_fields(files: &mut FileDescriptorSet) {

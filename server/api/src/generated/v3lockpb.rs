@@ -146,29 +146,3 @@ pub mod lock_client {
         }
     }
 }
-/// Generated server implementations.
-pub mod lock_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-        clippy::double_must_use,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented.
-    #[async_trait]
-    pub trait Lock: std::marker::Send + std::marker::Sync + 'static {
-        /// Waits until the caller holds the lock.
-        async fn lock(
-            &self,
-            request: tonic::Request<super::LockRequest>,
-        ) -> std::result::Result<tonic::Response<super::LockResponse>, tonic::Status>;
-        async fn unlock(
-            &self,
-            request: tonic::Request<super::UnlockRequest>,
-        ) -> std::result::Result<tonic::Response<super::UnlockResponse>, tonic::Status>;
-    }
-    pub const SERVICE_NAME: &str = "v3lockpb.Lock";
-}

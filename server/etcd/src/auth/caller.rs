@@ -9,7 +9,6 @@
 use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
-use tenure_api::pb::etcdserverpb::watch_server::SERVICE_NAME as WATCH;
 use tenure_kv::ReadPoint;
 use tenure_service::{Error, Service};
 use tenure_store::{Caller, Proof, Rejection, Users};
@@ -18,7 +17,7 @@ use tonic::{Request, Status};
 use crate::auth::ready;
 use crate::convert::{as_etcd, rejected, to_status};
 use crate::grpc::compat;
-use crate::methods::{Method, Rule};
+use crate::methods::{Method, Rule, WATCH};
 
 /// The common name in the client's certificate, stored as an extension of each request.
 #[derive(Clone)]

@@ -2,25 +2,22 @@
 //!
 //! tonic's generated servers instantiate its codecs, streams and bodies for the message types of
 //! every method. Here a message stays in encoded form until its handler needs it, so that this
-//! generic code is compiled only once (ADR 34). The services still implement the generated traits,
-//! which keep their signatures in line with the .proto files.
+//! generic code is compiled only once (ADR 34).
+//!
+//! The handlers are inherent methods, and do not implement tonic's generated traits. With the
+//! lifetime bounds that `async_trait` adds, the compiler proves again for every method that all the
+//! server's types are `Send`, which doubles the time to compile this crate.
 
 use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use prost::Message;
-use tenure_api::pb::etcdserverpb::auth_server::Auth;
-use tenure_api::pb::etcdserverpb::cluster_server::Cluster;
-use tenure_api::pb::etcdserverpb::kv_server::Kv;
-use tenure_api::pb::etcdserverpb::lease_server::Lease;
-use tenure_api::pb::etcdserverpb::maintenance_server::Maintenance;
 use tenure_api::pb::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
-use tenure_api::pb::v3electionpb::election_server::Election;
-use tenure_api::pb::v3lockpb::lock_server::Lock;
 use tonic::body::Body;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http;
+use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use tonic::codegen::tokio_stream::{self, Stream, StreamExt};
 use tonic::server::{Grpc, ServerStreamingService, StreamingService};
 use tonic::{Request, Response, Status, Streaming};
@@ -108,7 +105,7 @@ macro_rules! handlers {
         fn find(path: &str) -> Option<(&'static str, Method)> {
             match path {
                 $($($path => Some(($path, |all, request| {
-                    adapt(request, |it| all.$service.$handler(it), $shape)
+                    adapt(request, |it| Box::pin(all.$service.$handler(it)), $shape)
                 })),)?)+
                 _ => None,
             }
@@ -174,11 +171,11 @@ struct KeepAlive<'a>(&'a LeaseService);
 
 impl<'a> StreamingService<LeaseKeepAliveRequest> for KeepAlive<'a> {
     type Response = LeaseKeepAliveResponse;
-    type ResponseStream = <LeaseService as Lease>::LeaseKeepAliveStream;
+    type ResponseStream = ReceiverStream<Result<LeaseKeepAliveResponse, Status>>;
     type Future = Reply<'a, Self::ResponseStream>;
 
     fn call(&mut self, request: Request<Streaming<LeaseKeepAliveRequest>>) -> Self::Future {
-        self.0.lease_keep_alive(request)
+        Box::pin(self.0.lease_keep_alive(request))
     }
 }
 

@@ -11,8 +11,6 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::{Request, Response};
 use hyper::body::Incoming;
-use tenure_api::pb::etcdserverpb::kv_server::Kv;
-use tenure_api::pb::etcdserverpb::watch_server::SERVICE_NAME as WATCH;
 use tenure_net::ConnectionSlot;
 use tenure_net::tls::Stream;
 use tenure_service::admission::memory_budget::{Client, Reservation};
@@ -41,6 +39,7 @@ use crate::http::endpoints;
 use crate::http::gateway::websocket::{self, Post, Upgrade};
 use crate::http::gateway::{self, Input};
 use crate::http::health;
+use crate::methods::WATCH;
 use crate::metrics::Metered;
 use crate::options::Options;
 use crate::port::handlers::{Handlers, KEEP_ALIVE};
@@ -219,15 +218,15 @@ impl Services {
         match uncompressed_kv_method {
             Some("Range") => unary::call(request, fits, move |mut it| async move {
                 still_identified(&handlers.handle, &mut it, identified_at).await?;
-                handlers.kv.range(it).await
+                Box::pin(handlers.kv.range(it)).await
             }),
             Some("Put") => unary::call(request, is_admitted(), move |mut it| async move {
                 still_identified(&handlers.handle, &mut it, identified_at).await?;
-                handlers.kv.put(it).await
+                Box::pin(handlers.kv.put(it)).await
             }),
             Some("Txn") => unary::call(request, is_admitted(), move |mut it| async move {
                 still_identified(&handlers.handle, &mut it, identified_at).await?;
-                handlers.kv.txn(it).await
+                Box::pin(handlers.kv.txn(it)).await
             }),
             Some(_) | None => {
                 let call = async move |request: CallRequest| match service {

@@ -7,7 +7,6 @@ use prost::Message;
 use tenure_api::ApiError;
 use tenure_api::pb::authpb::permission::Type;
 use tenure_api::pb::etcdserverpb as pb;
-use tenure_api::pb::etcdserverpb::auth_server::Auth;
 use tenure_kv::ReadPoint;
 use tenure_store::{Access, Caller, Permission, ROOT, Snapshot, UserCommand};
 use tonic::{Request, Response, Status};
@@ -52,9 +51,9 @@ impl AuthService {
     }
 }
 
-#[tonic::async_trait]
-impl Auth for AuthService {
-    async fn auth_enable(
+/// The methods of the gRPC service `Auth`.
+impl AuthService {
+    pub(crate) async fn auth_enable(
         &self,
         request: Request<pb::AuthEnableRequest>,
     ) -> Result<Response<pb::AuthEnableResponse>, Status> {
@@ -65,7 +64,7 @@ impl Auth for AuthService {
         Ok(Response::new(pb::AuthEnableResponse { header }))
     }
 
-    async fn auth_disable(
+    pub(crate) async fn auth_disable(
         &self,
         request: Request<pb::AuthDisableRequest>,
     ) -> Result<Response<pb::AuthDisableResponse>, Status> {
@@ -73,7 +72,7 @@ impl Auth for AuthService {
         Ok(Response::new(pb::AuthDisableResponse { header }))
     }
 
-    async fn auth_status(
+    pub(crate) async fn auth_status(
         &self,
         request: Request<pb::AuthStatusRequest>,
     ) -> Result<Response<pb::AuthStatusResponse>, Status> {
@@ -84,7 +83,7 @@ impl Auth for AuthService {
         Ok(Response::new(pb::AuthStatusResponse { header, enabled, auth_revision }))
     }
 
-    async fn authenticate(
+    pub(crate) async fn authenticate(
         &self,
         request: Request<pb::AuthenticateRequest>,
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
@@ -95,7 +94,7 @@ impl Auth for AuthService {
         Ok(Response::new(pb::AuthenticateResponse { header, token: token.response }))
     }
 
-    async fn user_add(
+    pub(crate) async fn user_add(
         &self,
         request: Request<pb::AuthUserAddRequest>,
     ) -> Result<Response<pb::AuthUserAddResponse>, Status> {
@@ -112,7 +111,7 @@ impl Auth for AuthService {
         Ok(Response::new(pb::AuthUserAddResponse { header }))
     }
 
-    async fn user_get(
+    pub(crate) async fn user_get(
         &self,
         request: Request<pb::AuthUserGetRequest>,
     ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
@@ -126,7 +125,7 @@ impl Auth for AuthService {
         Ok(Response::new(pb::AuthUserGetResponse { header, roles }))
     }
 
-    async fn user_list(
+    pub(crate) async fn user_list(
         &self,
         request: Request<pb::AuthUserListRequest>,
     ) -> Result<Response<pb::AuthUserListResponse>, Status> {
@@ -142,7 +141,7 @@ impl Auth for AuthService {
         lists::respond(&self.handle.for_request(&request), Access::Root, is_long, list).await
     }
 
-    async fn user_delete(
+    pub(crate) async fn user_delete(
         &self,
         request: Request<pb::AuthUserDeleteRequest>,
     ) -> Result<Response<pb::AuthUserDeleteResponse>, Status> {
@@ -151,7 +150,7 @@ impl Auth for AuthService {
         Ok(Response::new(pb::AuthUserDeleteResponse { header }))
     }
 
-    async fn user_change_password(
+    pub(crate) async fn user_change_password(
         &self,
         request: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
@@ -163,7 +162,7 @@ impl Auth for AuthService {
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
     }
 
-    async fn user_grant_role(
+    pub(crate) async fn user_grant_role(
         &self,
         request: Request<pb::AuthUserGrantRoleRequest>,
     ) -> Result<Response<pb::AuthUserGrantRoleResponse>, Status> {
@@ -172,7 +171,7 @@ impl Auth for AuthService {
         Ok(Response::new(pb::AuthUserGrantRoleResponse { header }))
     }
 
-    async fn user_revoke_role(
+    pub(crate) async fn user_revoke_role(
         &self,
         request: Request<pb::AuthUserRevokeRoleRequest>,
     ) -> Result<Response<pb::AuthUserRevokeRoleResponse>, Status> {
@@ -181,7 +180,7 @@ impl Auth for AuthService {
         Ok(Response::new(pb::AuthUserRevokeRoleResponse { header }))
     }
 
-    async fn role_add(
+    pub(crate) async fn role_add(
         &self,
         request: Request<pb::AuthRoleAddRequest>,
     ) -> Result<Response<pb::AuthRoleAddResponse>, Status> {
@@ -190,7 +189,7 @@ impl Auth for AuthService {
         Ok(Response::new(pb::AuthRoleAddResponse { header }))
     }
 
-    async fn role_get(
+    pub(crate) async fn role_get(
         &self,
         request: Request<pb::AuthRoleGetRequest>,
     ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
@@ -213,7 +212,7 @@ impl Auth for AuthService {
         Ok(Response::new(pb::AuthRoleGetResponse { header, perm }))
     }
 
-    async fn role_list(
+    pub(crate) async fn role_list(
         &self,
         request: Request<pb::AuthRoleListRequest>,
     ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
@@ -229,7 +228,7 @@ impl Auth for AuthService {
         lists::respond(&self.handle.for_request(&request), Access::Root, is_long, list).await
     }
 
-    async fn role_delete(
+    pub(crate) async fn role_delete(
         &self,
         request: Request<pb::AuthRoleDeleteRequest>,
     ) -> Result<Response<pb::AuthRoleDeleteResponse>, Status> {
@@ -238,7 +237,7 @@ impl Auth for AuthService {
         Ok(Response::new(pb::AuthRoleDeleteResponse { header }))
     }
 
-    async fn role_grant_permission(
+    pub(crate) async fn role_grant_permission(
         &self,
         request: Request<pb::AuthRoleGrantPermissionRequest>,
     ) -> Result<Response<pb::AuthRoleGrantPermissionResponse>, Status> {
@@ -257,7 +256,7 @@ impl Auth for AuthService {
         Ok(Response::new(pb::AuthRoleGrantPermissionResponse { header }))
     }
 
-    async fn role_revoke_permission(
+    pub(crate) async fn role_revoke_permission(
         &self,
         request: Request<pb::AuthRoleRevokePermissionRequest>,
     ) -> Result<Response<pb::AuthRoleRevokePermissionResponse>, Status> {

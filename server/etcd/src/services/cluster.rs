@@ -5,7 +5,6 @@
 
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
-use tenure_api::pb::etcdserverpb::cluster_server::Cluster;
 use tenure_net::Url;
 use tenure_raft::{Configuration, Learner, NodeId};
 use tenure_replica::{MemberChange, MemberInfo};
@@ -96,9 +95,9 @@ async fn make(
     ))
 }
 
-#[tonic::async_trait]
-impl Cluster for ClusterService {
-    async fn member_list(
+/// The methods of the gRPC service `Cluster`.
+impl ClusterService {
+    pub(crate) async fn member_list(
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
@@ -111,7 +110,7 @@ impl Cluster for ClusterService {
         Ok(Response::new(responder.member_list(list(&status.replica.configuration))))
     }
 
-    async fn member_add(
+    pub(crate) async fn member_add(
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
@@ -134,7 +133,7 @@ impl Cluster for ClusterService {
         }))
     }
 
-    async fn member_remove(
+    pub(crate) async fn member_remove(
         &self,
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
@@ -146,7 +145,7 @@ impl Cluster for ClusterService {
         Ok(Response::new(pb::MemberRemoveResponse { header: Some(header), members }))
     }
 
-    async fn member_update(
+    pub(crate) async fn member_update(
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
@@ -159,7 +158,7 @@ impl Cluster for ClusterService {
         Ok(Response::new(pb::MemberUpdateResponse { header: Some(header), members }))
     }
 
-    async fn member_promote(
+    pub(crate) async fn member_promote(
         &self,
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {

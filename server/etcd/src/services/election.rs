@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use tenure_api::ApiError;
 use tenure_api::pb::v3electionpb as pb;
-use tenure_api::pb::v3electionpb::election_server::Election;
 use tenure_kv::{ReadPoint, lock};
 use tenure_service::HeldLock;
 use tenure_store::watch::{WatchBody, WatchRequest};
@@ -25,9 +24,9 @@ pub(crate) struct ElectionService {
     pub(crate) handle: Handle,
 }
 
-#[tonic::async_trait]
-impl Election for ElectionService {
-    async fn campaign(
+/// The methods of the gRPC service `Election`.
+impl ElectionService {
+    pub(crate) async fn campaign(
         &self,
         request: Request<pb::CampaignRequest>,
     ) -> Result<Response<pb::CampaignResponse>, Status> {
@@ -42,7 +41,7 @@ impl Election for ElectionService {
         Ok(Response::new(pb::CampaignResponse { header, leader: Some(leader) }))
     }
 
-    async fn proclaim(
+    pub(crate) async fn proclaim(
         &self,
         request: Request<pb::ProclaimRequest>,
     ) -> Result<Response<pb::ProclaimResponse>, Status> {
@@ -63,7 +62,7 @@ impl Election for ElectionService {
         Ok(Response::new(pb::ProclaimResponse { header: Some(handle.header(proclaimed.revision)) }))
     }
 
-    async fn leader(
+    pub(crate) async fn leader(
         &self,
         request: Request<pb::LeaderRequest>,
     ) -> Result<Response<pb::LeaderResponse>, Status> {
@@ -77,12 +76,10 @@ impl Election for ElectionService {
         Ok(Response::new(pb::LeaderResponse { header, kv: Some(key_value(leader)) }))
     }
 
-    type ObserveStream = ReceiverStream<Result<pb::LeaderResponse, Status>>;
-
-    async fn observe(
+    pub(crate) async fn observe(
         &self,
         request: Request<pb::LeaderRequest>,
-    ) -> Result<Response<Self::ObserveStream>, Status> {
+    ) -> Result<Response<ReceiverStream<Result<pb::LeaderResponse, Status>>>, Status> {
         self.handle.admit(&request)?;
         let handle = self.handle.for_request(&request);
         let name = request.into_inner().name;
@@ -95,7 +92,7 @@ impl Election for ElectionService {
 
     /// Deletes the leader key if it still has the given creation revision. As in etcd, the call
     /// succeeds without effect if the key is already gone.
-    async fn resign(
+    pub(crate) async fn resign(
         &self,
         request: Request<pb::ResignRequest>,
     ) -> Result<Response<pb::ResignResponse>, Status> {

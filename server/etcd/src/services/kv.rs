@@ -4,7 +4,6 @@
 use prost::Message;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
-use tenure_api::pb::etcdserverpb::kv_server::Kv;
 use tenure_kv::ReadPoint;
 use tenure_service::MAX_INLINE_READ;
 use tenure_service::admission::fair_queue::Permit;
@@ -91,9 +90,9 @@ impl KvService {
     }
 }
 
-#[tonic::async_trait]
-impl Kv for KvService {
-    async fn range(
+/// The methods of the gRPC service `KV`.
+impl KvService {
+    pub(crate) async fn range(
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<pb::RangeResponse>, Status> {
@@ -119,12 +118,10 @@ impl Kv for KvService {
         Box::pin(service.large_range(request, is_serializable, state, responder)).await
     }
 
-    type RangeStreamStream = ChunkStream;
-
-    async fn range_stream(
+    pub(crate) async fn range_stream(
         &self,
         request: Request<pb::RangeRequest>,
-    ) -> Result<Response<Self::RangeStreamStream>, Status> {
+    ) -> Result<Response<ChunkStream>, Status> {
         self.handle.admit(&request)?;
         let service = self.for_request(&request);
         let request = request.into_inner();
@@ -161,7 +158,7 @@ impl Kv for KvService {
         Ok(Response::new(chunks.send(pool, Some(response))))
     }
 
-    async fn put(
+    pub(crate) async fn put(
         &self,
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
@@ -175,7 +172,7 @@ impl Kv for KvService {
         Ok(Response::new(responder.put(self.load_executed(response).await?)))
     }
 
-    async fn delete_range(
+    pub(crate) async fn delete_range(
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
@@ -192,7 +189,7 @@ impl Kv for KvService {
         Box::pin(self.respond_in_chunks(move |_| Chunks::delete_range(responder, response))).await
     }
 
-    async fn txn(
+    pub(crate) async fn txn(
         &self,
         request: Request<pb::TxnRequest>,
     ) -> Result<Response<pb::TxnResponse>, Status> {
@@ -214,7 +211,7 @@ impl Kv for KvService {
             .await
     }
 
-    async fn compact(
+    pub(crate) async fn compact(
         &self,
         request: Request<pb::CompactionRequest>,
     ) -> Result<Response<pb::CompactionResponse>, Status> {

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
-use tenure_api::pb::etcdserverpb::lease_server::Lease;
 use tenure_kv::{KeptAlive, ReadPoint};
 use tenure_replica::Failure;
 use tenure_service::admission::memory_budget;
@@ -34,9 +33,9 @@ pub(crate) struct LeaseService {
     pub(crate) handle: Handle,
 }
 
-#[tonic::async_trait]
-impl Lease for LeaseService {
-    async fn lease_grant(
+/// The methods of the gRPC service `Lease`.
+impl LeaseService {
+    pub(crate) async fn lease_grant(
         &self,
         request: Request<pb::LeaseGrantRequest>,
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
@@ -50,7 +49,7 @@ impl Lease for LeaseService {
         Ok(Response::new(pb::LeaseGrantResponse { header, id, ttl, error: String::new() }))
     }
 
-    async fn lease_revoke(
+    pub(crate) async fn lease_revoke(
         &self,
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
@@ -61,12 +60,11 @@ impl Lease for LeaseService {
         Ok(Response::new(pb::LeaseRevokeResponse { header: Some(revoked.header()) }))
     }
 
-    type LeaseKeepAliveStream = ReceiverStream<Result<pb::LeaseKeepAliveResponse, Status>>;
-
-    async fn lease_keep_alive(
+    #[expect(clippy::unused_async, reason = "all handlers have the same signature")]
+    pub(crate) async fn lease_keep_alive(
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
-    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+    ) -> Result<Response<ReceiverStream<Result<pb::LeaseKeepAliveResponse, Status>>>, Status> {
         self.handle.admit(&request)?;
         let (responses, stream) = mpsc::channel(MAX_RESPONSES);
         let renewing = KeepAliveStream {
@@ -78,7 +76,7 @@ impl Lease for LeaseService {
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
-    async fn lease_time_to_live(
+    pub(crate) async fn lease_time_to_live(
         &self,
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
@@ -110,7 +108,7 @@ impl Lease for LeaseService {
         lists::respond(&caller, access, is_long, list).await
     }
 
-    async fn lease_leases(
+    pub(crate) async fn lease_leases(
         &self,
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use tenure_api::pb::v3lockpb as pb;
-use tenure_api::pb::v3lockpb::lock_server::Lock;
 use tenure_store::DeleteRangeRequest;
 use tonic::{Request, Response, Status};
 
@@ -15,9 +14,9 @@ pub(crate) struct LockService {
     pub(crate) handle: Handle,
 }
 
-#[tonic::async_trait]
-impl Lock for LockService {
-    async fn lock(
+/// The methods of the gRPC service `Lock`.
+impl LockService {
+    pub(crate) async fn lock(
         &self,
         request: Request<pb::LockRequest>,
     ) -> Result<Response<pb::LockResponse>, Status> {
@@ -31,7 +30,7 @@ impl Lock for LockService {
 
     /// Deletes the key in the request. As in etcd, there is no check that the key belongs to a
     /// lock.
-    async fn unlock(
+    pub(crate) async fn unlock(
         &self,
         request: Request<pb::UnlockRequest>,
     ) -> Result<Response<pb::UnlockResponse>, Status> {

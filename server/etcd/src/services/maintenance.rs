@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
-use tenure_api::pb::etcdserverpb::maintenance_server::Maintenance;
 use tenure_raft::{NodeId, TransferError};
 use tenure_runtime::TransferFailure;
 use tenure_store::Access;
@@ -30,9 +29,9 @@ pub(crate) struct MaintenanceService {
     pub(crate) quota_bytes: i64,
 }
 
-#[tonic::async_trait]
-impl Maintenance for MaintenanceService {
-    async fn status(
+/// The methods of the gRPC service `Maintenance`.
+impl MaintenanceService {
+    pub(crate) async fn status(
         &self,
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
@@ -89,7 +88,7 @@ impl Maintenance for MaintenanceService {
         }))
     }
 
-    async fn hash_kv(
+    pub(crate) async fn hash_kv(
         &self,
         request: Request<pb::HashKvRequest>,
     ) -> Result<Response<pb::HashKvResponse>, Status> {
@@ -114,7 +113,7 @@ impl Maintenance for MaintenanceService {
 
     /// Returns a hash of the state, which is equal on all members at the same applied index. etcd
     /// hashes its database file instead, and offers the call only for tests.
-    async fn hash(
+    pub(crate) async fn hash(
         &self,
         request: Request<pb::HashRequest>,
     ) -> Result<Response<pb::HashResponse>, Status> {
@@ -125,7 +124,8 @@ impl Maintenance for MaintenanceService {
     }
 
     /// Succeeds without effect: Tenure has no database file to defragment.
-    async fn defragment(
+    #[expect(clippy::unused_async, reason = "all handlers have the same signature")]
+    pub(crate) async fn defragment(
         &self,
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
@@ -133,7 +133,7 @@ impl Maintenance for MaintenanceService {
         Ok(Response::new(pb::DefragmentResponse { header: None }))
     }
 
-    async fn move_leader(
+    pub(crate) async fn move_leader(
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
@@ -164,7 +164,7 @@ impl Maintenance for MaintenanceService {
         }
     }
 
-    async fn alarm(
+    pub(crate) async fn alarm(
         &self,
         request: Request<pb::AlarmRequest>,
     ) -> Result<Response<pb::AlarmResponse>, Status> {
@@ -174,9 +174,7 @@ impl Maintenance for MaintenanceService {
         ))
     }
 
-    type SnapshotStream = SnapshotStream;
-
-    async fn snapshot(
+    pub(crate) async fn snapshot(
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<SnapshotStream>, Status> {
@@ -199,7 +197,7 @@ impl Maintenance for MaintenanceService {
         ))
     }
 
-    async fn downgrade(
+    pub(crate) async fn downgrade(
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
