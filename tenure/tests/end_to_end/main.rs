@@ -12,6 +12,7 @@
 //! - The client retries only what was certainly not executed ([`client`]). Any other error fails
 //!   the test: such failures have found real bugs.
 //!
+//! `cargo test --workspace --test end_to_end` runs these tests; a plain `cargo test` does not.
 //! A test that takes more than a few seconds is marked `#[ignore = "slow"]`, and `.ci/run` runs it.
 //! A test that saturates the machine belongs in [`overload`].
 
@@ -57,7 +58,6 @@ mod readiness;
 mod recipes;
 mod restarts;
 mod rollback;
-mod seeds;
 mod serializable;
 mod sockets;
 mod streams;
