@@ -1,31 +1,18 @@
 //! The log of one member: its operations, and the order of their effects on the disk.
 
-use std::io;
+mod open;
+mod write;
 
 use bytes::Bytes;
 
 use crate::error::WalError;
 use crate::format::{
-    BATCH_HEADER_BYTES, BatchBuffer, BatchHeader, BatchKind, MAX_BATCH_BYTES, SEGMENT_HEADER_BYTES,
-    Seed, SegmentHeader, batch_length,
+    BATCH_HEADER_BYTES, BatchBuffer, BatchHeader, BatchKind, MAX_BATCH_BYTES, Seed, batch_length,
 };
 use crate::index::{Location, LogIndex};
-use crate::recovery::{Found, recover};
-use crate::replay::{check_entry_terms, check_succession};
 use crate::segments::Segments;
-use crate::types::{HardState, Options, Position, Record, Recovered, Run};
+use crate::types::{HardState, Position, Record, Run};
 use tenure_disk::{Disk, DiskFile, ForkedDisk, read_exact_at};
-
-/// When the log is opened, the records at its end that may not be synced are rewritten in chunks of
-/// this size.
-const REWRITE_CHUNK_BYTES: u64 = 1 << 20;
-
-/// The minimum time in which a segment should fill up, in microseconds. If one fills faster, later
-/// segments are larger, because starting a segment costs several syncs.
-const MIN_SEGMENT_LIFETIME_US: u64 = 60_000_000;
-/// The number of segments above which the segment size doubles with each new segment, up to its
-/// maximum. Larger segments mean fewer open files.
-const MAX_SMALL_SEGMENTS: usize = 8;
 
 /// A durable log of entries, and of the hard state.
 ///
@@ -123,101 +110,6 @@ impl<D: Disk> Wal<D> {
     /// Fails if a disk operation fails.
     pub fn remove(disk: &D) -> Result<(), WalError> {
         Segments::remove_all(disk)
-    }
-
-    /// Opens the log on `disk`, or creates an empty log if there is none. Truncates a torn tail.
-    /// All recovered data is durable when this returns.
-    ///
-    /// # Errors
-    ///
-    /// [`WalError::Corrupt`] or [`WalError::UnsupportedVersion`] if the existing log cannot be
-    /// used, [`WalError::NoSpace`] if a segment is needed and cannot be allocated, and
-    /// [`WalError::Io`] if the disk fails.
-    pub fn open(disk: D, options: Options) -> Result<(Self, Recovered), WalError> {
-        Self::open_after(disk, options, 0)
-    }
-
-    /// Like [`Self::open`], but returns only the entries after `index`. The earlier entries are
-    /// verified without being kept in memory, and remain in the log.
-    ///
-    /// # Errors
-    ///
-    /// The same as for [`Self::open`].
-    pub fn open_after(
-        disk: D,
-        options: Options,
-        index: u64,
-    ) -> Result<(Self, Recovered), WalError> {
-        let mut segments = Segments::open(disk, &options)?;
-        if segments.newest().is_none() {
-            segments.begin(first_segment(options.salt), 0)?;
-        }
-        let Found { mut replay, salt, end_offset, torn_tail } = recover(&segments, index)?;
-        let newest = segments.newest().expect("a segment was found or begun");
-        let recovered = Recovered {
-            hard_state: replay.hard_state,
-            start: replay.index.start(),
-            entries: replay.take_entries(),
-            torn_tail,
-        };
-        let tail = Tail {
-            segment: newest,
-            offset: end_offset,
-            synced_offset: replay.synced_offset.max(SEGMENT_HEADER_BYTES as u64),
-            recorded_synced_offset: replay.synced_offset,
-            vouched_offset: 0,
-            chain: replay.chain,
-            began_at: None,
-        };
-        let mut wal = Self {
-            segments,
-            hard_state: replay.hard_state,
-            salt,
-            seed: Seed::new(salt),
-            epoch: replay.epoch(),
-            index: replay.index,
-            tail,
-            buffer: BatchBuffer::default(),
-            poisoned: false,
-            appended_bytes: 0,
-            synced_bytes: 0,
-        };
-        wal.make_recovered_durable()?;
-        Ok((wal, recovered))
-    }
-
-    /// Makes all recovered data durable, and increments the epoch (the number of times that the log
-    /// has been opened).
-    ///
-    /// After a crash of the process alone, the page cache still holds data that the next power
-    /// failure would lose. After a failed sync even another sync would not help, because the kernel
-    /// considers those pages clean. Everything that no record proves to be synced is therefore
-    /// rewritten and synced before it is used. An `Open` record then proves all of it to be synced.
-    /// That record has the new epoch, so stale records after the end of the log can never be
-    /// replayed.
-    fn make_recovered_durable(&mut self) -> Result<(), WalError> {
-        self.segments.sync_directory()?;
-        self.rewrite_tail()
-            .map_err(|source| self.segments.segment_io("rewrite", self.tail.segment, source))?;
-        self.sync_tail()?;
-        let last = self.index.last();
-        self.write_record(BatchKind::Open, last, self.hard_state, &[])?;
-        self.sync_tail()?;
-        self.retire_unneeded()
-    }
-
-    fn rewrite_tail(&mut self) -> io::Result<()> {
-        let end = self.tail.offset;
-        let file = &mut self.segments.segment_mut(self.tail.segment).file;
-        let mut offset = self.tail.synced_offset;
-        let mut chunk = Vec::new();
-        while offset < end {
-            chunk.resize((end - offset).min(REWRITE_CHUNK_BYTES) as usize, 0);
-            read_exact_at(file, offset, &mut chunk)?;
-            file.write_at(offset, &chunk)?;
-            offset += chunk.len() as u64;
-        }
-        Ok(())
     }
 
     /// Writes one batch: an optional new hard state, and entries that replace all existing entries
@@ -519,136 +411,6 @@ impl<D: Disk> Wal<D> {
         self.tail.vouched_offset
     }
 
-    /// Writes one record at the tail, in a new segment if necessary, and then updates the index.
-    /// Every change of the log goes through this function.
-    fn write_record(
-        &mut self,
-        kind: BatchKind,
-        position: Position,
-        hard_state: Option<HardState>,
-        entries: &[Record],
-    ) -> Result<(), WalError> {
-        if let Some(old) = self.hard_state {
-            check_succession(old, hard_state)
-                .unwrap_or_else(|rule| panic!("broken rule of the hard state: {rule}"));
-        }
-        check_entry_terms(hard_state, position, entries)
-            .unwrap_or_else(|rule| panic!("broken rule of terms: {rule}"));
-        // Leave room for the `Full` record that ends the segment. Other records also leave room for
-        // a compaction, so that a log without space for another segment can still free some.
-        let reserved_headers = match kind {
-            BatchKind::Compact | BatchKind::Reset => 1,
-            BatchKind::Open | BatchKind::Append | BatchKind::Full => 2,
-        };
-        let length = batch_length(entries) + reserved_headers * BATCH_HEADER_BYTES as u64;
-        let now = entries.last().map(|entry| entry.time);
-        let segment_bytes = self.segments.segment(self.tail.segment).len_bytes;
-        if self.tail.offset + length > segment_bytes {
-            let lifetime_us =
-                self.tail.began_at.zip(now).map(|(began_at, now)| now.saturating_sub(began_at));
-            self.begin_segment(length)?;
-            if lifetime_us.is_some_and(|us| us < MIN_SEGMENT_LIFETIME_US)
-                || self.segments.count() > MAX_SMALL_SEGMENTS
-            {
-                self.segments.grow();
-            }
-            self.tail.began_at = now;
-        } else if self.tail.offset < segment_bytes / 2 {
-            self.tail.began_at = self.tail.began_at.or(now);
-        }
-        let epoch = self.epoch + u64::from(kind == BatchKind::Open);
-        let (location, checksum) =
-            self.write_at_tail(kind, epoch, position, hard_state, entries)?;
-        self.epoch = epoch;
-        self.hard_state = hard_state;
-        self.tail.chain = checksum;
-        self.tail.recorded_synced_offset = self.tail.synced_offset;
-        self.tail.offset += u64::from(location.length);
-        self.appended_bytes += u64::from(location.length);
-        match kind {
-            BatchKind::Open => {}
-            BatchKind::Full => unreachable!("written by begin_segment alone"),
-            BatchKind::Append => self.index.append(position, entries, location),
-            BatchKind::Compact => self.index.compact(position),
-            BatchKind::Reset => self.index.reset(position),
-        }
-        Ok(())
-    }
-
-    fn write_at_tail(
-        &mut self,
-        kind: BatchKind,
-        epoch: u64,
-        position: Position,
-        hard_state: Option<HardState>,
-        entries: &[Record],
-    ) -> Result<(Location, u32), WalError> {
-        let Tail { segment, offset, synced_offset, chain, .. } = self.tail;
-        let header = BatchHeader {
-            kind,
-            chain,
-            segment,
-            offset,
-            epoch,
-            synced_offset,
-            hard_state,
-            position,
-            // The buffer fills in these three.
-            entry_count: 0,
-            length: 0,
-            body_checksum: 0,
-        };
-        let (bytes, checksum) = self.buffer.encode(header, entries, self.seed);
-        let written = self.segments.segment_mut(segment).file.append_at(offset, bytes);
-        let length = bytes.len() as u32;
-        written.map_err(|source| self.segments.segment_io("write", segment, source))?;
-        Ok((Location { segment, offset, length }, checksum))
-    }
-
-    /// Starts a new segment with room for `needed_bytes` of records. The old segment is synced
-    /// first, because recovery takes the existence of the new segment as proof of that sync.
-    fn begin_segment(&mut self, needed_bytes: u64) -> Result<(), WalError> {
-        self.sync_tail()?;
-        let header = SegmentHeader {
-            salt: self.salt,
-            sequence: self.tail.segment + 1,
-            len_bytes: 0,
-            epoch: self.epoch,
-            previous_end: self.tail.offset,
-            chain: self.tail.chain,
-            last: self.index.last(),
-            hard_state: self.hard_state,
-        };
-        let checksum = self.segments.begin(header, needed_bytes)?;
-        // If the new segment is ever deleted by mistake, this record shows that it existed. It need
-        // not be synced: after a power failure the new segment is still there.
-        self.write_at_tail(BatchKind::Full, self.epoch, header.last, self.hard_state, &[])?;
-        let offset = SEGMENT_HEADER_BYTES as u64;
-        self.tail = Tail {
-            segment: header.sequence,
-            offset,
-            synced_offset: offset,
-            recorded_synced_offset: 0,
-            vouched_offset: 0,
-            chain: checksum,
-            began_at: None,
-        };
-        Ok(())
-    }
-
-    /// Removes or recycles the oldest segments, up to the first one that still holds an entry of
-    /// the log.
-    fn retire_unneeded(&mut self) -> Result<(), WalError> {
-        let first_needed = self.index.oldest_segment().unwrap_or(self.tail.segment);
-        while self.segments.oldest().is_some_and(|oldest| oldest < first_needed) {
-            // The record that makes a segment unneeded (a compaction, or overwritten entries) must
-            // be durable before the segment is removed.
-            self.sync_tail()?;
-            self.segments.retire_oldest()?;
-        }
-        Ok(())
-    }
-
     /// Runs `change`. If an error leaves the disk in an unknown state, poisons the log, so that
     /// later calls fail. A failed sync is never retried: the retry would report success without
     /// having written the lost data.
@@ -662,18 +424,5 @@ impl<D: Disk> Wal<D> {
         let result = change(self);
         self.poisoned = matches!(&result, Err(error) if error.is_final());
         result
-    }
-}
-
-fn first_segment(salt: u64) -> SegmentHeader {
-    SegmentHeader {
-        salt,
-        sequence: 1,
-        len_bytes: 0,
-        epoch: 0,
-        previous_end: 0,
-        chain: 0,
-        last: Position::default(),
-        hard_state: None,
     }
 }
