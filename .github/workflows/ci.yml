@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: [.ci/run, .ci/nightly compat, .ci/nightly oldest-rust policy tools]
+        command: [.ci/run, .ci/nightly simulators, .ci/nightly compat, .ci/nightly oldest-rust policy tools]
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm

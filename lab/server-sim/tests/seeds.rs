@@ -1,5 +1,5 @@
 //! Runs one seed of the whole-server simulation, which is slow in an unoptimized build. `.ci/run`
-//! plays a hundred in an optimized build, and `.ci/nightly servers` thousands.
+//! plays a few more, `.ci/nightly simulators` a hundred, and `.ci/nightly servers` thousands.
 
 use tenure_server_sim::{Plan, play};
 
