@@ -2,12 +2,13 @@
 
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use rustix::net::RecvFlags;
+use rustix::net::sockopt::set_ipv6_v6only;
 use tokio::io::{AsyncRead, AsyncWrite, Interest};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{Mutex, mpsc};
@@ -110,6 +111,8 @@ impl SocketListener {
     /// Listens at the address of a URL. With `reuse_port`, a TCP port can be shared with other
     /// processes that also set `SO_REUSEPORT`.
     ///
+    /// As in Go, each of the wildcard addresses `0.0.0.0` and `[::]` accepts both IPv4 and IPv6.
+    ///
     /// # Errors
     ///
     /// Fails if the address cannot be resolved or bound, for example because it is in use.
@@ -128,7 +131,9 @@ impl SocketListener {
     pub async fn accept(&self) -> io::Result<(Socket, RemoteAddr)> {
         match self {
             SocketListener::Tcp(listener) => {
-                let (stream, address) = listener.accept().await?;
+                let (stream, mut address) = listener.accept().await?;
+                // A dual-stack socket reports an IPv4 client as `::ffff:a.b.c.d`.
+                address.set_ip(address.ip().to_canonical());
                 Ok((Either::Left(stream), RemoteAddr::Address(address)))
             }
             SocketListener::File(UnixSocket { listener, .. }) => {
@@ -181,9 +186,28 @@ impl fmt::Display for SocketListener {
     }
 }
 
-/// Binds a TCP listener with a backlog of `BACKLOG` connections.
+/// Binds a TCP listener, which accepts both address families if `address` is a wildcard.
 fn listen(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    if !address.ip().to_canonical().is_unspecified() {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+        return bind(socket, address, reuse_port);
+    }
+    let dual_stack = TcpSocket::new_v6().and_then(|socket| {
+        // The default depends on the system, for example on `net.ipv6.bindv6only`.
+        set_ipv6_v6only(&socket, false)?;
+        bind(socket, (Ipv6Addr::UNSPECIFIED, address.port()).into(), reuse_port)
+    });
+    match dual_stack {
+        // The kernel has no IPv6, or a sandbox forbids it. Any other cause will occur again.
+        Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
+            bind(TcpSocket::new_v4()?, (Ipv4Addr::UNSPECIFIED, address.port()).into(), reuse_port)
+        }
+        result => result,
+    }
+}
+
+/// Makes `socket` listen at `address`, with a backlog of `BACKLOG` connections.
+fn bind(socket: TcpSocket, address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     // A restarted member must not have to wait until its old connections have left `TIME_WAIT`.
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(reuse_port)?;
@@ -232,6 +256,24 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_wildcard_accepts_both_families_and_reports_unmapped_addresses() {
+        let loopbacks = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
+        let exists = |ip: &IpAddr| std::net::TcpListener::bind((*ip, 0)).is_ok();
+        for wildcard in ["http://0.0.0.0:0", "http://[::]:0"] {
+            let url = wildcard.parse().expect("a URL");
+            let listener = SocketListener::open(&url, false).await.expect("a free port");
+            let port = listener.address().expect("an address").port();
+            for ip in loopbacks.into_iter().filter(exists) {
+                let client = TcpStream::connect((ip, port)).await.expect(wildcard);
+                let (_server, remote) = listener.accept().await.expect("a connection");
+                let expected = client.local_addr().expect("an address");
+                assert_eq!(remote.to_string(), expected.to_string());
+                assert!(listener.is_target_of(&url, &Either::Left(client)));
+            }
+        }
+    }
 
     #[tokio::test]
     async fn a_socket_is_replaced_only_if_its_server_is_gone() {
