@@ -13,8 +13,8 @@ use h2::{RecvStream, SendStream};
 use http::uri::Authority;
 use http::{HeaderMap, Request, Uri};
 use prost::Message;
+use tenure_net::{Url, socket};
 use tokio::io::BufWriter;
-use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 
 /// The size of a gRPC message's prefix: a one-byte compression flag, and a four-byte length.
@@ -121,8 +121,8 @@ impl Connection {
         }
         let failed = |error: &dyn fmt::Display| format!("cannot connect to {endpoint}: {error}");
         let heads = heads(&authority).map_err(|error| failed(&error))?;
-        let stream = TcpStream::connect(&authority).await.map_err(|error| failed(&error))?;
-        stream.set_nodelay(true).map_err(|error| failed(&error))?;
+        let url: Url = format!("http://{authority}").parse().map_err(|error| failed(&error))?;
+        let stream = socket::connect(&url).await.map_err(|error| failed(&error))?;
         let (requests, connection) = h2::client::Builder::new()
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)

@@ -5,10 +5,12 @@
 #![warn(missing_docs)]
 
 mod connection_limiter;
+pub mod dns;
 mod listener;
 mod log_throttle;
 pub mod socket;
 mod stream;
+pub mod tcp;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 pub mod tls;
 mod tls_settings;

@@ -15,6 +15,7 @@ use tokio::sync::{Mutex, mpsc};
 use tokio_util::either::Either;
 
 use crate::url::Url;
+use crate::{dns, tcp};
 
 /// The listen backlog: the number of connections that the kernel may queue until they are accepted.
 const BACKLOG: u32 = 4096;
@@ -77,12 +78,25 @@ impl fmt::Display for RemoteAddr {
 ///
 /// Fails if the address cannot be resolved or reached, or refuses the connection.
 pub async fn connect(url: &Url) -> io::Result<Socket> {
-    match url.socket() {
-        Some(path) => {
-            UnixStream::connect(path).await.map(|stream| Either::Right(Either::Left(stream)))
-        }
-        None => TcpStream::connect(url.address()).await.map(Either::Left),
-    }
+    connect_from(url, None).await
+}
+
+/// Connects to the address of a URL. A TCP connection has the local address `source`, if given.
+///
+/// # Errors
+///
+/// Fails like [`connect`], or if `source` is not an address of this machine.
+pub async fn connect_from(url: &Url, source: Option<IpAddr>) -> io::Result<Socket> {
+    Ok(match url.port() {
+        Some(port) => Either::Left(tcp::connect(url.host(), port, source).await?),
+        None => Either::Right(Either::Left(UnixStream::connect(url.address()).await?)),
+    })
+}
+
+/// [Looks up](dns::prefetch) the hosts of `urls`, ahead of connection attempts with a timeout.
+pub async fn prefetch(urls: &[Url]) {
+    let hosts: Vec<&str> = urls.iter().filter(|url| url.port().is_some()).map(Url::host).collect();
+    dns::prefetch(&hosts).await;
 }
 
 /// Wraps a custom connection, such as a simulated one.

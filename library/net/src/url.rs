@@ -77,7 +77,7 @@ impl Url {
     /// `localhost:2379` try 127.0.0.1.
     pub async fn resolve(&self) -> io::Result<SocketAddr> {
         let port = self.port.ok_or(io::ErrorKind::AddrNotAvailable)?;
-        let mut addresses: Vec<_> = tokio::net::lookup_host((self.host(), port)).await?.collect();
+        let mut addresses = crate::dns::resolve(self.host(), port).await?;
         addresses.sort_by_key(|address| !address.is_ipv4());
         addresses.first().copied().ok_or_else(|| io::ErrorKind::AddrNotAvailable.into())
     }

@@ -95,9 +95,9 @@ impl Client {
             if !is_socket && let Some(tls) = &tls {
                 builder = builder.tls_config(tls.clone()).map_err(refused)?;
             }
-            Ok(Dialer::new(builder.connect_timeout(CONNECTION_TIMEOUT))
-                .with_keep_alive(MIN_PING_INTERVAL, CONNECTION_TIMEOUT)
-                .dial_lazily())
+            let dialer = Dialer::new(builder.connect_timeout(CONNECTION_TIMEOUT));
+            let dialer = if is_socket { dialer } else { dialer.with_happy_eyeballs() };
+            Ok(dialer.with_keep_alive(MIN_PING_INTERVAL, CONNECTION_TIMEOUT).dial_lazily())
         };
         let channels = endpoints.into_iter().map(dial).collect::<Result<_, _>>()?;
         Ok(Client {

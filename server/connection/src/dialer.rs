@@ -54,6 +54,20 @@ impl Dialer {
         Dialer { connector: Some(connector), ..self }
     }
 
+    /// Connects over TCP in such a way that a silent address or name server only causes a delay:
+    /// see [`tenure_net::tcp`]. The endpoint's TLS settings and timeouts apply, but not its socket
+    /// options.
+    pub fn with_happy_eyeballs(self) -> Dialer {
+        let uri = self.endpoint.uri();
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+        let default_port = if uri.scheme_str() == Some("https") { 443 } else { 80 };
+        let port = uri.port_u16().unwrap_or(default_port);
+        self.with_connector(move || {
+            let host = host.clone();
+            async move { tenure_net::tcp::connect(&host, port, None).await }
+        })
+    }
+
     /// Uses an established connection. The channel never reconnects: once `stream` is closed, all
     /// requests fail.
     pub fn with_stream(

@@ -154,6 +154,7 @@ pub(super) async fn with_deadline<T>(
 /// user.
 async fn connect(options: &Options, endpoint: &str) -> Result<Channel, String> {
     let connector = Connector::new(options, endpoint, b"h2")?;
+    connector.prefetch().await;
     // The connector establishes the connection, including TLS, so tonic always sees `http://`.
     let builder = Endpoint::from_shared(format!("http://{}", connector.authority()));
     let mut dialer = Dialer::new(builder.map_err(|error| root_cause(&error))?);

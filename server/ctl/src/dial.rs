@@ -3,6 +3,7 @@
 use std::io;
 
 use rustls::pki_types::ServerName;
+use tenure_net::{dns, tcp};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -67,6 +68,13 @@ impl Connector {
         self.tls.is_some()
     }
 
+    /// Looks up the endpoint's host, so that a slow resolver does not use up the dial timeout.
+    pub(crate) async fn prefetch(&self) {
+        if let Address::Network(_) = self.address {
+            dns::prefetch(&[self.address.host()]).await;
+        }
+    }
+
     /// Connects to the endpoint. With TLS, also performs the handshake.
     ///
     /// # Errors
@@ -76,9 +84,7 @@ impl Connector {
         let socket = match &self.address {
             Address::Network(authority) => {
                 let port = authority.port_u16().unwrap_or_default();
-                let stream = TcpStream::connect((self.address.host(), port)).await?;
-                stream.set_nodelay(true)?;
-                Either::Left(stream)
+                Either::Left(tcp::connect(self.address.host(), port, None).await?)
             }
             Address::UnixSocket(path) => Either::Right(UnixStream::connect(path).await?),
         };

@@ -67,7 +67,7 @@ pub struct Options {
     /// Print in hexadecimal: keys and values with -w simple, and ids in some other formats
     #[arg(long, go_bool = false)]
     pub(crate) hex: bool,
-    /// Timeout for connecting to an endpoint
+    /// Timeout for connecting to an endpoint, once its name is resolved
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration::parse)]
     pub(crate) dial_timeout: Duration,
     /// Timeout for a request, once connected

@@ -155,6 +155,12 @@ pub enum ConfigError {
     /// The flags of the continuous backup are invalid.
     #[error("{0}")]
     Backup(String),
+    /// The member is to connect to its peers from an address that this machine does not have.
+    #[error(
+        "--feature-gates=SetMemberLocalAddr=true: this machine does not have the address {0}. List \
+         one of its own first in --initial-advertise-peer-urls, or disable the gate"
+    )]
+    ForeignLocalAddress(std::net::IpAddr),
     /// A flag that requires a value is empty.
     #[error("--{flag} must not be empty")]
     Empty {

@@ -49,6 +49,7 @@ impl Client {
     pub async fn connect(addresses: &[Address], tls: &Tls) -> Result<Client, ClientError> {
         let mut errors = Vec::new();
         for address in addresses {
+            socket::prefetch(std::slice::from_ref(address.url())).await;
             match timeout(TIMEOUT, Client::open(address, tls))
                 .await
                 .unwrap_or_else(|elapsed| Err(elapsed.into()))

@@ -186,7 +186,7 @@ const FLAGS: &[EtcdFlag] = &[
     // Every acknowledged write is synced, with or without this flag.
     flag("unsafe-no-fsync", Kind::Bool, Effect::None),
     flag("force-new-cluster", Kind::Bool, Effect::Ours),
-    flag("feature-gates", Kind::FeatureGates, Effect::NoneIf(are_no_features)),
+    flag("feature-gates", Kind::FeatureGates, Effect::Ours),
     flag("config-file", Kind::Text, Effect::Ours),
     flag("v2-deprecation", Kind::Words(V2_STAGES), Effect::None),
     flag("version", Kind::Bool, Effect::Ours),
@@ -279,9 +279,8 @@ const FEATURES: [&str; 11] = [
     "StopGRPCServiceOnDefrag",
     "TxnModeWriteWithSharedBuffer",
 ];
-/// The feature gate that makes etcd connect to peers from its advertised address. Tenure does not
-/// support it.
-const LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
+/// The feature gate that makes a member connect to peers from its advertised address.
+pub(super) const LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
 
 impl EtcdFlag {
     /// Looks up an etcd flag by its current or former name.
@@ -351,14 +350,12 @@ fn features(text: &str) -> Result<Vec<(&str, bool)>, String> {
     Ok(features)
 }
 
-fn are_no_features(text: &str) -> bool {
-    let Ok(features) = features(text) else { return false };
+/// Whether the value `text` of `--feature-gates` enables the alpha feature `gate`.
+pub(super) fn is_enabled(text: &str, gate: &str) -> bool {
+    let features = features(text).unwrap_or_default();
     let said =
         |name: &str| features.iter().find(|(known, _)| *known == name).map(|(_, value)| *value);
-    let all = said("AllAlpha").unwrap_or(false);
-    let wants = |name: &str| said(name).unwrap_or(all);
-    // The second condition is a rule that etcd enforces too.
-    !wants(LOCAL_ADDRESS) && (!wants("LeaseCheckpointPersist") || wants("LeaseCheckpoint"))
+    said(gate).or(said("AllAlpha")).unwrap_or(false)
 }
 
 /// Checks the constraints that go beyond the format of a single value, and returns a message for
@@ -367,6 +364,10 @@ pub(crate) fn contradiction<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> O
     let is_positive = |value| tenure_ctl::duration::parse_ns(value).is_none_or(|ns| ns > 0);
     if let Some(value) = value_of("compact-hash-check-time").filter(|value| !is_positive(value)) {
         return Some(format!("--compact-hash-check-time must be >0 (set to {value})"));
+    }
+    let gates = value_of("feature-gates").unwrap_or_default();
+    if is_enabled(gates, "LeaseCheckpointPersist") && !is_enabled(gates, "LeaseCheckpoint") {
+        return Some("--feature-gates: LeaseCheckpointPersist requires LeaseCheckpoint".to_owned());
     }
     let min = value_of("tls-min-version").unwrap_or("TLS1.2");
     let max = value_of("tls-max-version").unwrap_or("");

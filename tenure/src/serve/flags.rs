@@ -70,6 +70,10 @@ pub(crate) struct ServeArguments {
     #[arg(long)]
     #[expect(clippy::doc_markdown, reason = "it is help text")]
     socket_reuse_port: bool,
+    /// etcd's feature gates. With SetMemberLocalAddr=true, connect to peers from the IP address in
+    /// --initial-advertise-peer-urls
+    #[arg(long, value_name = "GATES")]
+    feature_gates: Option<String>,
     /// The peer URLs that this member advertises, read at its first start [default:
     /// http://localhost:2380]
     #[arg(long, value_name = "URLS")]
@@ -317,7 +321,10 @@ impl ServeArguments {
         // In etcd zero means the default, as in an empty configuration.
         let or_default = |entries, default| if entries == 0 { default } else { entries };
         Ok(Config {
-            host: tenure_server::Host::default(),
+            host: super::local_address::host(
+                self.feature_gates.as_deref(),
+                &client_urls(&self.initial_advertise_peer_urls),
+            )?,
             name: self.name.clone(),
             wal_dir: (!self.wal_dir.is_empty()).then(|| self.wal_dir.clone().into()),
             data_dir: match self.data_dir.as_deref() {

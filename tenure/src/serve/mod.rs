@@ -11,6 +11,7 @@ mod discovery;
 mod etcd_flags;
 pub(crate) mod flags;
 mod go;
+mod local_address;
 mod log_file;
 mod log_json;
 mod log_outputs;

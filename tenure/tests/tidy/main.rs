@@ -215,7 +215,7 @@ fn only_clients_the_server_and_the_binary_read_a_clock() {
 fn clients_need_nothing_but_the_api() {
     /// The client-side crates, and the libraries that they use. They may depend only on each other,
     /// and `api` on none of them.
-    const FOR_CLIENTS: [&str; 10] = [
+    const FOR_CLIENTS: [&str; 11] = [
         "api",
         "bench",
         "bolt",
@@ -225,6 +225,7 @@ fn clients_need_nothing_but_the_api() {
         "ctl",
         "discovery",
         "launcher",
+        "net",
         "tls",
     ];
     for name in FOR_CLIENTS {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use tenure_tls::Certificate;
 
+use crate::dns;
 use crate::tls_settings::TlsOptionNames;
 
 /// Checks that `certificate` is valid for the IP address from which a peer connects.
@@ -38,13 +39,13 @@ pub(super) async fn check(
     });
     for name in exact.into_iter().chain(expected_hosts) {
         lookups.spawn(async move {
-            let found = tokio::net::lookup_host((name, 0)).await;
+            let found = dns::resolve(&name, 0).await;
             found.into_iter().flatten().any(|found| found.ip().to_canonical() == address)
         });
     }
     if !names.is_empty() {
         let is_named = move |host: String| names.iter().any(|name| covers(name, &host));
-        lookups.spawn_blocking(move || dns_lookup::lookup_addr(&address).is_ok_and(is_named));
+        lookups.spawn(async move { dns::name_of(address).await.is_ok_and(is_named) });
     }
     while let Some(is_found) = lookups.join_next().await {
         if is_found.unwrap_or(false) {

@@ -104,6 +104,8 @@ async fn sign_of_life(
     endpoint: &Endpoint,
 ) -> Option<String> {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    // A slow name server must not make a running member look lost.
+    host.prefetch(std::slice::from_ref(url)).await;
     let stream = timeout(RESPONSE_TIMEOUT, host.connect(url)).await.ok()?.ok()?;
     // This member may have moved to the address of a lost member, and so have connected to itself.
     if endpoint.listeners.iter().any(|own| own.socket.is_target_of(url, &stream)) {

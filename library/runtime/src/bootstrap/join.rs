@@ -37,13 +37,14 @@ pub(crate) async fn find_assignment(
     tls: &Tls,
     names: &OptionNames,
 ) -> Result<(NodeId, Members), String> {
-    let urls: Vec<&Url> = founders.others_urls().collect();
+    let urls: Vec<Url> = founders.others_urls().cloned().collect();
     if urls.is_empty() {
         return Err(format!(
             "{} needs the members of the cluster in {}, to ask them for this member's ID",
             names.join_existing, names.initial_cluster
         ));
     }
+    host.prefetch(&urls).await;
     let mut deadline = Instant::now() + JOIN_TIMEOUT;
     let mut why = String::new();
     let mut objection = None;

@@ -8,6 +8,7 @@ mod transport;
 use std::any::Any;
 use std::future::poll_fn;
 use std::io;
+use std::net::IpAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::pin::Pin;
@@ -39,6 +40,7 @@ pub type ThreadWork = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 pub struct Host {
     process: Option<Process>,
     transport: Option<Arc<dyn AnyTransport>>,
+    local_address: Option<IpAddr>,
     /// The name of the member's Raft group, and the ports and threads that it shares with other
     /// groups.
     group: Option<(Arc<str>, Arc<Shared>)>,
@@ -117,6 +119,32 @@ impl Host {
         Host { transport: Some(Arc::new(transport)), ..self }
     }
 
+    /// Makes the member's outbound TCP connections originate from `address`, rather than from the
+    /// address that the routing table selects. Has no effect on a [`Transport`] or a simulation.
+    #[must_use]
+    pub fn with_local_address(self, address: IpAddr) -> Host {
+        Host { local_address: Some(address), ..self }
+    }
+
+    /// The address that was set with [`Self::with_local_address`].
+    pub fn local_address(&self) -> Option<IpAddr> {
+        self.local_address
+    }
+
+    /// Whether URLs refer to the operating system's network.
+    fn has_real_network(&self) -> bool {
+        self.transport.is_none() && self.process.is_none()
+    }
+
+    /// Looks up the hosts of `urls`, so that a slow resolver does not use up the timeout of a
+    /// following [`Self::connect`].
+    #[doc(hidden)]
+    pub async fn prefetch(&self, urls: &[Url]) {
+        if self.has_real_network() {
+            socket::prefetch(urls).await;
+        }
+    }
+
     pub(crate) fn group(&self) -> Option<&str> {
         self.group.as_ref().map(|(name, _)| &**name)
     }
@@ -192,7 +220,7 @@ impl Host {
         let mut socket = match (&self.transport, &self.process) {
             (Some(transport), _) => transport.dial(url).await?,
             (None, Some(process)) => process.connect(url).await?,
-            (None, None) => socket::connect(url).await?,
+            (None, None) => socket::connect_from(url, self.local_address).await?,
         };
         if let Some(group) = self.group() {
             ports::write_preamble(&mut socket, group).await?;

@@ -1,6 +1,7 @@
 //! An HTTP client for the peer ports of other members.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -13,7 +14,6 @@ use hyper_util::rt::TokioIo;
 use tenure_net::tls::{self, Tls};
 use tenure_net::{Url, socket};
 use tokio::time::timeout;
-use tokio_util::either::Either;
 
 use super::lock;
 
@@ -33,6 +33,7 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// An HTTP/1.1 client that keeps idle connections for reuse.
 pub(super) struct Client {
     tls: Arc<Tls>,
+    local_address: Option<IpAddr>,
     /// The timeout for establishing a connection. Callers also derive their response timeouts from
     /// it.
     pub(super) timeout: Duration,
@@ -47,8 +48,8 @@ pub(super) fn request(method: Method, path: &str, body: impl Into<Body>) -> Requ
 }
 
 impl Client {
-    pub(super) fn new(tls: Arc<Tls>, timeout: Duration) -> Client {
-        Client { tls, timeout, idle: Mutex::default() }
+    pub(super) fn new(tls: Arc<Tls>, local_address: Option<IpAddr>, timeout: Duration) -> Client {
+        Client { tls, local_address, timeout, idle: Mutex::default() }
     }
 
     /// Sends a request, and returns when the headers of the response have arrived.
@@ -91,10 +92,7 @@ impl Client {
     }
 
     async fn connect(&self, url: &Url) -> io::Result<SendRequest<Body>> {
-        let socket = socket::connect(url).await?;
-        if let Either::Left(tcp) = &socket {
-            tcp.set_nodelay(true)?;
-        }
+        let socket = socket::connect_from(url, self.local_address).await?;
         let stream = tls::connect(url, socket, &self.tls).await?;
         let (sender, connection) =
             handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;

@@ -32,7 +32,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn client(options: &Options) -> Result<Client, MigrateError> {
     let tls = Tls::for_urls(&options.tls, &options.tls_protocol, &[]).map_err(StartError::from)?;
-    Ok(Client::new(tls, RESPONSE_TIMEOUT))
+    Ok(Client::new(tls, options.host.local_address(), RESPONSE_TIMEOUT))
 }
 
 async fn get(client: &Client, url: &Url, path: &str) -> Option<(hyper::HeaderMap, Value)> {
@@ -117,6 +117,7 @@ async fn check_peers(options: &Options, source: &Source) -> Result<(), MigrateEr
     let urls: Vec<Url> =
         members.flat_map(|(_, it)| it.info.peer_urls).filter_map(|url| url.parse().ok()).collect();
     let client = client(options)?;
+    options.host.prefetch(&urls).await;
     let ((), lists) = tokio::try_join!(check_versions(&client, &urls), async {
         Ok(join_all(urls.iter().map(|url| get(&client, url, "/members"))).await)
     })?;
@@ -152,6 +153,7 @@ async fn check_peers(options: &Options, source: &Source) -> Result<(), MigrateEr
 pub async fn join(options: &Options) -> Result<(), MigrateError> {
     let (own, others) = options.initial_peer_urls().map_err(StartError::from)?;
     let client = client(options)?;
+    options.host.prefetch(&others).await;
     let deadline = Instant::now() + JOIN_TIMEOUT;
     let mut own: Vec<String> = own.iter().map(Url::to_string).collect();
     own.sort();

@@ -165,7 +165,11 @@ impl Migration {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,
             layout: Layout::from_options(options),
-            client: Client::new(recovered.tls().clone(), options.election_timeout),
+            client: Client::new(
+                recovered.tls().clone(),
+                options.host.local_address(),
+                options.election_timeout,
+            ),
             request_timeout: options.request_timeout + 2 * options.election_timeout,
             events,
             view: watch::Sender::new(View { is_following, ..View::default() }),
