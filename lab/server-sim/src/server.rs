@@ -356,6 +356,7 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         bcrypt_cost: 4,
         auth_token_ttl: Duration::from_mins(5),
         accept_tokens: true,
+        root_password: None,
         jwt: None,
         client_tls: TlsSettings::default(),
         peer_tls: TlsSettings::default(),

@@ -84,6 +84,15 @@ impl Handle {
         self.service.read().await.map_err(to_status)
     }
 
+    /// Checks for a health probe that this member would serve a client's linearizable read.
+    pub(crate) async fn probe_read(&self) -> Result<(), Status> {
+        self.read().await?;
+        if self.service.awaits_auth() {
+            return Err(Status::unavailable("authentication is not enabled yet"));
+        }
+        Ok(())
+    }
+
     pub(crate) async fn state(&self) -> Result<(Snapshot, Responder), Status> {
         let (state, raft_term) = self.service.state().await.map_err(to_status)?;
         Ok((state, self.responder(raft_term)))

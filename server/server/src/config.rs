@@ -13,7 +13,7 @@ use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_replica::MemberRecord;
 use tenure_replica::data_dir::{IDENTITY_FILE, MEMBER_DIR};
 use tenure_runtime::{Host, Options, OptionsError};
-use tenure_service::{AutoCompaction, Jwt, JwtSettings};
+use tenure_service::{AutoCompaction, Jwt, JwtSettings, RootPassword};
 use tenure_zookeeper::Address;
 
 use crate::flag_names::{FLAG_NAMES, TLS_FLAG_NAMES};
@@ -96,6 +96,8 @@ pub struct Config {
     /// Whether passwords and tokens are accepted. If not, users can authenticate only with
     /// certificates.
     pub accept_tokens: bool,
+    /// The password of root, if the member must enable authentication before it serves clients.
+    pub root_password: Option<RootPassword>,
     /// The settings for signing tokens as JWTs, or `None` to sign tokens with a secret of the
     /// cluster. They must be the same on all members.
     pub jwt: Option<JwtSettings>,
@@ -241,6 +243,12 @@ pub enum ConfigError {
     /// password would match it.
     #[error("--zookeeper-super-digest does not match --zookeeper-digest-algorithm")]
     SuperDigest,
+    /// Authentication would be enabled, although the member accepts no way to authenticate.
+    #[error(
+        "with --root-password-file and an empty --auth-token, no client could log in: set \
+         --auth-token or --client-cert-auth"
+    )]
+    NoLogin,
     /// A flag that must be positive is zero.
     #[error("--{flag} must be at least 1")]
     Zero {
@@ -295,6 +303,9 @@ impl Config {
         // Clients treat a member without a name as one that has not started.
         if self.name.is_empty() {
             return Err(ConfigError::Empty { flag: "name" });
+        }
+        if self.root_password.is_some() && !self.accept_tokens && !self.client_cert_auth {
+            return Err(ConfigError::NoLogin);
         }
         if heartbeat_interval_ms.saturating_mul(5) > election_timeout_ms {
             return Err(ConfigError::ElectionTooShort {
@@ -460,6 +471,7 @@ impl Config {
             watch_progress_notify_interval: self.watch_progress_notify_interval,
             election_timeout: Duration::from_millis(self.election_timeout_ms),
             accept_tokens: self.accept_tokens,
+            root_password: self.root_password.clone(),
             jwt,
             predecessor: None,
         }

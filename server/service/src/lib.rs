@@ -23,6 +23,7 @@ mod tasks;
 pub mod watch;
 
 pub use auth::jwt::{Jwt, JwtSettings, SignMethod};
+pub use auth::passwords::RootPassword;
 pub use error::{AuthError, Error, Limit};
 pub use member::no_space_alarm::NoSpaceAlarm;
 pub use member::tree_feed::TreeUpdate;

@@ -18,7 +18,7 @@ use crate::admission::fair_queue::{FairQueue, Policy};
 use crate::admission::memory_budget::MemoryBudget;
 use crate::admission::write_admission::WriteAdmission;
 use crate::auth::jwt::Jwt;
-use crate::auth::passwords::Passwords;
+use crate::auth::passwords::{Passwords, RootPassword};
 use crate::auth::tokens::AcceptedTokens;
 use crate::error::Limit;
 use crate::member::compaction_hashes::CompactionHashes;
@@ -35,7 +35,7 @@ use crate::predecessor::Predecessor;
 use crate::service::{AuthReadiness, Service, Shared};
 use crate::tasks::auto_compaction::{self, AutoCompaction};
 use crate::tasks::readiness::{self, OnPhase};
-use crate::tasks::{auth_ready, lost_values, memory_budget, scrub, secret};
+use crate::tasks::{auth_ready, lost_values, memory_budget, root_user, scrub, secret};
 use crate::watch::dispatcher::Dispatcher;
 
 /// Maximum lease renewals in flight, not counting the first renewal of each keep-alive stream.
@@ -73,6 +73,8 @@ pub struct Options {
     /// Whether passwords and tokens are accepted. If not, users can authenticate only with client
     /// certificates.
     pub accept_tokens: bool,
+    /// The password of root, if the member must enable authentication before it serves clients.
+    pub root_password: Option<RootPassword>,
     /// Interval between progress notifications to idle watches that have requested them.
     pub watch_progress_notify_interval: Duration,
     /// The etcd cluster that the member follows during a migration.
@@ -93,6 +95,7 @@ impl Default for Options {
             auth_token_ttl: Duration::from_mins(5),
             jwt: None,
             accept_tokens: true,
+            root_password: None,
             watch_progress_notify_interval: Duration::from_mins(10),
             predecessor: None,
         }
@@ -115,10 +118,7 @@ impl Running {
     ///
     /// If a thread or the member cannot be started.
     pub fn start(options: Options, recovered: Recovered<Kv>) -> Result<Running, StartError> {
-        let changes_users =
-            |Proposal(command)| matches!(command.without_caller(), Command::Users(_));
-        let has_all_users = !recovered.replica().applied_configuration().is_empty()
-            && !recovered.unapplied_commands().any(changes_users);
+        let has_all_users = has_all_users(&recovered);
         let store = recovered.replica().store().clone();
         let host = recovered.host().clone();
         let (report_fault, faults) = mpsc::unbounded_channel();
@@ -183,6 +183,7 @@ impl Running {
             jwt: options.jwt,
             predecessor: options.predecessor,
             accept_tokens: options.accept_tokens,
+            requires_auth: options.root_password.is_some(),
             users,
             auth_readiness,
             pool,
@@ -210,6 +211,9 @@ impl Running {
         tasks.spawn(memory_budget::run(service.clone(), options.memory_budget_bytes.unwrap_or(0)));
         tasks.spawn(lost_values::run(service.clone(), lost_count, publish_lost_values));
         tasks.spawn(secret::run(service.clone()));
+        if let Some(password) = options.root_password {
+            tasks.spawn(root_user::run(service.clone(), password));
+        }
         tasks.spawn(auto_compaction::run(service.clone(), options.auto_compaction));
         Ok(Running { service, faults, tasks, stopping, tree_updates: Some(tree_updates) })
     }
@@ -250,6 +254,13 @@ impl Running {
     pub fn stop_clients(&self) {
         self.stopping.send_replace(true);
     }
+}
+
+/// Whether the member starts with all changes to users in its own log already applied.
+fn has_all_users(recovered: &Recovered<Kv>) -> bool {
+    let changes_users = |Proposal(command)| matches!(command.without_caller(), Command::Users(_));
+    !recovered.replica().applied_configuration().is_empty()
+        && !recovered.unapplied_commands().any(changes_users)
 }
 
 fn thread_error(source: io::Error) -> StartError {

@@ -76,6 +76,7 @@ pub(crate) struct Shared {
     /// cluster's secret.
     pub(crate) jwt: Option<Jwt>,
     pub(crate) accept_tokens: bool,
+    pub(crate) requires_auth: bool,
     pub(crate) predecessor: Option<Arc<dyn Predecessor>>,
     pub(crate) passwords: Passwords,
     pub(crate) lease_ids: LeaseIds,
@@ -147,6 +148,18 @@ impl Service {
     /// Whether authentication is enabled, as far as this member knows.
     pub fn is_auth_enabled(&self) -> bool {
         self.shared.users.borrow().is_enabled()
+    }
+
+    /// Whether this member keeps authentication enabled, because it has a
+    /// [password for root](crate::Options::root_password).
+    pub fn requires_auth(&self) -> bool {
+        self.shared.requires_auth
+    }
+
+    /// Whether authentication is [required](Self::requires_auth), but not enabled yet. Meanwhile a
+    /// front end must serve no request to which users and roles apply.
+    pub fn awaits_auth(&self) -> bool {
+        self.requires_auth() && !self.is_auth_enabled()
     }
 
     /// Checks the caller's permission for `access` against the users and roles in `state`. Fails

@@ -2,13 +2,15 @@
 //! member's configuration.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Read};
 use std::str::FromStr;
 use std::time::Duration;
 
 use clap::builder::PossibleValue;
 use clap::{ArgAction, Args, ValueEnum};
 use tenure_ctl::boolean::GoBool;
-use tenure_server::{AutoCompaction, Config, ConfigError, Url};
+use tenure_server::{AutoCompaction, Config, ConfigError, RootPassword, Url};
 
 use super::auth_token::AuthToken;
 use super::backup::BackupArguments;
@@ -163,6 +165,10 @@ pub(crate) struct ServeArguments {
     /// Idle timeout of a simple token, in seconds; 0 for the default
     #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_TOKEN_TTL_S)]
     auth_token_ttl: u64,
+    /// Serve clients only with authentication. If it is disabled, give the user root the password
+    /// in this file, and enable it
+    #[arg(long, value_name = "FILE", value_parser = root_password)]
+    root_password_file: Option<RootPassword>,
     /// Origins that CORS allows, separated by commas: http://host:port, or * for all
     #[arg(long, value_name = "ORIGINS", default_value = "*", value_parser = origins)]
     cors: Urls,
@@ -376,6 +382,7 @@ impl ServeArguments {
                 self.auth_token_ttl
             }),
             accept_tokens: self.auth_token.is_enabled,
+            root_password: self.root_password_file.clone(),
             jwt: self.auth_token.jwt.clone(),
             client_tls: self.tls.client(),
             peer_tls: self.tls.peer(),
@@ -423,6 +430,13 @@ impl FromStr for Urls {
         let urls: BTreeSet<Url> = text.split(',').map(parse).collect::<Result<_, _>>()?;
         Ok(Urls(urls.into_iter().collect()))
     }
+}
+
+/// Reads the password from the file that `--root-password-file` names.
+fn root_password(path: &str) -> Result<RootPassword, String> {
+    const MAX_FILE_BYTES: u64 = 1024;
+    let text = File::open(path).and_then(|file| io::read_to_string(file.take(MAX_FILE_BYTES)));
+    Ok(text.map_err(|error| error.to_string())?.parse()?)
 }
 
 /// Parses `--cors` into the allowed origins. `*` gives an empty list, which allows all origins.

@@ -342,6 +342,11 @@ impl Member {
         self.process = Some(Process::start(command, &self.log_path));
     }
 
+    /// Replaces the function that adjusts an in-process member's configuration at each start.
+    pub(crate) fn configure(&mut self, configure: fn(&mut Config)) {
+        self.simulated.as_mut().expect("an in-process member").configure = configure;
+    }
+
     pub(crate) fn is_running(&self) -> bool {
         self.process.is_some() || self.task.is_some()
     }

@@ -89,7 +89,7 @@ pub(crate) fn channel(endpoint: Endpoint, port: u16) -> Channel {
 /// A simulated machine, and the function that adjusts the configuration of its server.
 pub(crate) struct Simulated {
     machine: Machine,
-    configure: fn(&mut Config),
+    pub(crate) configure: fn(&mut Config),
 }
 
 /// A running in-process server. Dropping it simulates `kill -9`.

@@ -58,6 +58,7 @@ mod readiness;
 mod recipes;
 mod restarts;
 mod rollback;
+mod root_password;
 mod serializable;
 mod sockets;
 mod streams;

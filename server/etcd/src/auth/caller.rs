@@ -74,7 +74,10 @@ fn token(headers: &HeaderMap) -> Option<&HeaderValue> {
 /// Whether a call can skip authentication: authentication is known to be disabled, and the call has
 /// no token. A token would suggest that authentication was enabled and this member lags behind.
 pub(crate) fn is_anybody(service: &Service, headers: &HeaderMap) -> bool {
-    service.knows_users() && !service.is_auth_enabled() && token(headers).is_none()
+    service.knows_users()
+        && !service.is_auth_enabled()
+        && token(headers).is_none()
+        && !service.requires_auth()
 }
 
 /// Identifies the caller of a gRPC call, and checks that the caller may use the method at `path`.
@@ -91,10 +94,15 @@ pub(crate) async fn identify(
     let &Method { rule, kind, .. } = Method::at(path);
     // etcd's Go client sends its expired token with the Authenticate call that is to replace it.
     if rule == Rule::Nobody {
+        // A client that is told that authentication is disabled goes on without a token.
+        if name == "etcdserverpb.Auth" {
+            ready::wait_for_required_auth(service).await?;
+        }
         return Ok(None);
     }
     let identified = async {
         ready::wait(service, kind).await?;
+        ready::wait_for_required_auth(service).await?;
         let caller = match credentials.caller(service).await {
             // As in etcd, the stream opens and each watch is cancelled: only then does jetcd
             // authenticate again and retry.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tenure_api::ApiError;
 use tenure_service::{AuthReadiness, Service};
+use tenure_store::Users;
 use tokio::time::timeout;
 
 use crate::methods::Kind;
@@ -41,5 +42,18 @@ pub(super) async fn wait(service: &Service, kind: Kind) -> Result<(), ApiError> 
         // Clients retry a write only if it fails with one of etcd's own errors.
         Ok(Ok(_)) | Err(_) if !is_local => Err(ApiError::NoLeader),
         Ok(Ok(_)) | Err(_) => Err(ApiError::NotCaughtUp),
+    }
+}
+
+/// Waits until authentication is enabled, if this member requires it.
+pub(super) async fn wait_for_required_auth(service: &Service) -> Result<(), ApiError> {
+    if !service.awaits_auth() {
+        return Ok(());
+    }
+    let mut users = service.users().clone();
+    match timeout(MAX_WAIT, users.wait_for(Users::is_enabled)).await {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(_)) => Err(ApiError::Stopped),
+        Err(_) => Err(ApiError::NoLeader),
     }
 }

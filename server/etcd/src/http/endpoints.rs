@@ -94,7 +94,7 @@ async fn health(
                 if is_serializable {
                     handle.status().await.map(drop)
                 } else {
-                    handle.read().await.map(drop)
+                    handle.probe_read().await
                 }
             };
             match tokio::time::timeout(HEALTH_TIMEOUT, read).await {

@@ -82,7 +82,7 @@ impl Check {
                 handle.status().await.map(drop).map_err(|error| error.message().to_owned())
             }
             Check::LinearizableRead => {
-                handle.read().await.map(drop).map_err(|error| error.message().to_owned())
+                handle.probe_read().await.map_err(|error| error.message().to_owned())
             }
             Check::NonLearner if handle.service.leadership().borrow().is_learner => {
                 Err("not supported for learner".to_owned())

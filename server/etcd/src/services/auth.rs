@@ -68,6 +68,13 @@ impl AuthService {
         &self,
         request: Request<pb::AuthDisableRequest>,
     ) -> Result<Response<pb::AuthDisableResponse>, Status> {
+        if self.handle.service.requires_auth() {
+            self.permit_root(&request).await?;
+            return Err(Status::failed_precondition(
+                "authentication cannot be disabled: first restart all members without \
+                 --root-password-file",
+            ));
+        }
         let header = self.change(&request, UserCommand::Disable).await?;
         Ok(Response::new(pb::AuthDisableResponse { header }))
     }

@@ -4,6 +4,8 @@
 //! among clients, so that a client that tries a thousand passwords does not keep other clients from
 //! logging in.
 
+use std::fmt;
+use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,6 +16,29 @@ use crate::error::{AuthError, Error};
 /// Maximum length of a password. bcrypt ignores any further bytes, so longer passwords are
 /// rejected, as in etcd.
 const MAX_PASSWORD_BYTES: usize = 72;
+
+/// The password with which a member sets up the user root. `Debug` does not show it.
+#[derive(Clone)]
+pub struct RootPassword(pub(crate) String);
+
+/// Parses the contents of a password file: one line of 1 to 72 bytes, with or without a line end.
+impl FromStr for RootPassword {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<RootPassword, Self::Err> {
+        let line = text.trim_end_matches(['\r', '\n']);
+        if line.is_empty() || line.len() > MAX_PASSWORD_BYTES || line.contains('\n') {
+            return Err("the password must be one line of 1 to 72 bytes");
+        }
+        Ok(RootPassword(line.to_owned()))
+    }
+}
+
+impl fmt::Debug for RootPassword {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("RootPassword").finish_non_exhaustive()
+    }
+}
 
 /// Hashes and checks passwords.
 pub(crate) struct Passwords {

@@ -5,5 +5,6 @@ pub(crate) mod auto_compaction;
 pub(crate) mod lost_values;
 pub(crate) mod memory_budget;
 pub(crate) mod readiness;
+pub(crate) mod root_user;
 pub(crate) mod scrub;
 pub(crate) mod secret;

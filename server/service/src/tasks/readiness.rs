@@ -2,7 +2,8 @@
 //!
 //! A member that restarts or joins can be far behind, and its clients would have to wait or be
 //! rejected. The member is ready when it has completed a linearizable read, and is either a voter
-//! or a learner that waits for manual promotion.
+//! or a learner that waits for manual promotion. If it requires authentication, that must be
+//! enabled too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,6 +81,7 @@ async fn catch_up(service: &Service) -> bool {
         };
         if (!now.is_learner || awaits_manual_promotion(service).await)
             && service.read().await.is_ok()
+            && !service.awaits_auth()
         {
             return true;
         }
@@ -106,6 +108,9 @@ async fn tell_progress(service: &Service, on_phase: &OnPhase) {
     let what = match (now.leader_id, now.is_learner) {
         (None, _) => "waiting for a leader",
         (Some(_), true) => "joining as a learner, which has no vote yet",
+        (Some(_), false) if service.knows_users() && service.awaits_auth() => {
+            "enabling authentication"
+        }
         (Some(_), false) => "catching up with the leader",
     };
     // Log the last entry: if a majority is lost, the operator needs to know which member's log is

@@ -64,7 +64,7 @@ async fn accept(server: Arc<Server>, mut acceptor: Acceptor) {
 async fn warn_of_auth(service: Service) {
     let knows_users =
         service.auth_readiness().clone().wait_for(|it| *it == AuthReadiness::Yes).await.is_ok();
-    if knows_users && !service.is_auth_enabled() {
+    if knows_users && !service.is_auth_enabled() && !service.requires_auth() {
         tracing::warn!(
             "etcd authentication is disabled: any client of the etcd port can save a snapshot, \
              which has all znodes whatever their ACLs (enable authentication, or restrict access \

@@ -1,0 +1,134 @@
+//! `--root-password-file`: a member enables authentication before it serves any client.
+
+use std::time::Duration;
+
+use tenure_api::ApiError;
+use tenure_api::pb::authpb::UserAddOptions;
+use tenure_api::pb::etcdserverpb as pb;
+use tenure_server::Config;
+use tokio::time::sleep;
+
+use crate::client::Client;
+use crate::cluster::Cluster;
+use crate::users::{FLAGS, auth, get, put, refused, sign_in, with};
+use crate::{eventually, http};
+
+fn with_password(config: &mut Config) {
+    config.root_password = Some("secret".parse().expect("a password"));
+}
+
+/// Logs in as root, as soon as the member is available.
+async fn root_token(port: u16) -> String {
+    let log_in = async || match sign_in(port, "root", "secret").await {
+        Err(status) if status.code() == tonic::Code::Unavailable => None,
+        result => Some(result.expect("a token")),
+    };
+    eventually("root logs in", log_in).await
+}
+
+/// Reads without a token until the member demands one. No read may succeed.
+async fn await_denial(port: u16) {
+    eventually("a token is demanded", async || {
+        let read = Client::new(port).kv.range(get("k", "", true)).await;
+        let status = read.expect_err("no anonymous client is served");
+        (ApiError::from_message(status.message()) == Some(ApiError::UserEmpty)).then_some(())
+    })
+    .await;
+}
+
+async fn restart(cluster: &mut Cluster, position: usize, configure: fn(&mut Config)) -> u16 {
+    cluster.members[position].terminate().await;
+    cluster.members[position].configure(configure);
+    cluster.launch(position);
+    cluster.members[position].client_port
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn founders_serve_nobody_until_they_have_enabled_authentication() {
+    let mut cluster = Cluster::new_in_process(3, with_password);
+    let ports = [0, 1, 2].map(|position| cluster.members[position].client_port);
+    cluster.launch(0);
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(http::get(ports[0], "/livez").await.0, 200);
+    assert_eq!(http::get(ports[0], "/readyz").await.0, 503);
+    cluster.members[0].client().status().await.expect_err("no anonymous client is served");
+    cluster.launch(1);
+    cluster.launch(2);
+    let (token, ..) = tokio::join!(
+        root_token(ports[0]),
+        await_denial(ports[0]),
+        await_denial(ports[1]),
+        await_denial(ports[2]),
+    );
+    // The slower members' steps must not invalidate the first token.
+    sleep(Duration::from_secs(2)).await;
+    for port in ports {
+        Client::new(port).kv.put(with(&token, put("k"))).await.expect("root may write");
+        assert_eq!(http::get(port, "/readyz").await.0, 200);
+    }
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn the_password_replaces_another_only_while_authentication_is_disabled() {
+    let mut cluster = Cluster::in_process(1, |_| ()).await;
+    let port = cluster.members[0].client_port;
+    for (password, no_password) in [("old", false), ("", true)] {
+        let root = pb::AuthUserAddRequest {
+            name: "root".into(),
+            password: password.into(),
+            options: Some(UserAddOptions { no_password }),
+            ..pb::AuthUserAddRequest::default()
+        };
+        auth(port).user_add(root).await.expect("a user");
+        restart(&mut cluster, 0, with_password).await;
+        tokio::join!(root_token(port), await_denial(port));
+
+        restart(&mut cluster, 0, |config| config.root_password = "new".parse().ok()).await;
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(refused(sign_in(port, "root", "new").await), ApiError::AuthFailed);
+
+        restart(&mut cluster, 0, |_| ()).await;
+        let disable = with(&root_token(port).await, pb::AuthDisableRequest {});
+        auth(port).auth_disable(disable).await.expect("the flag is gone");
+        let delete = pb::AuthUserDeleteRequest { name: "root".into() };
+        auth(port).user_delete(delete).await.expect("anybody may");
+    }
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn one_member_with_the_password_keeps_authentication_enabled() {
+    let mut cluster = Cluster::in_process(3, |_| ()).await;
+    let port = restart(&mut cluster, 0, with_password).await;
+    let token = root_token(port).await;
+    let disable = || with(&token, pb::AuthDisableRequest {});
+    let refusal = auth(port).auth_disable(disable()).await.expect_err("it has the flag");
+    assert!(refusal.message().contains("--root-password-file"), "{refusal}");
+
+    let other = cluster.members[1].client_port;
+    auth(other).auth_disable(disable()).await.expect("it lacks the flag");
+    for _ in 0..50 {
+        await_denial(port).await;
+    }
+    sleep(Duration::from_secs(1)).await;
+    await_denial(other).await;
+}
+
+#[tokio::test]
+async fn the_file_has_one_line_whose_end_is_dropped() {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    let flag = format!("--root-password-file={}", file.path().display());
+    let mut cluster = Cluster::new(1, &[FLAGS[0], FLAGS[1], &flag]);
+    for (text, token) in
+        [("\n", "simple"), ("a\nb", "simple"), (&"x".repeat(73), "simple"), ("secret", "")]
+    {
+        std::fs::write(&file, text).expect("a write");
+        let output = cluster.command(0).arg(format!("--auth-token={token}")).output();
+        let output = output.expect("it starts");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains("-root-password-file"), "{error}");
+    }
+    std::fs::write(&file, "secret\r\n").expect("a write");
+    cluster.launch(0);
+    cluster.members[0].await_log("ready to serve client requests").await;
+    root_token(cluster.members[0].client_port).await;
+}
