@@ -301,7 +301,6 @@ mod tests {
                 "insecure_skip_tls_verify: false",
             ),
             ("tenure make-mirror a:1", "dest_insecure_transport: true"),
-            ("tenure member retain a --dial-timeout 1s b", "peer_urls: [\"a\", \"b\"]"),
             ("tenure get k -d a.org", "domain: \"a.org\""),
             ("tenure member add n --peer-urls a --peer-urls b,c", "peer_urls: [\"b\", \"c\"]"),
         ] {

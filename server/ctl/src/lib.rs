@@ -27,7 +27,6 @@ mod prompt;
 mod quote;
 mod reading;
 pub mod registry;
-pub mod rejoin;
 mod session;
 pub mod stdout;
 mod tls;
@@ -249,8 +248,6 @@ pub enum EndpointCommand {
 pub enum MemberCommand {
     /// The same as `tenure members`
     List(WithOptions<commands::cluster::MembersArguments>),
-    /// Remove all members but those with these peer URLs, one at a time
-    Retain(WithOptions<commands::members::RetainArguments>),
     /// Add a member, and print the settings to start it with
     Add(WithOptions<commands::members::AddArguments>),
     /// Remove a member permanently
@@ -358,9 +355,6 @@ async fn run(command: ClientCommand, restore: Restore) -> Result<(), Failure> {
         }
         ClientCommand::Member(MemberCommand::Remove(remove)) => {
             commands::members::remove(&remove.options, &remove.arguments).await
-        }
-        ClientCommand::Member(MemberCommand::Retain(retain)) => {
-            commands::members::retain(&retain.options, &retain.arguments).await
         }
         ClientCommand::Member(MemberCommand::Update(update)) => {
             commands::members::update(&update.options, &update.arguments).await

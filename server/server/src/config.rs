@@ -10,8 +10,6 @@ use tenure_etcd::OnLogLevel;
 use tenure_migrate::{Layout, MigrateError};
 use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
-use tenure_replica::MemberRecord;
-use tenure_replica::data_dir::{IDENTITY_FILE, MEMBER_DIR};
 use tenure_runtime::{Host, Options, OptionsError};
 use tenure_service::{AutoCompaction, Jwt, JwtSettings, RootPassword};
 use tenure_zookeeper::Address;
@@ -390,41 +388,6 @@ impl Config {
         self.layout().belongs_to_tenure() || self.layout().belongs_to_etcd()
     }
 
-    /// Whether the data directory records that this member lost its earlier data and then
-    /// bootstrapped a new cluster by mistake. The member cannot start from such a directory,
-    /// because a peer remembers that the member had a different data directory.
-    pub fn has_lost_data(&self) -> bool {
-        let file =
-            std::fs::read(self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE)).unwrap_or_default();
-        MemberRecord::parse(&file).is_some_and(|record| record.has_lost_data())
-    }
-
-    /// Moves the member's data aside under the name `disowned-TIMESTAMP`, so that the member can
-    /// start with empty directories.
-    ///
-    /// # Errors
-    ///
-    /// Fails if a file or directory cannot be moved.
-    pub fn set_data_aside(&self) -> std::io::Result<()> {
-        let suffix =
-            format!("disowned-{}", std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
-        // The log directory may be a mount point, so its files are moved instead of the directory.
-        // They are moved first: the member directory has the record that triggers this step again
-        // after a crash.
-        if let Some(wal_dir) = self.wal_dir.as_ref().filter(|it| it.exists()) {
-            let entries = wal_dir.read_dir()?.collect::<Result<Vec<_>, _>>()?;
-            std::fs::create_dir_all(wal_dir.join(&suffix))?;
-            for file in entries.iter().filter(|entry| entry.path().is_file()) {
-                std::fs::rename(file.path(), wal_dir.join(&suffix).join(file.file_name()))?;
-            }
-        }
-        let directory = self.data_dir.join(MEMBER_DIR);
-        let aside = directory.with_extension(&suffix);
-        std::fs::rename(directory, &aside)?;
-        tracing::warn!(path = %aside.display(), "moved aside the data that the cluster rejected");
-        Ok(())
-    }
-
     pub(crate) fn layout(&self) -> Layout {
         Layout::new(&self.data_dir, self.wal_dir.as_deref())
     }
@@ -518,7 +481,7 @@ impl Config {
     }
 
     /// Returns the TLS protocol settings, set up so that their errors name the server's flags.
-    pub(crate) fn tls_protocol_with_flag_names(&self) -> TlsProtocol {
+    pub fn tls_protocol_with_flag_names(&self) -> TlsProtocol {
         let mut protocol = self.tls_protocol.clone();
         protocol.option_names = &TLS_FLAG_NAMES;
         protocol

@@ -1,6 +1,5 @@
 //! Finds the members of a new cluster without `--initial-cluster`: in DNS, or in another cluster
-//! (etcd's v3 discovery). Also lets a member add itself to a running cluster
-//! (`--discovery-join-endpoints`).
+//! (etcd's v3 discovery).
 
 use std::time::Duration;
 
@@ -8,11 +7,10 @@ use anyhow::Context;
 use clap::Args;
 use tenure_ctl::boolean::GoBool;
 use tenure_ctl::registry::{ClientSettings, Registration};
-use tenure_ctl::rejoin::Joiner;
 use tenure_discovery::{Domain, Resolver, initial_cluster};
 use tenure_server::{Config, ConfigError};
 
-/// The flags of `serve` for discovering the other members, or for joining their cluster.
+/// The flags of `serve` for discovering the other members.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Discovery")]
 #[expect(clippy::struct_field_names, reason = "each is named after its flag")]
@@ -28,12 +26,6 @@ pub(super) struct DiscoveryArguments {
     /// separated by commas
     #[arg(long, value_name = "ADDRESSES")]
     discovery_endpoints: Option<String>,
-    /// If the data directory is empty, join the cluster at these endpoints. Removes a member with
-    /// the same peer URLs that has run before. If the cluster has no quorum,
-    /// --initial-cluster-state says whether to bootstrap one or to wait. It connects as to a
-    /// discovery service
-    #[arg(long, value_name = "ADDRESSES", default_value = "", hide_default_value = true)]
-    discovery_join_endpoints: String,
     /// Name of the new cluster at the discovery service, which has its size in
     /// /_etcd/registry/TOKEN/_config/size
     #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
@@ -110,26 +102,11 @@ impl DiscoveryArguments {
 
     /// Sets the initial cluster of a new member, if discovery is used.
     pub(super) async fn discover(&self, config: &mut Config) -> anyhow::Result<()> {
-        let is_joining = !self.discovery_join_endpoints.is_empty();
-        let has_lost_data = is_joining && !config.force_new_cluster && config.has_lost_data();
-        if config.is_initialized() && !has_lost_data {
+        if config.is_initialized() {
             return Ok(());
         }
         let urls: Vec<String> =
             config.advertised_peer_urls().iter().map(ToString::to_string).collect();
-        if is_joining {
-            let may_bootstrap = !config.join_existing && !has_lost_data;
-            let applicant =
-                Joiner { name: &config.name, peer_urls: &urls, may_bootstrap, has_lost_data };
-            let service = self.service(&self.discovery_join_endpoints);
-            if let Some(members) = applicant.join(service, &|note| tracing::info!("{note}")).await {
-                if has_lost_data {
-                    config.set_data_aside().context("cannot move the data directory aside")?;
-                }
-                (config.initial_cluster, config.join_existing) = (Some(members), true);
-                return Ok(());
-            }
-        }
         if let Some(endpoints) = &self.discovery_endpoints {
             // As in etcd, the discovery token is also the cluster token, which makes this cluster's
             // ids unique.

@@ -231,17 +231,6 @@ impl MemberRecord {
         }
     }
 
-    /// Whether the recorded fault shows that the member was started without its former data, and
-    /// mistook its cluster for a new one. Such a member can be replaced without an operator having
-    /// to choose between two sets of data.
-    pub fn has_lost_data(&self) -> bool {
-        match self.fault {
-            Some(IdentityFault::Wiped(_) | IdentityFault::SecondCluster(_)) => true,
-            Some(IdentityFault::Removed(_)) => self.history_id.is_none(),
-            _ => false,
-        }
-    }
-
     fn encode(&self) -> Vec<u8> {
         let Identity { cluster_id, member_id, directory_id, incarnation } = self.identity;
         let mut out = Vec::new();

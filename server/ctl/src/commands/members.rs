@@ -1,4 +1,4 @@
-//! The commands `member add|remove|retain|update|promote|replace`, which change the membership, and
+//! The commands `member add|remove|update|promote|replace`, which change the membership, and
 //! `move-leader`, which transfers the leadership.
 //!
 //! Options for which etcd's requests have no field are sent as gRPC metadata, which etcd ignores.
@@ -18,7 +18,7 @@ use crate::connection::{self, Kind};
 use crate::options::Options;
 use crate::output::ChangePrinter;
 use crate::quote::quote;
-use crate::{Failure, exit, print, rejoin};
+use crate::{Failure, exit, print};
 
 /// Arguments of `member add`.
 #[derive(Clone, Debug, clap::Args)]
@@ -56,14 +56,6 @@ pub struct RemoveArguments {
     /// Do it even if the reachable members would no longer be a quorum
     #[arg(long)]
     force: bool,
-}
-
-/// Arguments of `member retain`.
-#[derive(Clone, Debug, clap::Args)]
-pub struct RetainArguments {
-    /// A peer URL of each member that stays, separated by commas
-    #[arg(value_name = "URLS", value_delimiter = ',', required = true)]
-    peer_urls: Vec<String>,
 }
 
 /// Arguments of `member update`.
@@ -198,25 +190,6 @@ pub(crate) async fn remove(options: &Options, arguments: &RemoveArguments) -> Re
     };
     let response = connection::request(options, Kind::Write, call).await?.into_inner();
     done(printer, "removed from", id, response.header, &response.members)
-}
-
-/// Runs `tenure member retain`: removes every member that has none of the given peer URLs.
-pub(crate) async fn retain(options: &Options, arguments: &RetainArguments) -> Result<(), Failure> {
-    let stays =
-        |member: &Member| member.peer_urls.iter().any(|url| arguments.peer_urls.contains(url));
-    let (staying, leaving): (Vec<_>, Vec<_>) =
-        rejoin::list(options).await?.into_iter().partition(stays);
-    if staying.iter().all(|member| member.is_learner) {
-        return Err(Failure::new(
-            exit::BAD_ARGUMENTS,
-            "no voter has one of these peer URLs: nothing is removed",
-        ));
-    }
-    for member in leaving {
-        rejoin::remove(options, member.id).await?;
-        print(format!("Member {:x} {} removed\n", member.id, member.name).as_bytes())?;
-    }
-    Ok(())
 }
 
 /// Runs `tenure member update`.
