@@ -12,6 +12,7 @@ mod error;
 mod flag_names;
 mod listeners;
 mod memory;
+mod offline;
 mod salvage;
 mod serve;
 
@@ -21,8 +22,9 @@ pub use error::ServeError;
 pub use flag_names::FLAG_NAMES;
 pub use listeners::ListenError;
 pub use memory::available_memory_bytes;
+pub use offline::{initialize, read_log_end};
 pub use salvage::salvage;
-pub use serve::{check_restorable, restore, serve};
+pub use serve::{OnStart, check_restorable, restore, serve, serve_with};
 pub use tenure_etcd::{API_VERSION, OnLogLevel, RestoreError, RestoreOptions, VERSION};
 pub use tenure_kv::Salvaged;
 pub use tenure_net::tls::{TlsError, TlsProtocol, TlsSettings};

@@ -19,10 +19,12 @@ pub struct ListenError {
     r#source: io::Error,
 }
 
-/// Binds the listeners for etcd clients, and those for metrics and health probes.
+/// Binds the listeners for etcd clients, and those for metrics and health probes, as far as
+/// `is_wanted` accepts their scope.
 pub(crate) async fn for_clients(
     config: &Config,
     tls: Option<&Arc<Tls>>,
+    is_wanted: impl Fn(Scope) -> bool,
 ) -> Result<Vec<(Scope, Listener)>, ListenError> {
     let Config { listen_client_urls, listen_client_http_urls, listen_metrics_urls, .. } = config;
     let main_scope = if listen_client_http_urls.is_empty() { Scope::All } else { Scope::Grpc };
@@ -32,6 +34,9 @@ pub(crate) async fn for_clients(
         (Scope::Http, listen_client_http_urls, "clients", "listen-client-http-urls"),
         (Scope::Probes, listen_metrics_urls, "scrapers", "listen-metrics-urls"),
     ] {
+        if !is_wanted(scope) {
+            continue;
+        }
         for url in urls {
             // As in etcd, an address that is listed with and without TLS serves both.
             let has_both = urls.iter().any(|other| {

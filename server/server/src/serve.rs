@@ -46,9 +46,29 @@ pub fn serve(
     on_phase: OnPhase,
     on_log_level: OnLogLevel,
 ) -> Pin<Box<dyn Future<Output = Result<(), ServeError>>>> {
+    serve_with(config, shutdown, on_phase, on_log_level, None)
+}
+
+/// A callback that receives the service of a member that has just started. The member takes part in
+/// Raft at once, but accepts clients and binds its metrics URLs only when the returned future has
+/// resolved. Until then, the caller can answer probes at those URLs.
+pub type OnStart = Box<dyn Fn(&tenure_service::Service) -> Pin<Box<dyn Future<Output = ()>>>>;
+
+/// Like [`serve`], with a callback for the start of the member.
+///
+/// # Errors
+///
+/// The future fails if the member cannot start, or has to stop because of a fault.
+pub fn serve_with(
+    config: Config,
+    shutdown: Pin<Box<dyn Future<Output = ()>>>,
+    on_phase: OnPhase,
+    on_log_level: OnLogLevel,
+    on_start: Option<OnStart>,
+) -> Pin<Box<dyn Future<Output = Result<(), ServeError>>>> {
     // An `async fn` is compiled in the crate that polls it, together with all that it spawns.
     // Boxing makes the server compile once, here, at this crate's optimization level (ADR 34).
-    Box::pin(run(config, shutdown, on_phase, on_log_level))
+    Box::pin(run(config, shutdown, on_phase, on_log_level, on_start))
 }
 
 async fn run(
@@ -56,9 +76,11 @@ async fn run(
     mut shutdown: Pin<Box<dyn Future<Output = ()>>>,
     on_phase: OnPhase,
     on_log_level: OnLogLevel,
+    on_start: Option<OnStart>,
 ) -> Result<(), ServeError> {
     config.check()?;
-    while Box::pin(run_once(&config, &mut shutdown, &on_phase, &on_log_level)).await?
+    while Box::pin(run_once(&config, &mut shutdown, &on_phase, &on_log_level, on_start.as_ref()))
+        .await?
         == AfterStop::Restart
     {}
     Ok(())
@@ -78,6 +100,7 @@ async fn run_once(
     shutdown: impl Future<Output = ()>,
     on_phase: &OnPhase,
     on_log_level: &OnLogLevel,
+    on_start: Option<&OnStart>,
 ) -> Result<AfterStop, ServeError> {
     let mut options = config.member_options();
     // etcd's files and processes are not simulated.
@@ -101,25 +124,19 @@ async fn run_once(
     options.max_handshakes = descriptors.unknown_peers;
     let client_tls = client_tls(config)?;
     let jwt = config.jwt.as_ref().map(Jwt::new).transpose()?;
-    let client_listeners = listeners::for_clients(config, client_tls.as_ref()).await?;
+    let is_early = |scope| scope != Scope::Probes || on_start.is_none();
+    let mut client_listeners =
+        listeners::for_clients(config, client_tls.as_ref(), is_early).await?;
     let zookeeper_listeners = listeners::for_zookeeper(config, client_tls.as_ref()).await?;
     // The take-over comes only now, so that etcd can still be started after a mistake in the flags.
-    if let Some(lock) = etcd_lock {
-        tenure_migrate::take_over(&options, config.memory_budget_bytes, lock).await?;
-    } else if let Some(layout) = &layout {
-        if !layout.belongs_to_tenure() {
-            tenure_migrate::join(&options).await?;
-        } else if let Some(path) = layout.stray_segment() {
-            return Err(ServeError::EtcdData { path });
-        } else {
-            tenure_migrate::finish_snapshot(&options)?;
-        }
-    }
+    migrate_directory(config, &options, layout.as_ref(), etcd_lock).await?;
     let mut values = ValueOptions { max_files: descriptors.value_files, ..ValueOptions::default() };
     values.small_state_bytes =
         values.small_state_bytes.min(config.memory_budget_bytes.unwrap_or(u64::MAX) / 16);
     let machine = Kv::default().with_values(values).with_keep_leases(config.keep_leases);
-    let mut recovered = Recovered::open(options.clone(), machine).await?;
+    // Reading a large directory must not block the caller's other tasks.
+    let recovery = Box::pin(Recovered::open(options.clone(), machine));
+    let mut recovered = config.host.off_thread(recovery).await?;
     // The guards against etcd must exist before the member votes or acknowledges anything.
     layout.as_ref().map_or(Ok(()), Layout::keep_etcd_out)?;
     let migration = Migration::attach(
@@ -143,11 +160,17 @@ async fn run_once(
     let mut shutdown = pin!(shutdown);
     running.spawn(migration.verifier(&service));
     // Until the member's keys are verified, client connections wait in the listeners' backlog.
-    if let Err(cause) =
-        supervise(&mut running, &migration, &mut shutdown, migration.verified()).await
-    {
+    let may_serve = async {
+        if let Some(on_start) = on_start {
+            on_start(&service).await;
+        }
+        migration.verified().await;
+    };
+    if let Err(cause) = supervise(&mut running, &migration, &mut shutdown, may_serve).await {
         return stop(running, cause, JoinSet::new(), None, on_phase).await;
     }
+    let late = listeners::for_clients(config, client_tls.as_ref(), |scope| !is_early(scope));
+    client_listeners.extend(late.await?);
     let front_end = config.front_end_options(on_log_level.clone());
     let mut clients = tenure_etcd::serve(service.clone(), front_end, client_listeners).await;
     let tree_updates = running.take_tree_updates();
@@ -183,6 +206,28 @@ async fn run_once(
     running.announce(texts(&config.advertise_client_urls), on_phase.clone());
     let Err(cause) = supervise(&mut running, &migration, shutdown, pending::<Infallible>()).await;
     stop(running, cause, clients, config.backup.as_ref(), on_phase).await
+}
+
+/// Takes over etcd's data directory, joins an etcd cluster, or completes an interrupted step of a
+/// migration, if any of these applies.
+async fn migrate_directory(
+    config: &Config,
+    options: &tenure_runtime::Options,
+    layout: Option<&Layout>,
+    etcd_lock: Option<EtcdLock>,
+) -> Result<(), ServeError> {
+    if let Some(lock) = etcd_lock {
+        tenure_migrate::take_over(options, config.memory_budget_bytes, lock).await?;
+    } else if let Some(layout) = layout {
+        if !layout.belongs_to_tenure() {
+            tenure_migrate::join(options).await?;
+        } else if let Some(path) = layout.stray_segment() {
+            return Err(ServeError::EtcdData { path });
+        } else {
+            tenure_migrate::finish_snapshot(options)?;
+        }
+    }
+    Ok(())
 }
 
 /// Loads the certificates of the client ports. Returns `None` if no such port uses TLS.

@@ -303,19 +303,44 @@ impl Host {
 
     /// Whether a file or directory exists at `path`; `None` if that cannot be determined, for
     /// example for lack of permission.
-    pub(crate) fn exists(&self, path: &Path) -> Option<bool> {
+    #[doc(hidden)]
+    pub fn exists(&self, path: &Path) -> Option<bool> {
         self.process
             .as_ref()
             .map_or_else(|| path.try_exists().ok(), |process| Some(process.exists(path)))
     }
 
     /// Opens a directory, and creates it if it does not exist.
-    pub(crate) fn open_disk(&self, path: &Path, is_for_log: bool) -> Result<AnyDisk, DiskError> {
+    #[doc(hidden)]
+    pub fn open_disk(&self, path: &Path, is_for_log: bool) -> Result<AnyDisk, DiskError> {
         match &self.process {
             None if is_for_log => RealDisk::open_for_log(path).map(AnyDisk::Real),
             None => RealDisk::open(path).map(AnyDisk::Real),
             Some(process) => Ok(AnyDisk::Memory(process.open_directory(path))),
         }
+    }
+
+    /// Renames a directory, atomically and durably. `to` must not exist.
+    #[doc(hidden)]
+    pub fn rename_directory(&self, from: &Path, to: &Path) -> io::Result<()> {
+        if let Some(process) = &self.process {
+            process.move_directory(from, Some(to));
+            return Ok(());
+        }
+        std::fs::rename(from, to)?;
+        let mut parents = [to, from].into_iter().filter_map(Path::parent);
+        parents.try_for_each(|parent| std::fs::File::open(parent)?.sync_all())
+    }
+
+    /// Removes a directory with all its contents, if it exists.
+    #[doc(hidden)]
+    pub fn remove_directory(&self, path: &Path) -> io::Result<()> {
+        match &self.process {
+            Some(process) => process.move_directory(path, None),
+            None if path.try_exists()? => std::fs::remove_dir_all(path)?,
+            None => {}
+        }
+        Ok(())
     }
 
     /// Resolves when the simulated process has crashed; never on a real host. The tasks of a

@@ -81,6 +81,22 @@ impl Process {
         directories.entry(path.to_owned()).or_default().clone()
     }
 
+    /// Renames a directory tree, or removes it if `to` is `None`.
+    pub(crate) fn move_directory(&self, from: &Path, to: Option<&Path>) {
+        let mut state = self.world.lock();
+        if self.has_crashed(&mut state) {
+            return;
+        }
+        let directories = &mut state.machine(self.address).directories;
+        for (path, disk) in std::mem::take(directories) {
+            let path = match path.strip_prefix(from) {
+                Ok(below) => to.map(|to| to.join(below)),
+                Err(_) => Some(path),
+            };
+            directories.extend(path.map(|path| (path, disk)));
+        }
+    }
+
     pub(crate) async fn disk_latency(&self) {
         let latency_ms = {
             let random = &mut self.world.lock().random;
