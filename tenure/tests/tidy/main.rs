@@ -68,7 +68,7 @@ const BANNED: [&str; 14] = [
     "libc",
 ];
 /// The crates that may read a clock.
-const WITH_CLOCK: [&str; 16] = [
+const WITH_CLOCK: [&str; 17] = [
     "backup",
     "server-sim",
     "workload",
@@ -84,6 +84,7 @@ const WITH_CLOCK: [&str; 16] = [
     "runtime",
     "server",
     "service",
+    "supervisor",
     "tenure",
 ];
 /// The module that does real file I/O, and is therefore exempt from the check that its crate is

@@ -104,7 +104,10 @@ fn the_front_ends_do_not_depend_on_each_other() {
 #[test]
 fn only_the_wiring_knows_the_migration() {
     for name in crates().iter().filter(|name| dependencies(name).contains("tenure-migrate")) {
-        assert!(["server", "server-sim", "tenure"].contains(&name.as_str()), "{name}");
+        assert!(
+            ["server", "supervisor", "server-sim", "tenure"].contains(&name.as_str()),
+            "{name}"
+        );
     }
 }
 

@@ -1,0 +1,57 @@
+//! Decides whether a member that was asked to stop must keep running for the quorum's sake.
+//!
+//! Kubernetes stops all surplus pods at once when a StatefulSet shrinks, and continues a rolling
+//! update while a pod with a lower ordinal is down. These rules protect only availability: a member
+//! can be killed at any time without losing data.
+
+use super::observation::Observation;
+use crate::declaration::Declaration;
+use crate::status::{Poll, Shutdown, Status};
+
+/// Returns the reason why the member must not stop yet, or `None` if it may stop. `declared` is
+/// the latest declaration that could be read, unless that was long ago.
+pub(crate) fn reason_to_stay(
+    seen: &Observation,
+    declared: Option<&Declaration>,
+) -> Option<&'static str> {
+    let own = &seen.own;
+    let view = own.view.as_ref()?;
+    if !view.find(&own.process)?.is_voter {
+        return None;
+    }
+    if let Some(declaration) = declared
+        && !declaration.members.is_empty()
+        && view.voters().any(|voter| !voter.is_declared_in(declaration))
+    {
+        return Some("the members that are no longer declared must be removed first");
+    }
+    // With fewer than three members, every restart interrupts the service.
+    let is_redundant = seen.peers.len() >= 2;
+    let any_continues = seen.peers.iter().any(|(_, poll)| match poll {
+        Poll::Status(peer) => peer.view.is_some() && peer.shutdown.is_none(),
+        Poll::Unreadable(_) => true,
+        Poll::Silent(_) => false,
+    });
+    let remaining = seen.peers.iter().filter(|(peer, poll)| {
+        view.find(peer).is_some_and(|entry| entry.is_voter) && remains(poll, own)
+    });
+    let keeps_quorum = 2 * remaining.count() > view.voters().count();
+    (is_redundant && any_continues && !keeps_quorum)
+        .then_some("the other members that are up would have no quorum")
+}
+
+/// Whether a peer is up, and will stay up if this process exits.
+fn remains(poll: &Poll, own: &Status) -> bool {
+    let peer = match poll {
+        Poll::Status(peer) => peer,
+        Poll::Unreadable(_) => return true,
+        Poll::Silent(_) => return false,
+    };
+    let stays = match peer.shutdown {
+        None => true,
+        Some(Shutdown::Requested) => false,
+        // Of two members that wait for each other, the one with the greater name stops first.
+        Some(Shutdown::Deferred) => peer.process.name < own.process.name,
+    };
+    stays && peer.has_quorum()
+}
