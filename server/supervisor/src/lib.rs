@@ -9,12 +9,19 @@
 //! This crate does not know about client requests, or about the formats of the log and of backups.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
-#![allow(dead_code, unused_imports, reason = "the loop follows")]
 
 mod decision;
 mod declaration;
 mod error;
+mod http;
+mod kubernetes;
+mod member;
+mod ports;
 mod status;
+mod supervisor;
+mod volume;
 
 pub use declaration::{Declaration, DeclaredMember, Recovery, RecoverySource};
 pub use error::SupervisorError;
+pub use kubernetes::StatefulSet;
+pub use supervisor::{LocalFuture, Options, Platform, supervise};

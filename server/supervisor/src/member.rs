@@ -1,0 +1,134 @@
+//! The supervisor's handle to the server that runs in its process.
+
+use std::panic::resume_unwind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_replica::MemberChange;
+use tenure_runtime::raft::Learner;
+use tenure_runtime::{ClusterMember, NodeId};
+use tenure_server::{Config, OnLogLevel, OnPhase, OnStart, ServeError, serve_with};
+use tenure_service::Service;
+use tenure_store::Caller;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use crate::decision::Change;
+use crate::ports::Probes;
+use crate::status::{ListedMember, View};
+
+/// The timeout of the linearizable read that tests for a quorum.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time without a quorum after which a member no longer defers its shutdown. It is long enough
+/// for several elections.
+const QUORUM_PATIENCE: Duration = Duration::from_secs(15);
+
+/// A server that has been started. Dropping the handle aborts the server.
+pub(crate) struct RunningMember {
+    task: JoinSet<Result<(), ServeError>>,
+    stop: Option<oneshot::Sender<()>>,
+    /// The server's service; `None` while the server reads its data directory.
+    service: watch::Receiver<Option<Service>>,
+    serves_clients: watch::Sender<bool>,
+    /// The time of the last successful linearizable read.
+    had_quorum_at: Option<Instant>,
+}
+
+impl RunningMember {
+    /// Starts a server, which accepts no clients until [`Self::serve_clients`] is called. It then
+    /// takes over the ports of `probes`.
+    pub(crate) fn start(
+        config: Config,
+        probes: Probes,
+        on_phase: OnPhase,
+        on_log_level: OnLogLevel,
+    ) -> Self {
+        let (stop, stopped) = oneshot::channel();
+        let (publish_service, service) = watch::channel(None);
+        let (serves_clients, gate) = watch::channel(false);
+        let on_start: OnStart = Box::new(move |service| {
+            publish_service.send_replace(Some(service.with_caller(Some(Arc::new(Caller::Member)))));
+            let mut gate = gate.clone();
+            let probes = probes.clone();
+            Box::pin(async move {
+                _ = gate.wait_for(|&is_open| is_open).await;
+                probes.close().await;
+            })
+        });
+        let shutdown = Box::pin(async { _ = stopped.await });
+        let mut task = JoinSet::new();
+        task.spawn_local(serve_with(config, shutdown, on_phase, on_log_level, Some(on_start)));
+        RunningMember { task, stop: Some(stop), service, serves_clients, had_quorum_at: None }
+    }
+
+    pub(crate) fn serve_clients(&self) {
+        self.serves_clients.send_replace(true);
+    }
+
+    /// Returns the member's current view, which is empty while the member starts or stops.
+    pub(crate) async fn view(&mut self) -> View {
+        let Some(service) = self.service.borrow().clone() else { return View::default() };
+        let member = service.member();
+        let read = member.read_replica(|replica| replica.removed_members().to_vec());
+        let removed = timeout(READ_TIMEOUT, read).await.ok().and_then(Result::ok);
+        if removed.is_some() {
+            self.had_quorum_at = Some(Instant::now());
+        }
+        let listed = |member: ClusterMember| ListedMember {
+            id: member.id.as_u64(),
+            name: member.name,
+            peer_urls: member.peer_urls,
+            is_voter: !member.is_learner,
+        };
+        View {
+            is_leader: service.leadership().borrow().is_leader,
+            has_quorum: removed.is_some(),
+            members: member.members().into_iter().map(listed).collect(),
+            removed: removed.into_iter().flatten().map(NodeId::as_u64).collect(),
+        }
+    }
+
+    pub(crate) fn had_quorum_recently(&self) -> bool {
+        self.had_quorum_at.is_some_and(|at| at.elapsed() < QUORUM_PATIENCE)
+    }
+
+    /// Makes a membership change, and logs it. Returns the reason if it fails.
+    pub(crate) async fn change_members(&self, change: &Change) -> Result<(), String> {
+        let service = self.service.borrow().clone().expect("a change is derived from a view");
+        let node = |id| NodeId::new(id).expect("a member id is not zero");
+        let (request, description) = match change {
+            Change::Add { peer_url } => {
+                let id = node(service.host().random().max(1));
+                let peer_urls = vec![peer_url.clone()];
+                let request =
+                    MemberChange::Add { id, peer_urls, learner: Learner::Joins { votes: 1 } };
+                (request, format!("add a member at {peer_url}"))
+            }
+            Change::Update { id, peer_url } => {
+                let request =
+                    MemberChange::Update { id: node(*id), peer_urls: vec![peer_url.clone()] };
+                (request, format!("set the peer URL of member {id:x} to {peer_url}"))
+            }
+            Change::Remove { id, name, reason } => {
+                let request = MemberChange::Remove { id: node(*id) };
+                (request, format!("remove member {id:x} ({name}), because {reason}"))
+            }
+        };
+        let result = service.change_members(request, false).await;
+        result.map_err(|error| format!("cannot {description}: {error}"))?;
+        tracing::info!("changed the membership: {description}");
+        Ok(())
+    }
+
+    /// Asks the server to shut down gracefully.
+    pub(crate) fn stop(&mut self) {
+        self.stop = None;
+    }
+
+    /// Waits until the server has ended, and returns its result. This method is cancel safe.
+    pub(crate) async fn ended(&mut self) -> Result<(), ServeError> {
+        let joined = self.task.join_next().await.expect("the handle is dropped after the end");
+        joined.unwrap_or_else(|error| resume_unwind(error.into_panic()))
+    }
+}

@@ -1,0 +1,152 @@
+//! The supervisor's two ports: one for its peers, and one for health probes while no member runs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use tenure_net::Url;
+use tenure_net::tls::Tls;
+use tenure_runtime::Host;
+use tenure_server::{Config, ServeError};
+use tokio::sync::{Mutex, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::declaration::{DeclaredMember, host_of};
+use crate::error::SupervisorError;
+use crate::http::{self, Handler};
+use crate::status::{Poll, Status};
+
+const STATUS_PATH: &str = "/status";
+/// The timeout for reading a peer's status, including the name lookup and the TLS handshake.
+const POLL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The port on which supervisors read each other's status. It has the hosts and the TLS settings of
+/// the peer port.
+pub(crate) struct StatusPort {
+    host: Host,
+    port: u16,
+    tls: Arc<Tls>,
+    published: watch::Sender<Status>,
+    _listeners: JoinSet<()>,
+}
+
+impl StatusPort {
+    pub(crate) async fn open(
+        config: &Config,
+        port: u16,
+        status: Status,
+    ) -> Result<StatusPort, SupervisorError> {
+        let tcp_urls = config.listen_peer_urls.iter().filter(|url| url.socket().is_none());
+        let urls: BTreeSet<Url> = tcp_urls.map(|url| with_port(url, port)).collect();
+        let urls = Vec::from_iter(urls);
+        let tls = Tls::for_urls(&config.peer_tls, &config.tls_protocol_with_flag_names(), &urls)
+            .map_err(ServeError::from)?;
+        let (published, current) = watch::channel(status);
+        let handler: Handler = Arc::new(move |path| match path {
+            STATUS_PATH => {
+                let json = serde_json::to_string(&*current.borrow());
+                (StatusCode::OK, json.expect("a status is valid JSON"))
+            }
+            _ => (StatusCode::NOT_FOUND, String::new()),
+        });
+        let listeners = listen(config, &urls, Some(&tls), "declared-cluster-port", handler).await?;
+        Ok(StatusPort { host: config.host.clone(), port, tls, published, _listeners: listeners })
+    }
+
+    pub(crate) fn publish(&self, status: &Status) {
+        self.published.send_replace(status.clone());
+    }
+
+    /// Reads the status of `peer`.
+    pub(crate) async fn poll(&self, peer: &DeclaredMember) -> Poll {
+        let result = timeout(POLL_TIMEOUT, self.request(peer)).await;
+        result.unwrap_or_else(|_| Poll::Silent(format!("timeout on port {}", self.port)))
+    }
+
+    async fn request(&self, peer: &DeclaredMember) -> Poll {
+        let peer_url = peer.peer_url.parse().expect("the declaration was checked");
+        let url = with_port(&peer_url, self.port);
+        let socket = match self.host.connect(&url).await {
+            Ok(socket) => socket,
+            Err(error) => return Poll::Silent(format!("{url}: {error}")),
+        };
+        let response = http::get(socket, &url, &self.tls, STATUS_PATH, None).await;
+        let status = match response.and_then(|(_, body)| Ok(serde_json::from_slice(&body)?)) {
+            Ok(status) => Box::<Status>::new(status),
+            Err(error) => return Poll::Unreadable(format!("{url}: {error}")),
+        };
+        // A stale DNS record can lead to another process, even to one of another cluster.
+        let DeclaredMember { name, peer_url } = &status.process;
+        if *name != peer.name || host_of(peer_url) != host_of(&peer.peer_url) {
+            return Poll::Silent(format!(
+                "{url} belongs to {name:?}, which advertises {peer_url:?}"
+            ));
+        }
+        Poll::Status(status)
+    }
+}
+
+/// The responder to `/livez` and `/readyz` at the plaintext metrics URLs, while no member serves
+/// them. Clones refer to the same ports.
+#[derive(Clone, Default)]
+pub(crate) struct Probes {
+    /// Whether the process is ready, and the body of all responses.
+    response: watch::Sender<(bool, String)>,
+    listeners: Arc<Mutex<JoinSet<()>>>,
+}
+
+impl Probes {
+    /// Sets the response, and opens the ports if they are closed.
+    pub(crate) async fn respond(
+        &self,
+        config: &Config,
+        is_ready: bool,
+        message: &str,
+    ) -> Result<(), SupervisorError> {
+        self.response.send_replace((is_ready, format!("{message}\n")));
+        let mut listeners = self.listeners.lock().await;
+        if !listeners.is_empty() {
+            return Ok(());
+        }
+        let response = self.response.subscribe();
+        let handler: Handler = Arc::new(move |path| {
+            let (is_ready, message) = response.borrow().clone();
+            let succeeds = path == "/livez" || path == "/readyz" && is_ready;
+            (if succeeds { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, message)
+        });
+        let mut urls = config.listen_metrics_urls.clone();
+        urls.retain(|url| !url.is_encrypted());
+        *listeners = listen(config, &urls, None, "listen-metrics-urls", handler).await?;
+        Ok(())
+    }
+
+    /// Releases the ports, so that a member can bind them.
+    pub(crate) async fn close(&self) {
+        self.listeners.lock().await.shutdown().await;
+    }
+}
+
+async fn listen(
+    config: &Config,
+    urls: &[Url],
+    tls: Option<&Arc<Tls>>,
+    flag: &'static str,
+    handler: Handler,
+) -> Result<JoinSet<()>, SupervisorError> {
+    let mut tasks = JoinSet::new();
+    for url in urls {
+        let bound = config.host.bind(url, tls, config.socket_reuse_port).await;
+        let failed = |source| SupervisorError::Listen { url: url.to_string(), flag, source };
+        tasks.spawn(http::serve(bound.map_err(failed)?, handler.clone()));
+    }
+    Ok(tasks)
+}
+
+/// Replaces the port of a TCP URL.
+fn with_port(url: &Url, port: u16) -> Url {
+    let scheme = if url.is_encrypted() { "https" } else { "http" };
+    let (host, _) = url.address().rsplit_once(':').expect("a TCP address has a port");
+    format!("{scheme}://{host}:{port}").parse().expect("only the port has changed")
+}

@@ -1,0 +1,465 @@
+//! The supervisor's loop: observe all processes, decide, and act.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::pin::Pin;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tenure_net::ReasonThrottle;
+use tenure_server::{Config, OnLogLevel, OnPhase, ServeError, StartError, StopError};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::decision::{self, Action, Observation, Origin};
+use crate::declaration::{Declaration, DeclaredMember, Recovery};
+use crate::error::SupervisorError;
+use crate::member::RunningMember;
+use crate::ports::{Probes, StatusPort};
+use crate::status::{Data, DurableState, Lineage, LogEnd, Shutdown, Status};
+use crate::volume::Volume;
+
+/// The pause between two rounds while the member runs and nothing has to change.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause between two rounds while the supervisor waits for another process.
+const WAITING_INTERVAL: Duration = Duration::from_millis(500);
+/// The minimum pause after a failed attempt to create a member.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const DECLARATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for which a deferred shutdown relies on a declaration that can no longer be read. After
+/// an uninstall, it never can.
+const DECLARATION_LIFETIME: Duration = Duration::from_secs(30);
+/// The time without a member after which a process may [report that it is
+/// ready](decision::yields_to_update).
+const YIELD_DELAY: Duration = Duration::from_secs(20);
+
+/// A boxed future that need not be `Send`.
+pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// The services that differ between a real deployment and a simulation. Errors are messages for the
+/// operator; the supervisor logs them and tries again.
+pub trait Platform {
+    /// Reads the current declaration.
+    fn read_declaration(&self) -> LocalFuture<'_, Result<Declaration, String>>;
+
+    /// Restores the backup or the snapshot that `recovery` names, as the one-member cluster and
+    /// into the empty data directory that `config` describes.
+    fn restore<'a>(
+        &'a self,
+        recovery: &'a Recovery,
+        config: &'a Config,
+    ) -> LocalFuture<'a, Result<(), String>>;
+}
+
+/// The settings of a supervisor.
+pub struct Options {
+    /// The settings of the member, without an initial cluster.
+    pub config: Config,
+    /// The TCP port on which all supervisors of the cluster publish their status.
+    pub status_port: u16,
+    /// The source of the declaration and of restored data.
+    pub platform: Box<dyn Platform>,
+    /// The callback for the member's readiness and shutdown.
+    pub on_phase: OnPhase,
+    /// The callback for requests to change the log level.
+    pub on_log_level: OnLogLevel,
+}
+
+/// Runs a process of a declared cluster until `shutdown` has resolved and the quorum no longer
+/// needs its member. The future must be polled in a tokio `LocalSet`.
+///
+/// # Errors
+///
+/// The future fails if the settings are invalid, a port or the data directory cannot be used, or
+/// the member stops because of a fault. The removal of the member is not an error.
+pub fn supervise(
+    options: Options,
+    shutdown: LocalFuture<'static, ()>,
+) -> LocalFuture<'static, Result<(), SupervisorError>> {
+    Box::pin(async move {
+        let (request_shutdown, is_stopping) = watch::channel(false);
+        let forward = async {
+            shutdown.await;
+            request_shutdown.send_replace(true);
+            pending::<Infallible>().await
+        };
+        let supervisor = Supervisor::open(options, is_stopping).await?;
+        tokio::select! {
+            biased;
+            never = forward => match never {},
+            result = supervisor.run() => result,
+        }
+    })
+}
+
+struct Supervisor {
+    options: Options,
+    volume: Volume,
+    status: Status,
+    status_port: StatusPort,
+    probes: Probes,
+    member: Option<RunningMember>,
+    /// The latest declaration that could be read, and the time of that read.
+    latest: Option<(Declaration, Instant)>,
+    is_stopping: watch::Receiver<bool>,
+    /// The time since which no member has been running.
+    idle_since: Instant,
+    log_throttle: ReasonThrottle,
+}
+
+impl Supervisor {
+    async fn open(
+        options: Options,
+        is_stopping: watch::Receiver<bool>,
+    ) -> Result<Supervisor, SupervisorError> {
+        let config = &options.config;
+        let process = DeclaredMember::from_config(config)?;
+        let volume = Volume::new(config);
+        let data = volume.load()?;
+        let witnessed = volume.witnessed()?;
+        let status =
+            Status { process, declaration: None, data, witnessed, view: None, shutdown: None };
+        let status_port = StatusPort::open(config, options.status_port, status.clone()).await?;
+        Ok(Supervisor {
+            options,
+            volume,
+            status,
+            status_port,
+            probes: Probes::default(),
+            member: None,
+            latest: None,
+            is_stopping,
+            idle_since: Instant::now(),
+            log_throttle: ReasonThrottle::default(),
+        })
+    }
+
+    async fn run(mut self) -> Result<(), SupervisorError> {
+        loop {
+            if *self.is_stopping.borrow_and_update() {
+                if self.member.is_none() {
+                    return Ok(());
+                }
+                self.status.shutdown.get_or_insert(Shutdown::Requested);
+            }
+            let seen = self.observe().await;
+            if self.status.shutdown.is_some() && !self.defer_shutdown(&seen) {
+                return self.stop_member().await;
+            }
+            let interval = match decision::next_action(&seen) {
+                Action::Run => self.run_member(&seen).await?,
+                action => {
+                    self.stop_member().await?;
+                    // Every action is crash safe, so a signal may cancel it.
+                    let mut is_stopping = self.is_stopping.clone();
+                    tokio::select! {
+                        biased;
+                        _ = is_stopping.wait_for(|&is_stopping| is_stopping) => return Ok(()),
+                        interval = self.act(action, &seen) => interval?,
+                    }
+                }
+            };
+            self.status_port.publish(&self.status);
+            self.sleep(interval).await?;
+        }
+    }
+
+    async fn observe(&mut self) -> Observation {
+        self.status.declaration = self.read_declaration().await;
+        if let Some(declaration) = &self.status.declaration {
+            self.latest = Some((declaration.clone(), Instant::now()));
+        }
+        if let Some(member) = &mut self.member {
+            self.status.view = Some(member.view().await);
+        }
+        self.status_port.publish(&self.status);
+        let members = self.latest.iter().flat_map(|(declaration, _)| &declaration.members);
+        let peers = members.filter(|member| member.name != self.status.process.name);
+        let poll = async |peer: &DeclaredMember| (peer.clone(), self.status_port.poll(peer).await);
+        let peers = join_all(peers.map(poll)).await;
+        Observation { own: self.status.clone(), peers }
+    }
+
+    async fn read_declaration(&mut self) -> Option<Declaration> {
+        let read = timeout(DECLARATION_TIMEOUT, self.options.platform.read_declaration()).await;
+        let read = read.unwrap_or_else(|_| Err("the request has timed out".to_owned()));
+        match read.and_then(|declaration| declaration.check().map(|()| declaration)) {
+            Ok(declaration) => Some(declaration),
+            Err(why) => {
+                self.warn(&format!("cannot read the declaration (--declared-cluster): {why}"));
+                None
+            }
+        }
+    }
+
+    /// Sleeps for `interval`, or until a shutdown is requested or the member ends.
+    async fn sleep(&mut self, interval: Duration) -> Result<(), SupervisorError> {
+        let ended = async {
+            match &mut self.member {
+                Some(member) => member.ended().await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            result = ended => self.on_member_ended(result),
+            _ = self.is_stopping.changed() => Ok(()),
+            () = sleep(interval) => Ok(()),
+        }
+    }
+
+    fn warn(&mut self, message: &str) {
+        if self.log_throttle.record(message.to_owned()).is_some() {
+            tracing::warn!("{message}");
+        }
+    }
+
+    // ---- With a member --------------------------------------------------------------------------
+
+    /// Starts the member if necessary, and makes at most one membership change. Returns the pause
+    /// before the next round.
+    async fn run_member(&mut self, seen: &Observation) -> Result<Duration, SupervisorError> {
+        if self.data().state.is_founding && decision::is_founded(seen) {
+            self.update_state(|state| state.is_founding = false)?;
+        }
+        let is_founding = self.data().state.is_founding;
+        self.data().log_end = None;
+        let Options { config, on_phase, on_log_level, .. } = &self.options;
+        if self.member.is_none() {
+            let message = if is_founding { "waiting for a second voter" } else { "starting" };
+            self.probes.respond(config, false, message).await?;
+        }
+        let member = self.member.get_or_insert_with(|| {
+            RunningMember::start(
+                config.clone(),
+                self.probes.clone(),
+                on_phase.clone(),
+                on_log_level.clone(),
+            )
+        });
+        if !is_founding {
+            member.serve_clients();
+        }
+        let mut first_failure = None;
+        for change in decision::needed_changes(seen) {
+            match member.change_members(&change).await {
+                Ok(()) => return Ok(Duration::ZERO),
+                Err(why) => _ = first_failure.get_or_insert(why),
+            }
+        }
+        if let Some(why) = first_failure {
+            self.warn(&why);
+        }
+        let is_idle = seen.own.has_quorum() && !is_founding && seen.own.shutdown.is_none();
+        Ok(if is_idle { IDLE_INTERVAL } else { WAITING_INTERVAL })
+    }
+
+    /// Returns whether the member must keep running although a shutdown was requested.
+    fn defer_shutdown(&mut self, seen: &Observation) -> bool {
+        if !self.member.as_ref().is_some_and(RunningMember::had_quorum_recently) {
+            return false;
+        }
+        let recent = self.latest.as_ref().filter(|(_, at)| at.elapsed() < DECLARATION_LIFETIME);
+        let declared = recent.map(|(declaration, _)| declaration);
+        let Some(reason) = decision::reason_to_stay(seen, declared) else { return false };
+        self.warn(&format!("deferring the shutdown: {reason}. A second signal ends the process"));
+        self.status.shutdown = Some(Shutdown::Deferred);
+        true
+    }
+
+    async fn stop_member(&mut self) -> Result<(), SupervisorError> {
+        let Some(member) = &mut self.member else { return Ok(()) };
+        self.status.view = None;
+        self.status_port.publish(&self.status);
+        member.stop();
+        let result = member.ended().await;
+        self.on_member_ended(result)
+    }
+
+    fn on_member_ended(&mut self, result: Result<(), ServeError>) -> Result<(), SupervisorError> {
+        self.member = None;
+        self.idle_since = Instant::now();
+        self.status.view = None;
+        // The errors' own advice, to replace the member by hand, does not apply here.
+        match result {
+            Err(ServeError::Stopped(StopError::Removed { .. })) => {
+                tracing::info!("this member was removed from the cluster");
+            }
+            Err(
+                ServeError::Stopped(StopError::Refused { fault, .. })
+                | ServeError::Start(StartError::Refused { fault, .. }),
+            ) => tracing::warn!(?fault, "the cluster has rejected this member's data"),
+            result => return Ok(result?),
+        }
+        self.data().is_rejected = true;
+        Ok(())
+    }
+
+    // ---- Without a member -----------------------------------------------------------------------
+
+    /// Carries out an action other than `Run`. Returns the pause before the next round.
+    async fn act(
+        &mut self,
+        action: Action,
+        seen: &Observation,
+    ) -> Result<Duration, SupervisorError> {
+        let description = action.to_string();
+        let is_ready = decision::yields_to_update(seen) && self.idle_since.elapsed() >= YIELD_DELAY;
+        self.probes.respond(&self.options.config, is_ready, &description).await?;
+        if self.log_throttle.record(description.clone()).is_some() {
+            tracing::info!("{description}");
+        }
+        let began_at = Instant::now();
+        match self.attempt(action).await {
+            Ok(interval) => Ok(interval),
+            Err(Failure::Fatal(error)) => Err(error),
+            Err(Failure::Transient(why)) => {
+                let message = format!("{description} has failed, and will be repeated: {why}");
+                self.warn(&message);
+                self.probes.respond(&self.options.config, false, &message).await?;
+                self.volume.clear_staging()?;
+                // An attempt that has downloaded a large backup is not repeated at once.
+                Ok(began_at.elapsed().clamp(RETRY_INTERVAL, 12 * RETRY_INTERVAL))
+            }
+        }
+    }
+
+    async fn attempt(&mut self, action: Action) -> Result<Duration, Failure> {
+        match action {
+            Action::Run => unreachable!("the caller runs the member"),
+            Action::Wait(_) => return Ok(WAITING_INTERVAL),
+            Action::Witness(recovery) => {
+                self.volume.witness(recovery)?;
+                self.status.witnessed = Some(recovery);
+            }
+            Action::Pause(names) => self.update_state(|state| state.paused_for.extend(names))?,
+            Action::Resume => {
+                self.update_state(|state| state.paused_for.clear())?;
+                // The peers need this status to resume too, and a damaged member ends the process.
+                return Ok(IDLE_INTERVAL);
+            }
+            Action::ReadLog => self.read_log().await?,
+            Action::Force => self.force().await?,
+            Action::Create { origin, recovery, replaces } => {
+                let id = self.options.config.host.random();
+                self.create(origin, Lineage { id, recovery, replaces }).await?;
+            }
+            Action::Join { contact, lineage, member_id } => {
+                self.join(&contact, lineage, member_id).await?;
+            }
+        }
+        Ok(Duration::ZERO)
+    }
+
+    async fn create(&mut self, origin: Origin, lineage: Lineage) -> Result<(), Failure> {
+        let mut config = self.staging_config(&[&self.status.process])?;
+        // The token gives the cluster and its first member ids that no former member accepts.
+        config.initial_cluster_token = Some(format!("{:x}", lineage.id));
+        let mut new = DurableState::new(lineage);
+        match origin {
+            Origin::OwnLog => {
+                // The lineage changes before the log does. Otherwise, after a crash, the recovery
+                // could be withdrawn, and the other members would resume without this one.
+                new.is_forcing = true;
+                return Ok(self.update_state(|state| *state = new)?);
+            }
+            Origin::Empty => {
+                new.is_founding = true;
+                tenure_server::initialize(&config).await?;
+            }
+            Origin::Restore(recovery) => {
+                let restored = self.options.platform.restore(&recovery, &config).await;
+                restored.map_err(Failure::Transient)?;
+            }
+        }
+        self.status.data = self.volume.install(&new)?;
+        Ok(())
+    }
+
+    async fn join(
+        &mut self,
+        contact: &DeclaredMember,
+        lineage: Lineage,
+        member_id: u64,
+    ) -> Result<(), Failure> {
+        let mut config = self.staging_config(&[contact, &self.status.process])?;
+        config.join_existing = true;
+        // Only the offered id is known to belong to `lineage`.
+        if tenure_server::initialize(&config).await?.as_u64() != member_id {
+            return Err(Failure::Transient("the member list has changed".to_owned()));
+        }
+        self.status.data = self.volume.install(&DurableState::new(lineage))?;
+        Ok(())
+    }
+
+    async fn read_log(&mut self) -> Result<(), Failure> {
+        let has_data = self.volume.record()?.fault.is_none_or(|fault| fault.leaves_data());
+        // An unreadable log may be the longest, so only the operator can give it up.
+        let advice = |error| format!("{error}. To recover without this member's data, delete it");
+        let end = tenure_server::read_log_end(&self.options.config).await;
+        let (last, is_member) = end.map_err(|error| Failure::Transient(advice(error)))?;
+        let can_force = has_data && is_member;
+        self.data().log_end = Some(LogEnd { term: last.term.0, index: last.index.0, can_force });
+        Ok(())
+    }
+
+    async fn force(&mut self) -> Result<(), Failure> {
+        let config = Config { force_new_cluster: true, ..self.options.config.clone() };
+        tenure_server::initialize(&config).await?;
+        self.update_state(|state| state.is_forcing = false)?;
+        self.status.data = self.volume.load()?;
+        Ok(())
+    }
+
+    /// Returns the settings of a new member in an empty staging directory.
+    fn staging_config(&self, cluster: &[&DeclaredMember]) -> Result<Config, SupervisorError> {
+        let entries: Vec<_> =
+            cluster.iter().map(|member| format!("{}={}", member.name, member.peer_url)).collect();
+        Ok(Config {
+            data_dir: self.volume.clear_staging()?,
+            initial_cluster: Some(entries.join(",")),
+            ..self.options.config.clone()
+        })
+    }
+
+    fn data(&mut self) -> &mut Data {
+        self.status.data.as_mut().expect("the action was chosen for a process with data")
+    }
+
+    /// Changes the durable state. Peers see the change only after it is on the disk.
+    fn update_state(
+        &mut self,
+        change: impl FnOnce(&mut DurableState),
+    ) -> Result<(), SupervisorError> {
+        let mut state = self.data().state.clone();
+        change(&mut state);
+        self.volume.save(&state)?;
+        self.data().state = state;
+        Ok(())
+    }
+}
+
+/// The failure of an action.
+enum Failure {
+    /// The action can be repeated, or the operator can declare another recovery.
+    Transient(String),
+    /// The supervisor must end, for example because it no longer knows what is on its disk.
+    Fatal(SupervisorError),
+}
+
+impl From<SupervisorError> for Failure {
+    fn from(error: SupervisorError) -> Failure {
+        Failure::Fatal(error)
+    }
+}
+
+impl From<StartError> for Failure {
+    fn from(error: StartError) -> Failure {
+        match error {
+            StartError::Join(_) | StartError::OthersRun { .. } => {
+                Failure::Transient(error.to_string())
+            }
+            error => Failure::Fatal(ServeError::from(error).into()),
+        }
+    }
+}
