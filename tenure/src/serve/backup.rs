@@ -1,5 +1,6 @@
 //! The flags of the continuous backup.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -49,6 +50,17 @@ pub(super) struct BackupArguments {
 }
 
 impl BackupArguments {
+    /// Returns the environment variables with which `tenure backup` reads this backup.
+    pub(super) fn variables(&self) -> Vec<(&'static str, OsString)> {
+        let key_file = self.backup_key_file.clone().unwrap_or_default();
+        let mut variables = vec![
+            ("TENURE_BACKUP_URL", OsString::from(&self.backup_url)),
+            ("TENURE_BACKUP_KEY_FILE", key_file.into()),
+        ];
+        variables.retain(|(_, value)| !value.is_empty());
+        variables
+    }
+
     /// Returns the backup configuration, or `None` without `--backup-url`.
     ///
     /// Reads the key file but does not contact the bucket: a member must be able to start while the

@@ -14,6 +14,7 @@ use tenure_server::{AutoCompaction, Config, ConfigError, RootPassword, Url};
 
 use super::auth_token::AuthToken;
 use super::backup::BackupArguments;
+use super::declared::DeclaredArguments;
 use super::discovery::DiscoveryArguments;
 use super::log_outputs::{self, DEFAULT_OUTPUTS, DEFAULT_ROTATION, Output};
 use super::tls::TlsArguments;
@@ -223,9 +224,11 @@ pub(crate) struct ServeArguments {
     #[command(flatten)]
     pub(super) discovery: DiscoveryArguments,
     #[command(flatten)]
+    pub(super) declared: DeclaredArguments,
+    #[command(flatten)]
     zookeeper: ZooKeeperArguments,
     #[command(flatten)]
-    backup: BackupArguments,
+    pub(super) backup: BackupArguments,
     /// The parser's warnings, to be logged when the log is set up.
     #[arg(skip)]
     pub(crate) warnings: Vec<String>,

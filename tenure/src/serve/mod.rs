@@ -7,6 +7,7 @@ pub(crate) mod arguments;
 mod auth_token;
 mod backup;
 mod config_file;
+mod declared;
 mod discovery;
 mod etcd_flags;
 pub(crate) mod flags;
@@ -28,8 +29,10 @@ use std::process::ExitCode;
 use std::thread;
 
 use anyhow::Context;
-use tenure_server::{IdentityFault, ServeError, StartError, StopError};
+use tenure_server::{Config, IdentityFault, ServeError, StartError, StopError};
+use tenure_supervisor::{SupervisorError, supervise};
 use tokio::runtime::{Builder, Runtime};
+use tokio::task::LocalSet;
 
 pub(crate) use backup::open_archive;
 pub(crate) use flags::ServeArguments;
@@ -94,24 +97,40 @@ fn main_logged(arguments: &ServeArguments, log: &Log) -> ExitCode {
 }
 
 fn run(arguments: &ServeArguments, log: &Log) -> anyhow::Result<()> {
-    let mut config = match arguments.config() {
+    let config = match arguments.config() {
         Ok(config) => config,
         Err(why) => return Err(ServeError::from(why).into()),
     };
     config.check_access()?;
     let runtime = runtime(arguments.worker_threads).context("cannot start the runtime")?;
-    runtime.block_on(arguments.discovery.discover(&mut config))?;
-    let stop_with_stdin = arguments.stop_with_stdin;
-    let result = runtime.block_on(async {
-        let stop = shutdown::requested(stop_with_stdin, log.clone())
-            .context("cannot listen for signals")?;
-        tenure_server::serve(config, Box::pin(stop), notify::systemd(), log.on_level.clone())
-            .await
-            .map_err(anyhow::Error::from)
-    });
+    let result = LocalSet::new().block_on(&runtime, Box::pin(serve(arguments, config, log)));
     // The only blocking tasks left are reads that no client waits for.
     runtime.shutdown_background();
     result
+}
+
+async fn serve(arguments: &ServeArguments, mut config: Config, log: &Log) -> anyhow::Result<()> {
+    // The handlers are installed before anything waits: in a container the member is process 1,
+    // which ignores a signal that has no handler.
+    let stop = shutdown::requested(arguments.stop_with_stdin, log.clone());
+    let mut stop = Box::pin(stop.context("cannot listen for signals")?);
+    let on_phase = notify::systemd();
+    let on_log_level = log.on_level.clone();
+    if let Some(platform) = arguments.declared.platform(&config, &arguments.backup)? {
+        let status_port = arguments.declared.declared_cluster_port;
+        let options =
+            tenure_supervisor::Options { config, status_port, platform, on_phase, on_log_level };
+        return match supervise(options, stop).await {
+            Err(SupervisorError::Member(error)) => Err(error.into()),
+            result => Ok(result?),
+        };
+    }
+    tokio::select! {
+        biased;
+        result = arguments.discovery.discover(&mut config) => result?,
+        () = &mut stop => return Ok(()),
+    }
+    Ok(tenure_server::serve(config, stop, on_phase, on_log_level).await?)
 }
 
 /// Builds the Tokio runtime, by default with one worker thread for every two cores.

@@ -29,6 +29,7 @@ mod connections;
 mod console;
 mod continuous_backup;
 mod dashboards;
+mod declared;
 mod dev;
 mod discovery;
 mod force_new_cluster;

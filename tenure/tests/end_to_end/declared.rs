@@ -1,0 +1,120 @@
+//! A declared cluster with real directories, signals and restore commands. The simulation of whole
+//! servers tests its decisions, and `tests/kubernetes` runs it in a StatefulSet.
+
+use std::fs;
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tenure_launcher::Signal;
+
+use crate::client::Client;
+use crate::ports::free_ports;
+use crate::process::{Process, tenure};
+use crate::{eventually, http};
+
+/// Two members on the hosts 127.0.0.1 and 127.0.0.2.
+struct Deployment {
+    directory: TempDir,
+    /// The peer port. The status port follows, and then each member's client and metrics ports.
+    first_port: u16,
+}
+
+impl Deployment {
+    fn new() -> Deployment {
+        Deployment { directory: TempDir::new().unwrap(), first_port: free_ports(6) }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn peer_url(&self, number: u16) -> String {
+        format!("http://127.0.0.{number}:{}", self.first_port)
+    }
+
+    fn client_port(&self, number: u16) -> u16 {
+        self.first_port + 2 * number
+    }
+
+    fn declare(&self, size: u16, recovery: &Value) {
+        let member = |it| json!({"name": format!("n{it}"), "peer_url": self.peer_url(it)});
+        let members: Vec<Value> = (1..=size).map(member).collect();
+        let declaration = json!({"members": members, "recovery": recovery});
+        fs::write(self.path("next.json"), declaration.to_string()).unwrap();
+        fs::rename(self.path("next.json"), self.path("cluster.json")).unwrap();
+    }
+
+    fn start(&self, number: u16) -> Process {
+        let client_port = self.client_port(number);
+        let mut command = tenure();
+        command.current_dir(self.directory.path());
+        command.args(["serve", "--declared-cluster=file:cluster.json"]).args([
+            format!("--name=n{number}"),
+            format!("--declared-cluster-port={}", self.first_port + 1),
+            format!("--listen-peer-urls={}", self.peer_url(number)),
+            format!("--initial-advertise-peer-urls={}", self.peer_url(number)),
+            format!("--listen-client-urls=http://127.0.0.1:{client_port}"),
+            format!("--advertise-client-urls=http://127.0.0.1:{client_port}"),
+            format!("--listen-metrics-urls=http://127.0.0.1:{}", client_port + 1),
+        ]);
+        Process::start(command, &self.path(&format!("n{number}.log")))
+    }
+
+    async fn put(&self, number: u16, value: &str) {
+        let client = Client::new(self.client_port(number));
+        eventually("a put", async || client.put_once("key", value).await.ok()).await;
+    }
+
+    async fn await_value(&self, number: u16, value: &str) {
+        let client = Client::new(self.client_port(number));
+        eventually(value, async || client.get("key").await.ok()?.filter(|it| it == value)).await;
+    }
+}
+
+async fn await_log(process: &Process, text: &str) {
+    eventually(text, async || process.log().contains(text).then_some(())).await;
+}
+
+#[tokio::test]
+async fn a_waiting_process_answers_probes_and_exits_on_sigterm() {
+    let deployment = Deployment::new();
+    deployment.declare(2, &Value::Null);
+    let mut first = deployment.start(1);
+    await_log(&first, "a bootstrap needs all members").await;
+    let port = deployment.client_port(1) + 1;
+    assert_eq!(http::get(port, "/livez").await.0, 200);
+    assert!(http::get(port, "/readyz").await.1.contains("n2 does not respond"));
+    first.signal(Signal::TERM);
+    assert!(first.ended().await.success());
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_cluster_is_restored_once_and_then_shrinks() {
+    let deployment = Deployment::new();
+    deployment.declare(2, &Value::Null);
+    let first = deployment.start(1);
+    let mut second = deployment.start(2);
+    deployment.put(1, "saved").await;
+    let mut save = tenure();
+    save.args(["snapshot", "save"]).arg(deployment.path("saved.db"));
+    save.arg(format!("--endpoints=127.0.0.1:{}", deployment.client_port(1)));
+    assert!(save.output().unwrap().status.success());
+    deployment.put(2, "unwanted").await;
+
+    let restore = |file| json!({"number": 1, "from": "snapshot", "args": [file]});
+    deployment.declare(2, &restore("mistyped.db"));
+    await_log(&first, "mistyped.db").await;
+    deployment.declare(2, &restore("saved.db"));
+    deployment.await_value(2, "saved").await;
+    assert!(deployment.path("n2.etcd/member.before-recovery-1/identity").exists());
+    deployment.put(2, "later").await;
+
+    deployment.declare(1, &restore("saved.db"));
+    second.signal(Signal::TERM);
+    assert!(second.ended().await.success());
+    first.kill();
+    let _first = deployment.start(1);
+    deployment.await_value(1, "later").await;
+}
