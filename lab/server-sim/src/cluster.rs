@@ -20,6 +20,7 @@ use tonic::Status;
 use crate::bucket::FaultyBucket;
 use crate::coverage::Event;
 use crate::plan::{Feature, Plan};
+use crate::platform::ControlPlane;
 use crate::report::Report;
 use crate::server::{CLIENT_PORT, Server, url};
 
@@ -42,6 +43,7 @@ pub(crate) struct Cluster {
     /// The only member of a second, unrelated cluster, which in some runs uploads to the same
     /// backup bucket.
     pub(crate) neighbour: Rc<Server>,
+    pub(crate) control_plane: Rc<ControlPlane>,
     pub(crate) bucket: FaultyBucket,
     /// A lock that is held during a fault of the backup bucket, and by any check that needs the
     /// bucket to be free of faults.
@@ -150,7 +152,9 @@ impl Cluster {
         let plan = Rc::new(plan.clone());
         let mut random = Random::new(plan.seed);
         let simulation = SimulatedWorld::new(random.below(u64::MAX));
-        let mut server = |index| Server::new(index, &simulation, &plan, random.split(), &report);
+        let control_plane = Rc::default();
+        let mut server =
+            |index| Server::new(index, &simulation, &plan, &control_plane, random.split(), &report);
         let servers = (0..plan.members).map(&mut server).collect();
         let spare = server(plan.members);
         let neighbour = server(plan.members + 1);
@@ -162,6 +166,7 @@ impl Cluster {
             servers,
             spare,
             neighbour,
+            control_plane,
             bucket: FaultyBucket::new(random.below(u64::MAX)),
             bucket_turn: ().into(),
             client_machine,

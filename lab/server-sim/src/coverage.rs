@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::plan::{Bootstrap, Disaster, Fault, Feature, Mistake};
+use crate::plan::{Bootstrap, Disaster, Fault, Feature, Mistake, Operation};
 
 /// A feature, fault or other choice that a seed can draw. A run records the event when it takes
 /// effect, not when it is planned.
@@ -15,6 +15,7 @@ pub(crate) enum Event {
     Feature(Feature),
     Mistake(Mistake),
     Disaster(Disaster),
+    Declared(Operation),
     Fault(Fault),
 }
 
@@ -51,6 +52,7 @@ impl Coverage {
         all.extend(Feature::ALL.iter().copied().map(Event::Feature));
         all.extend(Mistake::ALL.iter().copied().map(Event::Mistake));
         all.extend(Disaster::ALL.iter().copied().map(Event::Disaster));
+        all.extend(Operation::ALL.iter().copied().map(Event::Declared));
         all.extend(Fault::ALL.iter().copied().map(Event::Fault));
         let Coverage(all) = Coverage::from_run(&all);
         all.difference(&self.0).map(|&pair| MissingPair { pair, reason: reason(pair) }).collect()
@@ -64,10 +66,15 @@ fn reason(pair: (Event, Event)) -> Option<&'static str> {
         Event::Feature(feature) => feature.fits(1),
         Event::Mistake(mistake) => mistake.fits(1),
         Event::Disaster(disaster) => disaster.fits(1),
+        Event::Declared(operation) => operation.fits(1),
         Event::Fault(fault) => fault.fits(1),
     };
     if pair.0 == Event::SingleMember && !fits_single_member {
         return Some("it needs several members");
+    }
+    if let (Event::Bootstrap(_) | Event::Mistake(_) | Event::Disaster(_), Event::Declared(_)) = pair
+    {
+        return Some("the members of a declared cluster are not managed by hand");
     }
     matches!(pair, (Event::Bootstrap(_), Event::Bootstrap(_)))
         .then_some("a cluster begins only once")

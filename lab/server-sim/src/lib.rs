@@ -23,6 +23,7 @@ mod coverage;
 mod faults;
 mod operator;
 mod plan;
+mod platform;
 mod report;
 mod run;
 mod script;

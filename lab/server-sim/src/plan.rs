@@ -29,6 +29,8 @@ pub struct Plan {
     pub seed: u64,
     /// The number of members.
     pub members: usize,
+    /// Whether the members manage their own membership, from a declaration.
+    pub(crate) is_declared: bool,
     pub(crate) bootstrap: Bootstrap,
     /// The operator's actions, in order. Faults are injected between them.
     pub(crate) steps: Vec<Step>,
@@ -47,6 +49,7 @@ pub struct Plan {
 pub(crate) enum Step {
     Mistake(Mistake),
     Disaster(Disaster),
+    Declared(Operation),
     /// Installs the new release, and restarts some members. The other members upgrade at their next
     /// start.
     Upgrade,
@@ -174,6 +177,27 @@ kinds! {
 }
 
 kinds! {
+    /// An event in a declared cluster, where it takes the place of a mistake or a disaster.
+    Operation {
+        /// The declared size shrinks, and later grows again. The volumes are kept.
+        Resize,
+        /// The declared size is zero for a while.
+        ScaleToZero,
+        /// A minority of the volumes is emptied, or one is rolled back.
+        LoseVolumes,
+        /// A member gets SIGTERM while so many others are down that the quorum needs it.
+        UpdateWhileDegraded,
+        /// A restore is declared, fails, and is withdrawn.
+        FailedRestore,
+        /// A recovery from the survivors is declared, usually after a majority of the volumes was
+        /// lost.
+        RecoverFromSurvivors,
+        /// A restore is declared, and may be withdrawn while it is in progress.
+        Restore,
+    }
+}
+
+kinds! {
     /// A fault that lasts for a few seconds.
     Fault {
         Crash,
@@ -261,6 +285,17 @@ impl Disaster {
     }
 }
 
+impl Operation {
+    pub(crate) fn fits(self, members: usize) -> bool {
+        members > 1 || ![Self::Resize, Self::LoseVolumes, Self::UpdateWhileDegraded].contains(&self)
+    }
+
+    /// Whether the operation replaces the cluster, so that acknowledged writes may be lost.
+    pub(crate) fn is_recovery(self) -> bool {
+        matches!(self, Self::RecoverFromSurvivors | Self::Restore)
+    }
+}
+
 impl Fault {
     pub(crate) fn fits(self, members: usize) -> bool {
         members > 1 || ![Self::Isolate, Self::CutLink, Self::MoveLeader].contains(&self)
@@ -273,7 +308,7 @@ impl Plan {
         let mut random = Random::new(seed).split();
         let members = random.pick(&[1, 3, 3, 3, 3, 3, 4, 5]);
         let features = draw_features(members, &mut random);
-        let steps = draw_steps(members, &features, &mut random);
+        let mut steps = draw_steps(members, &features, &mut random);
         let mut bootstrap = random.pick(Bootstrap::ALL);
         if !bootstrap.fits(members) || random.percent(70) {
             bootstrap = Bootstrap::Together;
@@ -283,6 +318,13 @@ impl Plan {
         let certain = random.pick(&[Fault::Crash, Fault::Isolate, Fault::Delay]);
         faults.push(if certain.fits(members) { certain } else { Fault::Crash });
 
+        let mut for_declaration = Random::new(!seed).split();
+        let is_declared = for_declaration.percent(20);
+        if is_declared {
+            bootstrap = Bootstrap::Together;
+            replace_with_operations(&mut steps, members, &mut for_declaration);
+        }
+
         let paces_ms = if steps.is_empty() { [50, 150, 300] } else { [200, 400, 800] };
         // Values are moved to files only by checkpoints, so damaging them requires frequent
         // checkpoints.
@@ -291,6 +333,7 @@ impl Plan {
         Plan {
             seed,
             members,
+            is_declared,
             bootstrap,
             steps,
             features,
@@ -340,4 +383,15 @@ fn draw_steps(members: usize, features: &[Feature], random: &mut Random) -> Vec<
         steps.insert(random.between(0, count) as usize, Step::Upgrade);
     }
     steps
+}
+
+/// Replaces the steps in which the operator manages members by hand.
+fn replace_with_operations(steps: &mut Vec<Step>, members: usize, random: &mut Random) {
+    let mut possible = Operation::ALL.to_vec();
+    possible.retain(|operation| operation.fits(members));
+    steps.retain(|&step| step == Step::Upgrade);
+    for _ in 0..random.between(1, 3) {
+        let position = random.between(0, steps.len() as u64) as usize;
+        steps.insert(position, Step::Declared(random.pick(&possible)));
+    }
 }

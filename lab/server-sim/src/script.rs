@@ -17,7 +17,7 @@ use crate::clients::{self, Clients};
 use crate::cluster::{Cluster, LIVENESS_BOUND, TOKEN_REUSE};
 use crate::coverage::Event;
 use crate::faults::{self, lasting};
-use crate::operator::{self, Recovery};
+use crate::operator::{self, DeclaredOperator, Recovery};
 use crate::plan::{Bootstrap, Feature, Step};
 
 pub(crate) async fn run(cluster: Rc<Cluster>) {
@@ -25,13 +25,20 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
     let backup = cluster.uses(Feature::Backup).then(|| Backup::configure(&cluster));
     let tasks = start_lasting_tasks(&cluster, backup.as_ref());
     let recovery = Recovery::new(&cluster, backup.clone());
+    let declared = DeclaredOperator::new(&cluster, &recovery);
 
-    let mut epoch = Box::pin(bootstrap(&cluster, &recovery)).await;
+    let mut epoch = Box::pin(bootstrap(&cluster, &recovery, &declared)).await;
     for &step in &plan.steps {
         faults::inject(&cluster, cluster.time_up_to(4000)).await;
         match step {
             Step::Mistake(mistake) => Box::pin(operator::make(&cluster, mistake)).await,
             Step::Upgrade => operator::upgrade(&cluster).await,
+            Step::Declared(operation) if operation.is_recovery() => {
+                epoch.finish(&cluster).await;
+                during_disaster(&cluster, declared.perform(operation)).await;
+                epoch = Epoch::after_disaster(&cluster).await;
+            }
+            Step::Declared(operation) => Box::pin(declared.perform(operation)).await,
             Step::Disaster(disaster) => {
                 epoch.finish(&cluster).await;
                 during_disaster(&cluster, recovery.recover_from(disaster)).await;
@@ -41,6 +48,9 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
     }
     faults::inject(&cluster, cluster.time_up_to(if plan.steps.is_empty() { 25_000 } else { 8000 }))
         .await;
+    if plan.is_declared {
+        declared.converge(&[]).await;
+    }
     epoch.finish(&cluster).await;
 
     cluster.is_over.set(true);
@@ -76,7 +86,11 @@ fn start_lasting_tasks(cluster: &Rc<Cluster>, backup: Option<&Rc<Backup>>) -> Ve
     tasks
 }
 
-async fn bootstrap(cluster: &Rc<Cluster>, recovery: &Rc<Recovery>) -> Epoch {
+async fn bootstrap(
+    cluster: &Rc<Cluster>,
+    recovery: &Rc<Recovery>,
+    declared: &DeclaredOperator,
+) -> Epoch {
     let plan = &cluster.plan;
     cluster.note(Event::Bootstrap(plan.bootstrap));
     if plan.members == 1 {
@@ -90,7 +104,11 @@ async fn bootstrap(cluster: &Rc<Cluster>, recovery: &Rc<Recovery>) -> Epoch {
         return Epoch::after_disaster(cluster).await;
     }
     let epoch = Epoch::start(cluster, 1);
-    operator::bootstrap(cluster, plan.bootstrap).await;
+    if plan.is_declared {
+        declared.install().await;
+    } else {
+        operator::bootstrap(cluster, plan.bootstrap).await;
+    }
     epoch
 }
 

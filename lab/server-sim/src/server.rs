@@ -3,7 +3,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::net::Ipv4Addr;
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +13,14 @@ use tenure_server::{
     AutoCompaction, BackupConfig, Config, Host, ServeError, StartError, StopError, TlsProtocol,
     TlsSettings, serve,
 };
+use tenure_supervisor::{LocalFuture, SupervisorError, supervise};
 use tenure_workload::Random;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use crate::plan::{Disaster, Feature, Plan, Step};
+use crate::platform::{ControlPlane, SimulatedPlatform};
 use crate::report::Report;
 
 pub(crate) const DATA_DIR: &str = "/nonexistent/simulated";
@@ -27,12 +28,16 @@ const SPLIT_SYMPTOM: &str = "differs from the one that a quorum agrees on";
 pub(crate) const CLIENT_PORT: u16 = 2379;
 pub(crate) const PEER_PORT: u16 = 2380;
 pub(crate) const METRICS_PORT: u16 = 2381;
+const STATUS_PORT: u16 = 2382;
 pub(crate) const ZOOKEEPER_PORT: u16 = 2181;
 /// The feature level (the version of the supported commands) that a server reports before the
 /// simulated upgrade. That level does not support znodes.
 const OLD_FEATURE_LEVEL: u8 = 2;
 /// The time after which an unused authentication token expires.
 pub(crate) const TOKEN_TTL: Duration = Duration::from_secs(8);
+/// The time after SIGTERM at which a member of a declared cluster is killed, if it still defers its
+/// shutdown.
+const GRACE_PERIOD: Duration = Duration::from_secs(40);
 
 fn address(index: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 0, 0, index as u8 + 1)
@@ -53,6 +58,8 @@ pub(crate) enum Signal {
 /// A request to a server's supervisor task: the signal with which to end the process, and the
 /// downtime before the next start (`None` for no restart).
 type Interrupt = (Signal, Option<Duration>);
+
+type Process = LocalFuture<'static, Result<(), ServeError>>;
 
 pub(crate) struct Server {
     pub(crate) index: usize,
@@ -81,6 +88,9 @@ pub(crate) struct Server {
     /// directory must then fail too, except with `--force-new-cluster`.
     is_refused_permanently: Cell<bool>,
     supervisor: RefCell<Option<(JoinHandle<()>, mpsc::UnboundedSender<Interrupt>)>>,
+    /// Whether the process has received SIGTERM, and has not exited yet.
+    pub(crate) is_terminating: Cell<bool>,
+    control_plane: Rc<ControlPlane>,
     plan: Rc<Plan>,
     random: RefCell<Random>,
     report: Report,
@@ -91,6 +101,7 @@ impl Server {
         index: usize,
         simulation: &SimulatedWorld,
         plan: &Rc<Plan>,
+        control_plane: &Rc<ControlPlane>,
         random: Random,
         report: &Report,
     ) -> Rc<Server> {
@@ -108,6 +119,8 @@ impl Server {
             directory_replacements: 0.into(),
             is_refused_permanently: false.into(),
             supervisor: None.into(),
+            is_terminating: false.into(),
+            control_plane: control_plane.clone(),
             plan: plan.clone(),
             random: random.into(),
             report: report.clone(),
@@ -151,7 +164,8 @@ impl Server {
         self.stop_with(Signal::Terminate).await;
     }
 
-    async fn stop_with(&self, signal: Signal) {
+    /// Ends the process with `signal`. The process is not restarted.
+    pub(crate) async fn stop_with(&self, signal: Signal) {
         let Some((task, interrupt)) = self.supervisor.take() else { return };
         let _ = interrupt.send((signal, None));
         // A panic is reported where it happens.
@@ -199,7 +213,7 @@ impl Server {
         tracing::info!("supervisor: starts {}", self.name());
         let (terminate, terminated) = oneshot::channel::<()>();
         let shutdown = Box::pin(async { _ = terminated.await });
-        let mut process = pin!(serve(self.config(), shutdown, Arc::new(|_| ()), Arc::new(|_| ())));
+        let mut process = self.launch(shutdown);
         // A member that was refused can still be started with `--force-new-cluster`.
         self.is_refused_permanently
             .update(|is_refused| is_refused && !self.force_new_cluster.get());
@@ -231,9 +245,7 @@ impl Server {
                     return downtime;
                 }
                 drop(terminate);
-                let limit = Duration::from_mins(1);
-                let what = "SIGTERM ends a server";
-                (self.report.within(limit, "member-stops", what, process).await, downtime)
+                (self.await_exit(process).await, downtime)
             }
         };
         let has_power_failed =
@@ -243,6 +255,41 @@ impl Server {
         }
         self.machine.crash(if has_power_failed { Crash::Power } else { Crash::Process });
         downtime
+    }
+
+    /// Returns the future of a new server process.
+    fn launch(&self, shutdown: LocalFuture<'static, ()>) -> Process {
+        let mut config = self.config();
+        if !self.plan.is_declared || self.index >= self.plan.members {
+            return serve(config, shutdown, Arc::new(|_| ()), Arc::new(|_| ()));
+        }
+        config.initial_cluster = None;
+        let control_plane = self.control_plane.clone();
+        let options = tenure_supervisor::Options {
+            platform: Box::new(SimulatedPlatform { control_plane, host: config.host.clone() }),
+            config,
+            status_port: STATUS_PORT,
+            on_phase: Arc::new(|_| ()),
+            on_log_level: Arc::new(|_| ()),
+        };
+        Box::pin(async {
+            supervise(options, shutdown).await.map_err(|error| match error {
+                SupervisorError::Member(error) => error,
+                error => StopError::Failed(error.to_string()).into(),
+            })
+        })
+    }
+
+    /// Waits for a process that has received SIGTERM.
+    async fn await_exit(&self, process: Process) -> Result<(), ServeError> {
+        if !self.plan.is_declared {
+            let what = "SIGTERM ends a server";
+            return self.report.within(Duration::from_mins(1), "member-stops", what, process).await;
+        }
+        self.is_terminating.set(true);
+        let result = timeout(GRACE_PERIOD, process).await;
+        self.is_terminating.set(false);
+        result.unwrap_or(Ok(()))
     }
 
     fn check_exit(&self, error: &ServeError, has_disk_fault: bool) {

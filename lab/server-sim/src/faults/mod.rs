@@ -22,6 +22,7 @@ const MAX_DOWNTIME_MS: u64 = 4000;
 pub(crate) async fn inject(cluster: &Cluster, duration: Duration) {
     let until = Instant::now() + duration;
     let mut random = cluster.split_random();
+    cluster.control_plane.is_flaky.set(cluster.plan.is_declared && random.percent(30));
     while Instant::now() < until {
         if random.percent(cluster.plan.heal_percent) {
             heal(cluster);
@@ -34,6 +35,9 @@ pub(crate) async fn inject(cluster: &Cluster, duration: Duration) {
     heal(cluster);
     // Wait until the terminated servers have exited and all downtimes are over.
     sleep(Duration::from_millis(MAX_DOWNTIME_MS)).await;
+    while cluster.servers.iter().any(|server| server.is_terminating.get()) {
+        sleep(Duration::from_millis(MAX_DOWNTIME_MS)).await;
+    }
     for server in &cluster.servers {
         server.has_disk_fault.set(false);
     }
@@ -126,6 +130,7 @@ async fn inject_one(cluster: &Cluster, fault: Fault, random: &mut Random) {
 
 fn heal(cluster: &Cluster) {
     tracing::info!("fault: all end");
+    cluster.control_plane.is_flaky.set(false);
     cluster.simulation.heal();
     for server in &cluster.servers {
         server.machine.set_max_delay(Duration::ZERO);

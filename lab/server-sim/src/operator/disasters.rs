@@ -109,7 +109,7 @@ impl Recovery {
 
     /// Marks the start of a disaster. Spawns and returns the tasks that check the servers during
     /// it.
-    fn begin(self: &Rc<Self>) -> JoinSet<()> {
+    pub(super) fn begin(self: &Rc<Self>) -> JoinSet<()> {
         self.cluster.recovered_at.set(None);
         self.expect(&self.cluster.servers, None);
         let mut checkers = JoinSet::new();
@@ -120,7 +120,7 @@ impl Recovery {
         checkers
     }
 
-    async fn end(&self, checkers: JoinSet<()>) {
+    pub(super) async fn end(&self, checkers: JoinSet<()>) {
         let cluster = &*self.cluster;
         assert!(
             cluster.servers.iter().all(|server| server.is_healthy.get() && server.is_started()),
@@ -189,7 +189,7 @@ impl Recovery {
         Some(response.kvs.first().map(|pair| String::from_utf8_lossy(&pair.value).into_owned()))
     }
 
-    fn expect(&self, servers: &[Rc<Server>], history: Option<&'static str>) {
+    pub(super) fn expect(&self, servers: &[Rc<Server>], history: Option<&'static str>) {
         for server in servers {
             self.expected.borrow_mut()[server.index] = history;
         }
@@ -197,7 +197,7 @@ impl Recovery {
 
     /// Labels the cluster's current data by writing `name` to the marker key `history`. From then
     /// on, all started servers must return that value. Only one cluster may be running.
-    async fn name_history(&self, name: &'static str) {
+    pub(super) async fn name_history(&self, name: &'static str) {
         let Recovery { cluster, .. } = self;
         let running: Vec<_> =
             cluster.servers.iter().filter(|server| server.is_started()).cloned().collect();
@@ -212,7 +212,7 @@ impl Recovery {
     }
 
     /// Writes a snapshot file from a copy of a server's data directory.
-    async fn back_up(&self, server: &Server) -> File {
+    pub(super) async fn back_up(&self, server: &Server) -> File {
         self.cluster.settle().await;
         let spare = &self.cluster.spare;
         spare.replace_data(Some(&server.copy_data()));

@@ -6,6 +6,7 @@
 //! that a mistake cannot be detected, the operator either first lets the other members see the
 //! server, or the mistake counts as a disaster, in which acknowledged writes may be lost.
 
+mod declared;
 mod disasters;
 mod mistakes;
 
@@ -18,6 +19,7 @@ use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 use tenure_workload::Client;
 use tokio::time::sleep;
 
+pub(crate) use self::declared::DeclaredOperator;
 pub(crate) use self::disasters::Recovery;
 pub(crate) use self::mistakes::{bootstrap, make};
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, error_of};
