@@ -67,7 +67,8 @@ pub(crate) struct Source {
     #[arg(long, value_name = "ID")]
     timeline: Option<Timeline>,
     /// Where a replay keeps its temporary files, which are up to twice as large as the state
-    /// [default: beside the output, or else $TMPDIR]
+    /// [default: beside the output, or else $TMPDIR, or else the first writable one of /tmp, the
+    /// working directory and /dev/shm]
     #[arg(long, value_name = "DIR")]
     work_dir: Option<PathBuf>,
 }
@@ -94,8 +95,21 @@ impl Source {
     }
 
     fn work_dir(&self) -> PathBuf {
-        self.work_dir.clone().unwrap_or_else(std::env::temp_dir)
+        self.work_dir.clone().unwrap_or_else(default_work_dir)
     }
+}
+
+/// Returns the directory for temporary files. In a container with a read-only root, only volumes
+/// and `/dev/shm` are writable. The latter comes last, because it is small and uses memory.
+fn default_work_dir() -> PathBuf {
+    let usual = std::env::temp_dir();
+    if std::env::var_os("TMPDIR").is_some() {
+        return usual;
+    }
+    [usual.clone(), ".".into(), "/dev/shm".into()]
+        .into_iter()
+        .find(|directory| tempfile::tempfile_in(directory).is_ok())
+        .unwrap_or(usual)
 }
 
 pub(crate) fn main(command: BackupCommand) -> ExitCode {
