@@ -3,14 +3,31 @@
 {{- contains "tenure" .Release.Name | ternary .Release.Name (printf "%s-tenure" .Release.Name) | trunc 40 | trimSuffix "-" -}}
 {{- end -}}
 
-{{- define "tenure.labels" -}}
-app.kubernetes.io/name: tenure
-app.kubernetes.io/instance: {{ .Release.Name }}
+{{- define "tenure.serviceAccount" -}}
+{{ .Values.serviceAccount.name | default (include "tenure.name" .) }}
 {{- end -}}
 
-{{- define "tenure.memberLabels" -}}
-{{ include "tenure.labels" . }}
+{{- define "tenure.selector" -}}
+app.kubernetes.io/name: tenure
+app.kubernetes.io/instance: {{ quote .Release.Name }}
+{{- end -}}
+
+{{- define "tenure.memberSelector" -}}
+{{ include "tenure.selector" . }}
 app.kubernetes.io/component: member
+{{- end -}}
+
+{{- define "tenure.labels" -}}
+{{ merge (include "tenure.selector" . | fromYaml) (omit .Values.commonLabels "app.kubernetes.io/component") | toYaml }}
+{{- end -}}
+
+{{/* The metadata of a pod of `component`. Values cannot override the labels that selectors use. */}}
+{{- define "tenure.podMetadata" -}}
+{{- $own := set (include "tenure.selector" .root | fromYaml) "app.kubernetes.io/component" .component -}}
+labels: {{ merge $own .root.Values.podLabels .root.Values.commonLabels | toJson }}
+{{- with .root.Values.podAnnotations }}
+annotations: {{ toJson . }}
+{{- end }}
 {{- end -}}
 
 {{/* The domain of the members. */}}
@@ -21,74 +38,103 @@ app.kubernetes.io/component: member
 {{- define "tenure.clientScheme" -}}{{ if .Values.tls.serverSecret }}https{{ else }}http{{ end }}{{- end -}}
 {{- define "tenure.peerScheme" -}}{{ if .Values.tls.peerSecret }}https{{ else }}http{{ end }}{{- end -}}
 
-{{/* A list of one item per member. `format` has HOST and NAME in it. */}}
-{{- define "tenure.list" -}}
-{{- $items := list -}}
-{{- range until (int .root.Values.replicas) -}}
-{{- $pod := printf "%s-%d" (include "tenure.name" $.root) . -}}
-{{- $items = $.format | replace "NAME" $pod | replace "HOST" (printf "%s.%s" $pod (include "tenure.domain" $.root)) | append $items -}}
-{{- end -}}
-{{- join "," $items -}}
+{{/* The URL of the service, which routes only to members that are ready. */}}
+{{- define "tenure.endpoint" -}}
+{{ include "tenure.clientScheme" . }}://{{ include "tenure.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:{{ .Values.ports.client }}
 {{- end -}}
 
-{{- define "tenure.endpoints" -}}
-{{ include "tenure.list" (dict "root" . "format" (printf "%s://HOST:%v" (include "tenure.clientScheme" .) .Values.ports.client)) }}
+{{/* The fields of a dictionary that are not empty. */}}
+{{- define "tenure.fields" -}}
+{{- range $field, $value := . }}
+{{- if $value }}
+{{ $field }}: {{ toJson $value }}
+{{- end }}
+{{- end }}
 {{- end -}}
 
-{{- define "tenure.peerUrl" -}}{{ include "tenure.peerScheme" . }}://HOST:{{ .Values.ports.peer }}{{- end -}}
+{{/* The items of a list, to continue another list. */}}
+{{- define "tenure.items" -}}
+{{- range . }}
+- {{ toJson . }}
+{{- end }}
+{{- end -}}
 
-{{/* What all pods have in common. */}}
+{{/* The settings that all pods have in common. */}}
 {{- define "tenure.pod" -}}
-automountServiceAccountToken: false
 # Kubernetes would set variables that look like flags.
 enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: { type: RuntimeDefault }
-imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
-nodeSelector: {{ toJson .Values.nodeSelector }}
-tolerations: {{ toJson .Values.tolerations }}
+{{- include "tenure.fields" (dict "securityContext" .Values.podSecurityContext "imagePullSecrets" .Values.image.pullSecrets) }}
+{{- include "tenure.fields" (pick .Values "nodeSelector" "tolerations" "priorityClassName") }}
 {{- end -}}
 
 {{- define "tenure.container" -}}
 image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: { drop: [ALL] }
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext: {{ toJson .Values.securityContext }}
 {{- end -}}
 
-{{/* The credentials of root, as variables whose names begin with `prefix`. */}}
-{{- define "tenure.adminEnv" -}}
-{{- if and .root.Values.tls.serverSecret (not .root.Values.tls.adminSecret) -}}
-{{- fail "tls.serverSecret needs tls.adminSecret" -}}
+{{/* A job with `spec`. Jobs are immutable, so its name changes whenever `spec` does. */}}
+{{- define "tenure.job" -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  namespace: {{ quote .root.Release.Namespace }}
+  name: {{ include "tenure.name" .root }}-{{ .name }}-{{ sha256sum .spec | trunc 8 }}
+  labels: {{- include "tenure.labels" .root | nindent 4 }}
+spec: {{- .spec | nindent 2 }}
 {{- end -}}
-{{- if .root.Values.tls.serverSecret }}
-- { name: {{ .prefix }}CACERT, value: /etc/tenure/admin/ca.crt }
-- { name: {{ .prefix }}CERT, value: /etc/tenure/admin/tls.crt }
-- { name: {{ .prefix }}KEY, value: /etc/tenure/admin/tls.key }
+
+{{/*
+The environment of the pods that use the bucket. The backup's location is not given by flags, so
+that `kubectl exec … tenure backup` finds it too.
+*/}}
+{{- define "tenure.environment" -}}
+envFrom:
+  {{- with .Values.backup.envSecret }}
+  - secretRef: { name: {{ quote . }} }
+  {{- end }}
+  {{- include "tenure.items" .Values.extraEnvFrom | indent 2 }}
+env:
+  - name: POD_NAME
+    valueFrom: { fieldRef: { fieldPath: metadata.name } }
+  {{- with .Values.backup }}
+  {{- if .url }}
+  - { name: TENURE_BACKUP_URL, value: {{ quote .url }} }
+  {{- if .keySecret }}
+  - { name: TENURE_BACKUP_KEY_FILE, value: /etc/tenure/backup/key }
+  {{- end }}
+  {{- end }}
+  {{- if .credentialsSecret }}
+  - { name: AWS_SHARED_CREDENTIALS_FILE, value: /etc/tenure/bucket-credentials/credentials }
+  {{- end }}
+  {{- if .caSecret }}
+  - { name: AWS_CA_BUNDLE, value: /etc/tenure/bucket-ca/ca.crt }
+  {{- end }}
+  {{- end }}
+  {{- include "tenure.items" .Values.extraEnv | indent 2 }}
+{{- end -}}
+
+{{/* The mounts for a dictionary from volume names to secrets, without those that are not set. */}}
+{{- define "tenure.secretMounts" -}}
+{{- range $volume, $secret := . }}
+{{- if $secret }}
+- { name: {{ $volume }}, mountPath: /etc/tenure/{{ $volume }}, readOnly: true }
 {{- end }}
-{{- with .root.Values.rootPasswordSecret }}
-- { name: {{ $.prefix }}USER, value: root }
-- name: {{ $.prefix }}PASSWORD
-  valueFrom: { secretKeyRef: { name: {{ . }}, key: password } }
 {{- end }}
 {{- end -}}
 
-{{/* The volumes, or with `mounts` their mounts, of the secrets in `kinds` that are set. */}}
-{{- define "tenure.secrets" -}}
-{{- range $kind := .kinds }}
-{{- with get $.root.Values.tls (printf "%sSecret" $kind) }}
-{{- if $.mounts }}
-- { name: {{ $kind }}, mountPath: /etc/tenure/{{ $kind }}, readOnly: true }
-{{- else }}
-- { name: {{ $kind }}, secret: { secretName: {{ . }} } }
+{{/* The volumes for the same dictionary. */}}
+{{- define "tenure.secretVolumes" -}}
+{{- range $volume, $secret := . }}
+{{- if $secret }}
+- { name: {{ $volume }}, secret: { secretName: {{ quote $secret }} } }
 {{- end }}
 {{- end }}
+{{- end -}}
+
+{{- define "tenure.backupSecrets" -}}
+{{- with .Values.backup }}
+{{- dict "backup" .keySecret "bucket-credentials" .credentialsSecret "bucket-ca" .caSecret | toJson }}
 {{- end }}
 {{- end -}}

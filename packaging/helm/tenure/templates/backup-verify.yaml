@@ -1,7 +1,9 @@
 {{- if and .Values.backup.url .Values.backup.verify.schedule }}
+{{- $secrets := include "tenure.backupSecrets" . | fromJson }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
+  namespace: {{ quote $.Release.Namespace }}
   name: {{ include "tenure.name" . }}-verify
   labels: {{- include "tenure.labels" . | nindent 4 }}
 spec:
@@ -13,39 +15,24 @@ spec:
       backoffLimit: 1
       activeDeadlineSeconds: 72000
       template:
-        metadata:
-          labels: {{- include "tenure.labels" . | nindent 12 }}
+        metadata: {{- include "tenure.podMetadata" (dict "root" . "component" "verify") | nindent 10 }}
         spec:
           {{- include "tenure.pod" . | nindent 10 }}
-          {{- with .Values.backup.serviceAccount }}
-          serviceAccountName: {{ . }}
-          {{- end }}
+          serviceAccountName: {{ include "tenure.serviceAccount" . }}
+          automountServiceAccountToken: false
           restartPolicy: Never
           containers:
             - name: verify
               {{- include "tenure.container" . | nindent 14 }}
-              args:
-                - backup
-                - verify
-                - --record
-                - --work-dir=/replay
-                - --backup-url={{ .Values.backup.url }}
-                {{- if .Values.backup.keySecret }}
-                - --backup-key-file=/etc/tenure/backup/key
-                {{- end }}
-              {{- with .Values.backup.envSecret }}
-              envFrom:
-                - secretRef: { name: {{ . }} }
-              {{- end }}
+              args: [backup, verify, --record]
+              {{- include "tenure.environment" . | nindent 14 }}
               resources: {{ .Values.backup.verify.resources | default .Values.resources | toJson }}
               volumeMounts:
-                - { name: replay, mountPath: /replay }
-                {{- if .Values.backup.keySecret }}
-                - { name: backup, mountPath: /etc/tenure/backup, readOnly: true }
-                {{- end }}
+                - { name: tmp, mountPath: /tmp }
+                {{- include "tenure.secretMounts" $secrets | indent 16 }}
+                {{- include "tenure.items" .Values.extraVolumeMounts | indent 16 }}
           volumes:
-            - { name: replay, emptyDir: {} }
-            {{- with .Values.backup.keySecret }}
-            - { name: backup, secret: { secretName: {{ . }} } }
-            {{- end }}
+            - { name: tmp, emptyDir: {} }
+            {{- include "tenure.secretVolumes" $secrets | indent 12 }}
+            {{- include "tenure.items" .Values.extraVolumes | indent 12 }}
 {{- end }}

@@ -1,39 +1,43 @@
 {{- $name := include "tenure.name" . }}
 {{- $host := printf "$(POD_NAME).%s" (include "tenure.domain" .) }}
-{{- $secrets := list "server" "admin" "peer" }}
-# Bootstrap settings, which only a member without data reads. They are not in the pod template, so
-# that scaling restarts no member.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ $name }}
-  labels: {{- include "tenure.labels" . | nindent 4 }}
-data:
-  TENURE_INITIAL_CLUSTER: {{ include "tenure.list" (dict "root" . "format" (printf "NAME=%s" (include "tenure.peerUrl" .))) }}
-  TENURE_INITIAL_CLUSTER_STATE: {{ .Release.IsInstall | ternary "new" "existing" }}
-  TENURE_DISCOVERY_JOIN_ENDPOINTS: {{ include "tenure.endpoints" . }}
----
+{{- $secrets := dict "server" .Values.tls.serverSecret "admin" .Values.tls.adminSecret "peer" .Values.tls.peerSecret "root" .Values.rootPasswordSecret }}
+{{- $secrets = include "tenure.backupSecrets" . | fromJson | merge $secrets }}
+# The members read their number and any recovery from this object. Neither is in the pod template,
+# so that a change needs no rolling update.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
+  namespace: {{ quote $.Release.Namespace }}
   name: {{ $name }}
   labels: {{- include "tenure.labels" . | nindent 4 }}
+  {{- if .Values.recovery.from }}
+  annotations:
+    tenure/recovery: {{ include "tenure.recovery" . | quote }}
+  {{- end }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-headless
   # Pods start in parallel, because no member is ready before a majority runs.
   podManagementPolicy: Parallel
-  # The data of a removed member cannot be used again.
-  persistentVolumeClaimRetentionPolicy: { whenScaled: Delete, whenDeleted: Retain }
+  # With an explicit partition, a deleted pod comes back with the newest template, even if the
+  # rolling update has not reached it.
+  updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: 0 } }
+  persistentVolumeClaimRetentionPolicy: { whenScaled: Retain, whenDeleted: Retain }
   selector:
-    matchLabels: {{- include "tenure.memberLabels" . | nindent 6 }}
+    matchLabels: {{- include "tenure.memberSelector" . | nindent 6 }}
   template:
-    metadata:
-      labels: {{- include "tenure.memberLabels" . | nindent 8 }}
+    metadata: {{- include "tenure.podMetadata" (dict "root" . "component" "member") | nindent 6 }}
     spec:
       {{- include "tenure.pod" . | nindent 6 }}
-      {{- with .Values.backup.serviceAccount }}
-      serviceAccountName: {{ . }}
+      serviceAccountName: {{ include "tenure.serviceAccount" . }}
+      automountServiceAccountToken: true
+      terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
+      {{- with .Values.topologySpreadConstraints }}
+      {{- $members := dict "labelSelector" (dict "matchLabels" (include "tenure.memberSelector" $ | fromYaml)) }}
+      topologySpreadConstraints:
+        {{- range . }}
+        - {{ hasKey . "labelSelector" | ternary . (merge (deepCopy .) $members) | toJson }}
+        {{- end }}
       {{- end }}
       {{- if .Values.affinity }}
       affinity: {{ toJson .Values.affinity }}
@@ -45,19 +49,22 @@ spec:
               podAffinityTerm:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
-                  matchLabels: {{- include "tenure.memberLabels" . | nindent 20 }}
+                  matchLabels: {{- include "tenure.memberSelector" . | nindent 20 }}
       {{- end }}
+      {{- include "tenure.fields" (pick .Values "initContainers") | indent 6 }}
       containers:
         - name: tenure
           {{- include "tenure.container" . | nindent 10 }}
           args:
             - serve
             - --name=$(POD_NAME)
+            - --declared-cluster=statefulset:{{ $name }}
+            - --declared-cluster-port={{ .Values.ports.status }}
             - --data-dir=/var/lib/tenure/data
             - --listen-client-urls={{ include "tenure.clientScheme" . }}://0.0.0.0:{{ .Values.ports.client }}
             - --advertise-client-urls={{ include "tenure.clientScheme" . }}://{{ $host }}:{{ .Values.ports.client }}
             - --listen-peer-urls={{ include "tenure.peerScheme" . }}://0.0.0.0:{{ .Values.ports.peer }}
-            - --initial-advertise-peer-urls={{ include "tenure.peerUrl" . | replace "HOST" $host }}
+            - --initial-advertise-peer-urls={{ include "tenure.peerScheme" . }}://{{ $host }}:{{ .Values.ports.peer }}
             - --listen-metrics-urls=http://0.0.0.0:{{ .Values.ports.metrics }}
             {{- if .Values.zookeeper.enabled }}
             - --listen-zookeeper-urls={{ if .Values.tls.serverSecret }}tls{{ else }}tcp{{ end }}://0.0.0.0:{{ .Values.ports.zookeeper }}
@@ -65,8 +72,10 @@ spec:
             {{- if .Values.tls.serverSecret }}
             - --cert-file=/etc/tenure/server/tls.crt
             - --key-file=/etc/tenure/server/tls.key
+            {{- if .Values.tls.clientCertAuth }}
             - --trusted-ca-file=/etc/tenure/server/ca.crt
             - --client-cert-auth
+            {{- end }}
             {{- end }}
             {{- if .Values.tls.peerSecret }}
             - --peer-cert-file=/etc/tenure/peer/tls.crt
@@ -74,40 +83,26 @@ spec:
             - --peer-trusted-ca-file=/etc/tenure/peer/ca.crt
             - --peer-client-cert-auth
             {{- end }}
-            {{- with .Values.backup }}
-            {{- if .url }}
-            - --backup-url={{ .url }}
-            - --backup-retention={{ .retention }}
-            {{- if .keySecret }}
-            - --backup-key-file=/etc/tenure/backup/key
-            {{- else if .unencrypted }}
+            {{- if .Values.rootPasswordSecret }}
+            - --root-password-file=/etc/tenure/root/password
+            {{- end }}
+            {{- if .Values.backup.url }}
+            - --backup-retention={{ .Values.backup.retention }}
+            {{- if not .Values.backup.keySecret }}
             - --backup-unencrypted
-            {{- else }}
-            {{- fail "backup.url needs backup.keySecret, or backup.unencrypted" }}
             {{- end }}
             {{- end }}
-            {{- end }}
-            {{- range .Values.extraArgs }}
-            - {{ quote . }}
-            {{- end }}
-          envFrom:
-            - configMapRef: { name: {{ $name }} }
-            {{- with .Values.backup.envSecret }}
-            - secretRef: { name: {{ . }} }
-            {{- end }}
-          env:
-            - name: POD_NAME
-              valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            {{- include "tenure.adminEnv" (dict "root" . "prefix" "TENURE_DISCOVERY_") | nindent 12 }}
+            {{- include "tenure.items" .Values.extraArgs | indent 12 }}
+          {{- include "tenure.environment" . | nindent 10 }}
           ports:
             - { name: client, containerPort: {{ .Values.ports.client }} }
             - { name: peer, containerPort: {{ .Values.ports.peer }} }
+            - { name: status, containerPort: {{ .Values.ports.status }} }
             - { name: metrics, containerPort: {{ .Values.ports.metrics }} }
             {{- if .Values.zookeeper.enabled }}
             - { name: zookeeper, containerPort: {{ .Values.ports.zookeeper }} }
             {{- end }}
-          # A member may wait for its cluster, or convert a large etcd data directory, before it
-          # responds.
+          # A member may have to load a large data directory before it responds.
           startupProbe:
             httpGet: { path: /livez, port: metrics }
             periodSeconds: 2
@@ -123,15 +118,14 @@ spec:
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/tenure }
-            {{- include "tenure.secrets" (dict "root" . "kinds" $secrets "mounts" true) | nindent 12 }}
-            {{- if .Values.backup.keySecret }}
-            - { name: backup, mountPath: /etc/tenure/backup, readOnly: true }
-            {{- end }}
+            - { name: tmp, mountPath: /tmp }
+            {{- include "tenure.secretMounts" $secrets | indent 12 }}
+            {{- include "tenure.items" .Values.extraVolumeMounts | indent 12 }}
+        {{- include "tenure.items" .Values.extraContainers | indent 8 }}
       volumes:
-        {{- with .Values.backup.keySecret }}
-        - { name: backup, secret: { secretName: {{ . }} } }
-        {{- end }}
-        {{- include "tenure.secrets" (dict "root" . "kinds" $secrets) | nindent 8 }}
+        - { name: tmp, emptyDir: {} }
+        {{- include "tenure.secretVolumes" $secrets | indent 8 }}
+        {{- include "tenure.items" .Values.extraVolumes | indent 8 }}
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
@@ -140,13 +134,16 @@ spec:
         {{- with .Values.persistence.storageClass }}
         storageClassName: {{ . }}
         {{- end }}
+{{- if .Values.podDisruptionBudget.enabled }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
+  namespace: {{ quote $.Release.Namespace }}
   name: {{ $name }}
   labels: {{- include "tenure.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {{- include "tenure.memberLabels" . | nindent 6 }}
+    matchLabels: {{- include "tenure.memberSelector" . | nindent 6 }}
+{{- end }}

@@ -4,11 +4,12 @@
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
+  namespace: {{ quote $.Release.Namespace }}
   name: {{ $name }}
   labels: {{- include "tenure.labels" . | fromYaml | merge (deepCopy .Values.monitoring.labels) | toYaml | nindent 4 }}
 spec:
   selector:
-    matchLabels: {{- include "tenure.memberLabels" . | nindent 6 }}
+    matchLabels: {{- include "tenure.memberSelector" . | nindent 6 }}
   endpoints:
     - port: metrics
       relabelings:
@@ -19,6 +20,7 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
+  namespace: {{ quote $.Release.Namespace }}
   name: {{ $name }}
   labels: {{- include "tenure.labels" . | fromYaml | merge (deepCopy .Values.monitoring.labels) | toYaml | nindent 4 }}
 spec:
