@@ -168,6 +168,9 @@ func learner(c *Cluster) {
 	load, first := c.startLoad(10), c.members[0]
 	member, id := c.join(first, true, true)
 	member.awaitLog("HashKV matches")
+	// The learner forwards reads and writes to etcd's leader.
+	member.awaitReady()
+	must(c.connect(member).Put(soon(), "through-the-learner", ""))
 	eventually("the promotion", func() error {
 		_, err := c.connect(first).MemberPromote(soon(), id)
 		return err

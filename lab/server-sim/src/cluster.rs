@@ -22,7 +22,7 @@ use crate::coverage::Event;
 use crate::plan::{Feature, Plan};
 use crate::platform::ControlPlane;
 use crate::report::Report;
-use crate::server::{CLIENT_PORT, Server, url};
+use crate::server::{CLIENT_PORT, ROOT, Server, url};
 
 /// The usual timeout of a client's request.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,8 +31,6 @@ pub(crate) const LIVENESS_BOUND: Duration = Duration::from_mins(1);
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The time for which new connections reuse root's token instead of logging in again.
 pub(crate) const TOKEN_REUSE: Duration = Duration::from_secs(2);
-/// The name and the password of the administrator.
-pub(crate) const ROOT: &str = "root";
 
 pub(crate) struct Cluster {
     pub(crate) plan: Rc<Plan>,
@@ -278,8 +276,17 @@ impl Cluster {
         client.can_read().await && client.put_padding(1).await.is_ok()
     }
 
-    /// Waits until all started servers serve reads and writes, except those that the operator has
-    /// given the wrong data or flags. No faults may be active.
+    /// Whether a server that has joined the cluster may still be a learner.
+    async fn may_be_learner(&self, server: &Server) -> bool {
+        if !server.join_existing.get() {
+            return false;
+        }
+        let Some(client) = self.dialer.root(server.index, TIMEOUT).await else { return true };
+        !client.status().await.is_ok_and(|status| !status.is_learner)
+    }
+
+    /// Waits until all started servers are voters that serve reads and writes, except those that
+    /// the operator has given the wrong data or flags. No faults may be active.
     pub(crate) async fn settle(&self) {
         // Check twice, because a server that has just been sent a signal still serves for a moment.
         for _ in 0..2 {
@@ -287,7 +294,7 @@ impl Cluster {
                 self.servers.iter().filter(|server| server.is_healthy.get() && server.is_started())
             {
                 let serves = async {
-                    while !self.serves(server).await {
+                    while !self.serves(server).await || self.may_be_learner(server).await {
                         sleep(RETRY_DELAY).await;
                     }
                 };

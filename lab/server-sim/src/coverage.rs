@@ -72,8 +72,12 @@ fn reason(pair: (Event, Event)) -> Option<&'static str> {
     if pair.0 == Event::SingleMember && !fits_single_member {
         return Some("it needs several members");
     }
-    if let (Event::Bootstrap(_) | Event::Mistake(_) | Event::Disaster(_), Event::Declared(_)) = pair
-    {
+    let is_manual = match pair.0 {
+        Event::Bootstrap(_) | Event::Mistake(_) | Event::Disaster(_) => true,
+        Event::Feature(feature) => feature.needs_manual_membership(),
+        Event::SingleMember | Event::Declared(_) | Event::Fault(_) => false,
+    };
+    if is_manual && matches!(pair.1, Event::Declared(_)) {
         return Some("the members of a declared cluster are not managed by hand");
     }
     matches!(pair, (Event::Bootstrap(_), Event::Bootstrap(_)))

@@ -85,6 +85,10 @@ kinds! {
         DamagedValues,
         /// Members take checkpoints at different intervals, and keep different amounts of log.
         DifferingSnapshots,
+        /// One member is a learner during the last faults, and clients use it like the others.
+        Learner,
+        /// The members enable authentication themselves, as with `--root-password-file`.
+        RootPassword,
         Backup,
         /// Members keep only a little of the Raft log while it waits to be uploaded to the backup,
         /// so an outage of the bucket leaves a gap in the backup.
@@ -237,14 +241,30 @@ impl Feature {
             Self::Upgrade | Self::DamagedValues | Self::ShortLogHold | Self::DifferingRetention => {
                 20
             }
+            Self::Learner | Self::RootPassword => 25,
             Self::GreedyClients | Self::BucketTearing | Self::SharedBucket => 15,
             Self::DeletedObjects | Self::DifferingKey | Self::DifferingBucket => 12,
         }
     }
 
+    /// The number of the random stream from which the feature is drawn, if it has its own. Adding
+    /// such a feature does not change the other choices of any seed.
+    fn own_stream(self) -> Option<u64> {
+        let features = [Self::Learner, Self::RootPassword];
+        features.into_iter().zip(1..).find_map(|(it, number)| (it == self).then_some(number))
+    }
+
+    /// Whether the feature does not work in a declared cluster.
+    pub(crate) fn needs_manual_membership(self) -> bool {
+        self == Self::Learner
+    }
+
     fn prerequisite(self) -> Option<Feature> {
         if self == Self::LinearizableZnodeReads {
             return Some(Self::ZooKeeper);
+        }
+        if self == Self::RootPassword {
+            return Some(Self::Auth);
         }
         // The variants after `Backup` all concern the backup.
         (self > Self::Backup).then_some(Self::Backup)
@@ -252,6 +272,7 @@ impl Feature {
 
     pub(crate) fn fits(self, members: usize) -> bool {
         let needs_peers = [
+            Self::Learner,
             Self::DifferingSnapshots,
             Self::DifferingKey,
             Self::DifferingRetention,
@@ -307,7 +328,7 @@ impl Plan {
     pub fn from_seed(seed: u64) -> Plan {
         let mut random = Random::new(seed).split();
         let members = random.pick(&[1, 3, 3, 3, 3, 3, 4, 5]);
-        let features = draw_features(members, &mut random);
+        let mut features = draw_features(seed, members, &mut random);
         let mut steps = draw_steps(members, &features, &mut random);
         let mut bootstrap = random.pick(Bootstrap::ALL);
         if !bootstrap.fits(members) || random.percent(70) {
@@ -322,6 +343,7 @@ impl Plan {
         let is_declared = for_declaration.percent(20);
         if is_declared {
             bootstrap = Bootstrap::Together;
+            features.retain(|feature| !feature.needs_manual_membership());
             replace_with_operations(&mut steps, members, &mut for_declaration);
         }
 
@@ -354,10 +376,12 @@ impl Plan {
     }
 }
 
-fn draw_features(members: usize, random: &mut Random) -> Vec<Feature> {
+fn draw_features(seed: u64, members: usize, random: &mut Random) -> Vec<Feature> {
     let mut features = Vec::new();
     for &feature in Feature::ALL {
         let is_possible = feature.prerequisite().is_none_or(|needed| features.contains(&needed));
+        let mut own = feature.own_stream().map(|number| Random::new(seed ^ (number << 56)).split());
+        let random = own.as_mut().unwrap_or(random);
         if is_possible && feature.fits(members) && random.percent(feature.percent()) {
             features.push(feature);
         }

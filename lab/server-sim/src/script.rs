@@ -46,8 +46,12 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
             }
         }
     }
-    faults::inject(&cluster, cluster.time_up_to(if plan.steps.is_empty() { 25_000 } else { 8000 }))
-        .await;
+    let duration = cluster.time_up_to(if plan.steps.is_empty() { 25_000 } else { 8000 });
+    if cluster.uses(Feature::Learner) {
+        Box::pin(operator::with_learner(&cluster, faults::inject(&cluster, duration))).await;
+    } else {
+        faults::inject(&cluster, duration).await;
+    }
     if plan.is_declared {
         declared.converge(&[]).await;
     }

@@ -33,6 +33,8 @@ pub(crate) const ZOOKEEPER_PORT: u16 = 2181;
 /// The feature level (the version of the supported commands) that a server reports before the
 /// simulated upgrade. That level does not support znodes.
 const OLD_FEATURE_LEVEL: u8 = 2;
+/// The name and the password of the administrator.
+pub(crate) const ROOT: &str = "root";
 /// The time after which an unused authentication token expires.
 pub(crate) const TOKEN_TTL: Duration = Duration::from_secs(8);
 /// The time after SIGTERM at which a member of a declared cluster is killed, if it still defers its
@@ -352,6 +354,8 @@ impl Server {
             backup: self.backup.borrow().clone(),
             corrupt_check_time: Duration::from_secs(7),
             auth_token_ttl: TOKEN_TTL,
+            root_password: (self.plan.has(Feature::RootPassword) && !is_neighbour)
+                .then(|| ROOT.parse().expect("a password")),
             watch_progress_notify_interval: Duration::from_secs(1),
             max_feature_level: self.has_old_release.get().then_some(OLD_FEATURE_LEVEL),
             snapshot_count: self.plan.snapshot_count * scale,

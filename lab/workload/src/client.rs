@@ -250,9 +250,7 @@ fn failure(status: &Status) -> Failure {
             | ApiError::LeaderChanged
             | ApiError::TooManyRequests
             | ApiError::NoSpace
-            | ApiError::NotCaughtUp
-            // A member that has just been added is a learner until it has caught up.
-            | ApiError::NotSupportedForLearner,
+            | ApiError::NotCaughtUp,
         ) => Failure::Refused,
         Some(ApiError::InvalidAuthToken | ApiError::UserEmpty) => Failure::Unauthenticated,
         Some(ApiError::Timeout | ApiError::TimeoutDueToLeaderFail | ApiError::Stopped) | None => {

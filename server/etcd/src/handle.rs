@@ -119,18 +119,12 @@ impl Handle {
         self.responder_now().header(revision)
     }
 
-    /// Makes the checks that etcd makes before every call: that this member is not a learner, that
-    /// the client's metadata is valid, and that there is a leader if the client requires one.
+    /// Makes the checks that precede every call: that the client's metadata is valid, and that
+    /// there is a leader if the client requires one.
+    ///
+    /// Unlike in etcd, a learner admits every call. Clients find learners in the member list, and
+    /// many of them do not try another member after a refusal.
     pub(crate) fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        if self.service.leadership().borrow().is_learner {
-            return Err(ApiError::NotSupportedForLearner.into());
-        }
-        self.admit_at_learner(request)
-    }
-
-    /// Makes the checks of [`Self::admit`], except that this member may be a learner. Used for the
-    /// few calls that a learner serves too.
-    pub(crate) fn admit_at_learner<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let metadata = request.metadata();
         if let Some(version) = metadata.get("client-api-version")
             && std::str::from_utf8(version.as_bytes()).is_err()

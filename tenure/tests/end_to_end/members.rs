@@ -220,8 +220,11 @@ async fn a_learner_waits_to_be_promoted_and_takes_the_place_of_a_voter() {
     let client = cluster.members[position].client();
     let status = eventually("it answers", async || client.status().await.ok()).await;
     assert!(status.is_learner);
-    let refused = client.get("k").await.expect_err("a learner may be behind");
-    assert_eq!(refused.message(), "etcdserver: rpc not supported for learner");
+    client.put("k", "v").await.expect("a learner forwards writes");
+    assert_eq!(client.get("k").await.expect("a linearizable read").as_deref(), Some("v"));
+    for words in [&["lock", "l", "true"][..], &["member", "list"], &["hash"], &["defrag"]] {
+        ask(&endpoint(&cluster, position), words).await.expect("a learner serves every call");
+    }
     load.progress(WRITES).await;
     let at_old = endpoint(&cluster, old);
     let replace = async || ask(&at_old, &["member", "replace", &old_id, &id]).await.ok();

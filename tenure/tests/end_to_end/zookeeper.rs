@@ -93,6 +93,29 @@ async fn start(cluster: &mut Cluster, port: u16) {
 }
 
 #[tokio::test]
+async fn a_session_moves_to_a_learner_and_writes_there() {
+    let mut cluster = Cluster::new(1, &[]);
+    let port = free_ports(2);
+    start(&mut cluster, port).await;
+    let mut first = Session::open(port, 40_000, None).await;
+    assert_eq!(first.call(&create("/old", b"", 1)).await, 0);
+    let (learner, _) = crate::members::add(&mut cluster, 0, &["--learner"]).await;
+    let all = cluster.members.iter().map(|member| (&member.name, member.peer_url()));
+    let mut command = cluster.command(learner);
+    command.args(["--initial-cluster", &tenure_launcher::initial_cluster(all)]);
+    command.arg("--initial-cluster-state=existing");
+    command.arg(format!("--listen-zookeeper-urls=tcp://127.0.0.1:{}", port + 1));
+    cluster.members[learner].launch(command);
+    let mut moved = Session::open(port + 1, 40_000, Some(&first)).await;
+    assert_eq!(moved.credentials, first.credentials);
+    for request in [read(EXISTS, "/old"), create("/new", b"", 1), request(PING, &[])] {
+        assert_eq!(moved.call(&request).await, 0);
+    }
+    let mut other = Session::open(port + 1, 40_000, None).await;
+    assert_eq!(other.call(&read(EXISTS, "/new")).await, 0);
+}
+
+#[tokio::test]
 async fn writes_in_flight_complete_once_and_in_order_when_the_leader_is_killed() {
     let mut cluster = Cluster::new(3, &[DEFAULT_TIMEOUT]);
     let port = free_ports(3);

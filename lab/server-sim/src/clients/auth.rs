@@ -21,9 +21,9 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Request, Status};
 
 use super::watches;
-use crate::cluster::{Cluster, LIVENESS_BOUND, ROOT, TIMEOUT, error_of, get, put};
+use crate::cluster::{Cluster, LIVENESS_BOUND, TIMEOUT, error_of, get, put};
 use crate::plan::Feature;
-use crate::server::TOKEN_TTL;
+use crate::server::{ROOT, TOKEN_TTL};
 
 const CHECKER: &str = "permissions";
 /// The name of the test users' role, and of the only key that this role may read and write.
@@ -70,14 +70,22 @@ struct Administrator {
 
 pub(super) async fn run(cluster: Rc<Cluster>) {
     let random = cluster.split_random();
-    let shown = vec![0; cluster.servers.len()];
+    // Members that require authentication must deny anonymous clients from their first start.
+    let is_required = cluster.uses(Feature::RootPassword);
+    let shown = vec![usize::from(is_required); cluster.servers.len()];
     let mut this = Administrator { cluster: cluster.clone(), random, denied: vec![None], shown };
+    if is_required {
+        for _ in 0..5 {
+            this.probe_denied().await;
+            cluster.pause(100).await;
+        }
+    }
     let root = [Change::AddRole(ROOT), Change::AddUser(ROOT, ROOT), Change::GrantRole(ROOT, ROOT)];
     for change in root.into_iter().chain([Change::AddRole(SECRET), Change::GrantPermission]) {
         this.make(change).await;
     }
     cluster.pause(4000).await;
-    let mut may_disable = this.make(Change::Enable).await;
+    let mut may_disable = this.make(Change::Enable).await && !is_required;
     for round in 0.. {
         let user = format!("user{}-{round}", cluster.epoch.get());
         if cluster.is_epoch_over.get() {

@@ -8,6 +8,7 @@
 
 mod declared;
 mod disasters;
+mod learner;
 mod mistakes;
 
 use std::rc::Rc;
@@ -21,6 +22,7 @@ use tokio::time::sleep;
 
 pub(crate) use self::declared::DeclaredOperator;
 pub(crate) use self::disasters::Recovery;
+pub(crate) use self::learner::with_learner;
 pub(crate) use self::mistakes::{bootstrap, make};
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, error_of};
 use crate::coverage::Event;

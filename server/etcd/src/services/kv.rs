@@ -96,11 +96,7 @@ impl KvService {
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<pb::RangeResponse>, Status> {
-        if request.get_ref().serializable {
-            self.handle.admit_at_learner(&request)?;
-        } else {
-            self.handle.admit(&request)?;
-        }
+        self.handle.admit(&request)?;
         let service = self.for_request(&request);
         let request = request.into_inner();
         let is_serializable = request.serializable;

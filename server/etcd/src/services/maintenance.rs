@@ -35,7 +35,7 @@ impl MaintenanceService {
         &self,
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
-        self.handle.admit_at_learner(&request)?;
+        self.handle.admit(&request)?;
         let status = self.handle.status().await?;
         let raft_term = status.replica.raft.hard_state.current_term.0;
         // etcd never reports a size of zero, and etcdctl divides by the size.
@@ -71,8 +71,7 @@ impl MaintenanceService {
             raft_term,
             raft_applied_index: status.replica.raft.last_applied.0,
             errors,
-            // Taken from the same configuration as the member list. (Whether requests are served
-            // depends on Raft's active configuration instead.)
+            // Taken from the same configuration as the member list.
             is_learner: !status
                 .replica
                 .configuration
@@ -178,7 +177,7 @@ impl MaintenanceService {
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<SnapshotStream>, Status> {
-        self.handle.admit_at_learner(&request)?;
+        self.handle.admit(&request)?;
         let (state, responder) = self.handle.for_request(&request).state_for_root().await?;
         let state = self.handle.service.without_lost_history(state).await.map_err(to_status)?;
         let state = state.map_err(|lost| {
