@@ -89,6 +89,8 @@ kinds! {
         Learner,
         /// The members enable authentication themselves, as with `--root-password-file`.
         RootPassword,
+        /// The members' memory limits are raised and lowered while they run.
+        Resizes,
         Backup,
         /// Members keep only a little of the Raft log while it waits to be uploaded to the backup,
         /// so an outage of the bucket leaves a gap in the backup.
@@ -241,7 +243,7 @@ impl Feature {
             Self::Upgrade | Self::DamagedValues | Self::ShortLogHold | Self::DifferingRetention => {
                 20
             }
-            Self::Learner | Self::RootPassword => 25,
+            Self::Learner | Self::RootPassword | Self::Resizes => 25,
             Self::GreedyClients | Self::BucketTearing | Self::SharedBucket => 15,
             Self::DeletedObjects | Self::DifferingKey | Self::DifferingBucket => 12,
         }
@@ -250,7 +252,7 @@ impl Feature {
     /// The number of the random stream from which the feature is drawn, if it has its own. Adding
     /// such a feature does not change the other choices of any seed.
     fn own_stream(self) -> Option<u64> {
-        let features = [Self::Learner, Self::RootPassword];
+        let features = [Self::Learner, Self::RootPassword, Self::Resizes];
         features.into_iter().zip(1..).find_map(|(it, number)| (it == self).then_some(number))
     }
 

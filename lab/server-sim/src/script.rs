@@ -81,6 +81,9 @@ fn start_lasting_tasks(cluster: &Rc<Cluster>, backup: Option<&Rc<Backup>>) -> Ve
     if cluster.uses(Feature::Cache) {
         tasks.push(spawn_local(clients::keep_cache(cluster.clone())));
     }
+    if cluster.uses(Feature::Resizes) {
+        tasks.push(spawn_local(clients::resize_memory(cluster.clone())));
+    }
     if cluster.plan.has(Feature::WrongClocks) {
         tasks.push(spawn_local(lasting::skew_clocks(cluster.clone())));
     }

@@ -5,13 +5,14 @@ use std::cell::{Cell, RefCell};
 use std::net::Ipv4Addr;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tenure_net::Url;
 use tenure_runtime::simulation::{Crash, DirectoryCopy, Machine, MemoryDisk, SimulatedWorld};
 use tenure_server::{
-    AutoCompaction, BackupConfig, Config, Host, ServeError, StartError, StopError, TlsProtocol,
-    TlsSettings, serve,
+    AutoCompaction, BackupConfig, Config, Host, MemoryProbe, ServeError, StartError, StopError,
+    TlsProtocol, TlsSettings, serve,
 };
 use tenure_supervisor::{LocalFuture, SupervisorError, supervise};
 use tenure_workload::Random;
@@ -33,6 +34,8 @@ pub(crate) const ZOOKEEPER_PORT: u16 = 2181;
 /// The feature level (the version of the supported commands) that a server reports before the
 /// simulated upgrade. That level does not support znodes.
 const OLD_FEATURE_LEVEL: u8 = 2;
+/// The memory limit with which a machine begins.
+const MEMORY_BYTES: u64 = 32 << 20;
 /// The name and the password of the administrator.
 pub(crate) const ROOT: &str = "root";
 /// The time after which an unused authentication token expires.
@@ -80,6 +83,8 @@ pub(crate) struct Server {
     /// Whether the server is a member with all of its data and the right flags. If so, it is a
     /// violation for the server to exit because its directory or its flags are rejected.
     pub(crate) is_healthy: Cell<bool>,
+    /// The memory limit of the server's machine.
+    pub(crate) memory_bytes: Arc<AtomicU64>,
     /// Whether the server's disk is stalled, full or about to fail.
     pub(crate) has_disk_fault: Cell<bool>,
     /// Whether the server has exited because its data directory or its flags were rejected.
@@ -116,6 +121,7 @@ impl Server {
             has_old_release: plan.has(Feature::Upgrade).into(),
             backup: None.into(),
             is_healthy: true.into(),
+            memory_bytes: Arc::new(MEMORY_BYTES.into()),
             has_disk_fault: false.into(),
             was_rejected: false.into(),
             directory_replacements: 0.into(),
@@ -341,6 +347,8 @@ impl Server {
             founders.map(|at| format!("n{}={}", at + 1, url(at, PEER_PORT))).collect();
         let zookeeper =
             format!("{}:{ZOOKEEPER_PORT}", address(self.index)).parse().expect("an address");
+        let memory_bytes = self.memory_bytes.clone();
+        let probe = move || Some(memory_bytes.load(Ordering::Relaxed));
         Config {
             listen_client_urls: own(CLIENT_PORT),
             listen_peer_urls: own(PEER_PORT),
@@ -352,6 +360,8 @@ impl Server {
             force_new_cluster: self.force_new_cluster.get(),
             keep_leases: self.keep_leases.get(),
             backup: self.backup.borrow().clone(),
+            memory_budget_bytes: probe(),
+            memory_probe: self.plan.has(Feature::Resizes).then(|| MemoryProbe(Arc::new(probe))),
             corrupt_check_time: Duration::from_secs(7),
             auth_token_ttl: TOKEN_TTL,
             root_password: (self.plan.has(Feature::RootPassword) && !is_neighbour)
@@ -401,7 +411,8 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         max_request_bytes: 3 << 19,
         max_txn_ops: 128,
         quota_backend_bytes: None,
-        memory_budget_bytes: Some(32 << 20),
+        memory_budget_bytes: Some(MEMORY_BYTES),
+        memory_probe: None,
         auto_compaction: AutoCompaction::Off,
         corrupt_check_time: Duration::from_mins(10),
         bcrypt_cost: 4,

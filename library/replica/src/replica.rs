@@ -340,6 +340,11 @@ impl<M: StateMachine> Replica<M> {
         self.storage.report_damage(id);
     }
 
+    /// Changes [`max_unsaved_bytes`](crate::Options::max_unsaved_bytes). Zero counts as one byte.
+    pub fn set_max_unsaved_bytes(&mut self, bytes: u64) {
+        self.shared.options.max_unsaved_bytes = bytes.max(1);
+    }
+
     /// Queues a job that saves the `MemberRecord` if it has changed, after adding the latest log
     /// index that each peer is known to have acknowledged. Call it when the member is about to
     /// stop.

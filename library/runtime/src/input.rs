@@ -32,6 +32,8 @@ pub(crate) enum Input {
     RecordSaved,
     /// The application could not read one of the state machine's files.
     Damaged(FileId),
+    /// A new value for the option `max_unsaved_bytes`.
+    MaxUnsavedBytes(u64),
     /// The member must stop, for the given reason.
     Fatal(Stop),
     /// A request to stop the member without an error.

@@ -183,6 +183,12 @@ impl<M: StateMachine> Member<M> {
         let _ = self.shared.inputs.try_send(Input::Damaged(id));
     }
 
+    /// Changes [`max_unsaved_bytes`](field@crate::Options::max_unsaved_bytes), for example after
+    /// the process's memory limit has changed. Does nothing if the member has stopped.
+    pub async fn set_max_unsaved_bytes(&self, bytes: u64) {
+        let _ = self.shared.inputs.send(Input::MaxUnsavedBytes(bytes)).await;
+    }
+
     // ---- The cluster ----------------------------------------------------------------------------
 
     /// This member's id.

@@ -175,6 +175,7 @@ impl Kv {
         execute: impl FnOnce(&mut Kv, u64, bool) -> Result<Written, E>,
     ) -> Result<Written, E> {
         self.store.set_time(context.time.0);
+        self.storage.update_small_state(&mut self.store);
         let compaction = match command.without_caller() {
             Command::Keys(KeyCommand::Compact { revision, .. }) => {
                 Some((self.store.snapshot(), *revision))

@@ -11,7 +11,7 @@ use tenure_migrate::{Layout, MigrateError};
 use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_runtime::{Host, Options, OptionsError};
-use tenure_service::{AutoCompaction, Jwt, JwtSettings, RootPassword};
+use tenure_service::{AutoCompaction, Jwt, JwtSettings, MemoryProbe, RootPassword};
 use tenure_zookeeper::Address;
 
 use crate::flag_names::{FLAG_NAMES, TLS_FLAG_NAMES};
@@ -82,6 +82,8 @@ pub struct Config {
     pub quota_backend_bytes: Option<u64>,
     /// The memory that this member may use, in bytes. `None` for no limit.
     pub memory_budget_bytes: Option<u64>,
+    /// The source of later values of the memory budget; `None` if the budget is fixed.
+    pub memory_probe: Option<MemoryProbe>,
     /// The policy by which the leader periodically compacts the history of the keys.
     pub auto_compaction: AutoCompaction,
     /// The interval at which the whole state is checked for corruption in memory and in files. If
@@ -427,6 +429,7 @@ impl Config {
             max_request_bytes: self.max_request_bytes,
             max_txn_ops: self.max_txn_ops,
             memory_budget_bytes: self.memory_budget_bytes,
+            memory_probe: self.memory_probe.clone(),
             auto_compaction: self.auto_compaction,
             corrupt_check_interval: self.corrupt_check_time,
             bcrypt_cost: self.bcrypt_cost,
@@ -493,10 +496,9 @@ impl Config {
         // like a change of the URLs.
         let default_urls = || (!self.is_initialized()).then(|| self.advertised_peer_urls());
         let defaults = Options::new(&self.name, &self.data_dir, "");
-        let unsaved_bytes = defaults.max_unsaved_bytes;
         let scrub_interval = defaults.scrub_interval;
         defaults
-            .max_unsaved_bytes(unsaved_bytes.min(self.memory_budget_bytes.unwrap_or(u64::MAX) / 32))
+            .max_unsaved_bytes(tenure_service::max_unsaved_bytes(self.memory_budget_bytes))
             .scrub_interval(
                 Some(self.corrupt_check_time)
                     .filter(|interval| !interval.is_zero())

@@ -30,7 +30,9 @@ pub use tenure_kv::Salvaged;
 pub use tenure_net::tls::{TlsError, TlsProtocol, TlsSettings};
 pub use tenure_net::{Url, UrlError};
 pub use tenure_runtime::{Host, IdentityFault, StartError, StopError};
-pub use tenure_service::{AutoCompaction, JwtSettings, OnPhase, Phase, RootPassword, SignMethod};
+pub use tenure_service::{
+    AutoCompaction, JwtSettings, MemoryProbe, OnPhase, Phase, RootPassword, SignMethod,
+};
 
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/start/embedding.md")]

@@ -1,8 +1,10 @@
 //! Detects the memory that this process may use, from which the default memory budget is derived.
 
+use std::cell::Cell;
 use std::fs;
 use std::path::Path;
 
+use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
 /// The allowance that is subtracted from `ulimit -d`, because that limit also counts memory that is
@@ -14,13 +16,22 @@ const IDLE_DATA_BYTES: u64 = 160 << 20;
 /// This is the minimum of the machine's memory, the limits of the process's cgroup and its
 /// ancestors, and `ulimit -d`.
 pub fn available_memory_bytes() -> Option<u64> {
-    let read = |path: &Path| fs::read_to_string(path).ok();
+    // A file that cannot be opened just now must not look like a limit that was lifted.
+    let is_incomplete = Cell::new(false);
+    let read = |path: &Path| {
+        let text = fs::read_to_string(path);
+        let errno = text.as_ref().err().and_then(Errno::from_io_error);
+        if matches!(errno, Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)) {
+            is_incomplete.set(true);
+        }
+        text.ok()
+    };
     let machine = read(Path::new("/proc/meminfo")).and_then(|text| total_bytes(&text));
     let cgroups = read(Path::new("/proc/self/cgroup")).and_then(|text| cgroup_limit(&text, read));
     let data = getrlimit(Resource::Data)
         .current
         .map(|bytes| bytes.saturating_sub(IDLE_DATA_BYTES).max(bytes / 8));
-    [machine, cgroups, data].into_iter().flatten().min()
+    [machine, cgroups, data].into_iter().flatten().min().filter(|_| !is_incomplete.get())
 }
 
 fn total_bytes(meminfo: &str) -> Option<u64> {

@@ -130,9 +130,7 @@ async fn run_once(
     let zookeeper_listeners = listeners::for_zookeeper(config, client_tls.as_ref()).await?;
     // The take-over comes only now, so that etcd can still be started after a mistake in the flags.
     migrate_directory(config, &options, layout.as_ref(), etcd_lock).await?;
-    let mut values = ValueOptions { max_files: descriptors.value_files, ..ValueOptions::default() };
-    values.small_state_bytes =
-        values.small_state_bytes.min(config.memory_budget_bytes.unwrap_or(u64::MAX) / 16);
+    let values = ValueOptions { max_files: descriptors.value_files, ..ValueOptions::default() };
     let machine = Kv::default().with_values(values).with_keep_leases(config.keep_leases);
     // Reading a large directory must not block the caller's other tasks.
     let recovery = Box::pin(Recovered::open(options.clone(), machine));

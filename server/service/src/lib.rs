@@ -35,4 +35,5 @@ pub use requests::reads::MAX_INLINE_READ;
 pub use running::{Options, Running};
 pub use service::{AuthReadiness, Executed, Serial, Service};
 pub use tasks::auto_compaction::AutoCompaction;
+pub use tasks::memory_budget::{MemoryProbe, max_unsaved_bytes};
 pub use tasks::readiness::{OnPhase, Phase};

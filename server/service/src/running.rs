@@ -34,16 +34,13 @@ use crate::metrics::Metrics;
 use crate::predecessor::Predecessor;
 use crate::service::{AuthReadiness, Service, Shared};
 use crate::tasks::auto_compaction::{self, AutoCompaction};
+use crate::tasks::memory_budget::{self, MemoryProbe, Shares};
 use crate::tasks::readiness::{self, OnPhase};
-use crate::tasks::{auth_ready, lost_values, memory_budget, root_user, scrub, secret};
+use crate::tasks::{auth_ready, lost_values, root_user, scrub, secret};
 use crate::watch::dispatcher::Dispatcher;
 
 /// Maximum lease renewals in flight, not counting the first renewal of each keep-alive stream.
 const MAX_PIPELINED_RENEWALS: usize = 16 << 10;
-
-/// Maximum size of the value cache. It can be small, because the page cache backs it, and a hit
-/// saves only a system call and decompression.
-const MAX_CACHE_BYTES: usize = 64 << 20;
 
 /// The settings of the service. Where etcd has the same setting, the default is etcd's.
 pub struct Options {
@@ -59,6 +56,8 @@ pub struct Options {
     /// store's in-memory index, up to an eighth for clients' connections and requests, and up to a
     /// thirty-second for the value cache.
     pub memory_budget_bytes: Option<u64>,
+    /// The source of later values of the memory budget; `None` if the budget is fixed.
+    pub memory_probe: Option<MemoryProbe>,
     /// The amount of history that automatic compaction retains.
     pub auto_compaction: AutoCompaction,
     /// Interval between checks of the whole state for memory corruption; zero disables the checks.
@@ -89,6 +88,7 @@ impl Default for Options {
             max_txn_ops: 128,
             election_timeout: Duration::from_secs(1),
             memory_budget_bytes: None,
+            memory_probe: None,
             auto_compaction: AutoCompaction::Off,
             corrupt_check_interval: Duration::ZERO,
             bcrypt_cost: 10,
@@ -148,18 +148,15 @@ impl Running {
         );
         dispatcher.spawn(&host, report_fault.clone()).map_err(thread_error)?;
         let member = recovered.start(publisher)?;
-        let budget_bytes = options
-            .memory_budget_bytes
-            .and_then(|bytes| usize::try_from(bytes).ok())
-            .unwrap_or(usize::MAX);
-        let memory = Arc::new(MemoryBudget::new(budget_bytes / 8));
+        let shares = Shares::new(options.memory_budget_bytes);
+        let memory = Arc::new(MemoryBudget::new(shares.clients));
         let service = Service::new(Shared {
             connections: Connections::new(
                 options.max_connections,
                 memory.clone(),
                 metrics.connections.clone(),
             ),
-            values: ValueReader::new(member.clone(), (budget_bytes / 32).min(MAX_CACHE_BYTES)),
+            values: ValueReader::new(member.clone(), shares.cache),
             limits: Limits { max_txn_ops: options.max_txn_ops },
             max_request_bytes: options.max_request_bytes,
             leadership: member.leadership(),
@@ -208,7 +205,8 @@ impl Running {
             lost_count.clone(),
         ));
         tasks.spawn(scrub::run(service.clone(), report_fault, options.corrupt_check_interval));
-        tasks.spawn(memory_budget::run(service.clone(), options.memory_budget_bytes.unwrap_or(0)));
+        let budget_bytes = options.memory_budget_bytes;
+        tasks.spawn(memory_budget::run(service.clone(), budget_bytes, options.memory_probe));
         tasks.spawn(lost_values::run(service.clone(), lost_count, publish_lost_values));
         tasks.spawn(secret::run(service.clone()));
         if let Some(password) = options.root_password {

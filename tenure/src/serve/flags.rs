@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::builder::PossibleValue;
 use clap::{ArgAction, Args, ValueEnum};
 use tenure_ctl::boolean::GoBool;
-use tenure_server::{AutoCompaction, Config, ConfigError, RootPassword, Url};
+use tenure_server::{AutoCompaction, Config, ConfigError, MemoryProbe, RootPassword, Url};
 
 use super::auth_token::AuthToken;
 use super::backup::BackupArguments;
@@ -132,7 +133,7 @@ pub(crate) struct ServeArguments {
     #[arg(long, value_name = "BYTES", default_value_t = 0, allow_negative_numbers = true)]
     quota_backend_bytes: i64,
     /// Memory for this member, in bytes; puts are refused with NOSPACE before it runs out. 0 for
-    /// the limit of its cgroup or the machine's memory, -1 for no limit
+    /// the current limit of its cgroup or the machine's memory, -1 for no limit
     #[arg(
         long,
         value_name = "BYTES",
@@ -369,6 +370,8 @@ impl ServeArguments {
                 0 => tenure_server::available_memory_bytes(),
                 bytes => u64::try_from(bytes).ok(),
             },
+            memory_probe: (self.memory_budget_bytes == 0)
+                .then(|| MemoryProbe(Arc::new(tenure_server::available_memory_bytes))),
             quota_backend_bytes: match self.quota_backend_bytes {
                 0 => Some(DEFAULT_QUOTA_BYTES),
                 bytes => u64::try_from(bytes).ok(),

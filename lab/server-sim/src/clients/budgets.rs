@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenure_workload::Client;
@@ -105,6 +106,28 @@ pub(super) async fn be_greedy(cluster: Rc<Cluster>) {
             );
         }
     }
+}
+
+/// Changes the servers' memory limits until the run is over, and then waits until the smallest
+/// limit is the one in force.
+pub(crate) async fn resize_memory(cluster: Rc<Cluster>) {
+    let mut random = cluster.split_random();
+    while !cluster.is_over.get() {
+        let server = &cluster.servers[cluster.any_member()];
+        server.memory_bytes.store(random.between(16, 64) << 20, Ordering::Relaxed);
+        cluster.pause(5000).await;
+    }
+    let limits = cluster.servers.iter().map(|server| server.memory_bytes.load(Ordering::Relaxed));
+    let expected = limits.min().map(|bytes| bytes / 3 * 2);
+    let in_force = async || {
+        Some(*scrape(&cluster, cluster.any_member()).await?.get("tenure_index_limit_bytes")? as u64)
+    };
+    let follows = async {
+        while in_force().await != expected {
+            sleep(TIMEOUT).await;
+        }
+    };
+    cluster.report.within(LIVENESS_BOUND / 2, CHECKER, "the budget follows", follows).await;
 }
 
 /// Checks that every server releases all client resources after the clients have disconnected.

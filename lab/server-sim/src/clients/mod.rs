@@ -15,7 +15,7 @@ use std::rc::Rc;
 
 use tokio::task::{JoinHandle, spawn_local};
 
-pub(crate) use self::budgets::{check_released, scrape};
+pub(crate) use self::budgets::{check_released, resize_memory, scrape};
 pub(crate) use self::cache::run as keep_cache;
 use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::plan::Feature;

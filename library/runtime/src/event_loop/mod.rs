@@ -477,6 +477,7 @@ impl<M: StateMachine> EventLoop<M> {
             }
             Input::LogDone(done) => self.replica.on_log_done(now, done),
             Input::Damaged(id) => self.replica.report_damage(id),
+            Input::MaxUnsavedBytes(bytes) => self.replica.set_max_unsaved_bytes(bytes),
             Input::Fatal(_) | Input::Stop => unreachable!("`run` handles the inputs that stop it"),
         }
     }

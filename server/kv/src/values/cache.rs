@@ -34,6 +34,14 @@ impl ValueCache {
         ValueCache { max_bytes, ..ValueCache::default() }
     }
 
+    /// Changes the maximum size. If the cache has to shrink, it is emptied.
+    pub fn resize(&mut self, max_bytes: usize) {
+        if self.young_bytes.max(self.old_bytes) > max_bytes / 2 {
+            *self = ValueCache::default();
+        }
+        self.max_bytes = max_bytes;
+    }
+
     /// The current size of the cache in bytes, including the overhead of each entry.
     pub fn size_bytes(&self) -> usize {
         self.young_bytes + self.old_bytes
@@ -83,5 +91,9 @@ mod tests {
             assert!(cache.get(reference(0)).is_some() && cache.size_bytes() <= 10_000);
         }
         assert!(cache.get(reference(1)).is_none());
+        cache.resize(20_000);
+        assert!(cache.get(reference(0)).is_some());
+        cache.resize(3_000);
+        assert!(cache.size_bytes() <= 3_000);
     }
 }

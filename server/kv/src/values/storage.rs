@@ -42,6 +42,7 @@ pub struct ValueOptions {
     pub threshold_bytes: usize,
     /// The size below which the state counts as small. While the keys and their history take less
     /// memory than this, only [large](tenure_store::LARGE_VALUE_BYTES) values are stored in files.
+    /// A sixteenth of the members' smallest memory budget applies instead, if that is less.
     pub small_state_bytes: u64,
     /// The total uncompressed size of values at which a value file is full. This is also roughly
     /// the most data that one checkpoint rewrites from old files to new ones.
@@ -141,8 +142,15 @@ impl Storage {
     /// Configures `store` with the size thresholds and the current set of value files.
     pub(crate) fn attach(&self, store: &mut Store) {
         store.values_mut().set_threshold(self.options.threshold_bytes);
-        store.values_mut().set_small_state(self.options.small_state_bytes);
+        self.update_small_state(store);
         store.values_mut().set_files(self.files.clone());
+    }
+
+    /// Sets the size below which `store` counts as small, which depends on its memory budgets.
+    pub(crate) fn update_small_state(&self, store: &mut Store) {
+        let shares = store.memory_budgets().values().map(|bytes| bytes / 16);
+        let bytes = shares.fold(self.options.small_state_bytes, u64::min);
+        store.values_mut().set_small_state(bytes);
     }
 
     /// Handles the loading of `store` from a full or incremental snapshot: forgets which values are

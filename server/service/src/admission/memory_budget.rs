@@ -118,7 +118,7 @@ pub struct Usage {
 
 /// The memory budget that all clients share, and the registry of their connections.
 pub struct MemoryBudget {
-    max_bytes: usize,
+    max_bytes: AtomicUsize,
     /// The total memory that all connections have reserved, not counting the first [`FREE_BYTES`]
     /// of each connection.
     reserved_bytes: AtomicUsize,
@@ -157,12 +157,26 @@ impl MemoryBudget {
     /// 512 MiB.
     pub fn new(bytes: usize) -> MemoryBudget {
         MemoryBudget {
-            max_bytes: bytes.clamp(RESERVED_BYTES, MAX_BYTES),
+            max_bytes: bytes.clamp(RESERVED_BYTES, MAX_BYTES).into(),
             reserved_bytes: AtomicUsize::new(0),
             connected: Mutex::default(),
             refusals: AtomicU64::new(0),
             stalls: AtomicU64::new(0),
         }
+    }
+
+    /// Changes the budget to `bytes`, clamped as in [`Self::new`]. If the clients use more, evicts
+    /// connections of one host, so call it periodically.
+    pub(crate) fn resize(&self, bytes: usize) {
+        self.max_bytes.store(bytes.clamp(RESERVED_BYTES, MAX_BYTES), Ordering::Relaxed);
+        let Usage { used, limit } = self.usage();
+        if used > limit {
+            self.evict(Instant::now(), used - limit);
+        }
+    }
+
+    fn max_bytes(&self) -> usize {
+        self.max_bytes.load(Ordering::Relaxed)
     }
 
     fn lock(&self) -> MutexGuard<'_, Connected> {
@@ -172,7 +186,7 @@ impl MemoryBudget {
     /// The usage and the limit of the budget, in bytes. A small allowance for each connection is
     /// not counted.
     pub fn usage(&self) -> Usage {
-        Usage { used: self.reserved_bytes.load(Ordering::Relaxed), limit: self.max_bytes }
+        Usage { used: self.reserved_bytes.load(Ordering::Relaxed), limit: self.max_bytes() }
     }
 
     /// Returns the number of reservations that were rejected, and the number of transfers that were
@@ -219,15 +233,15 @@ impl MemoryBudget {
         });
         connected.clients.insert(number, client.clone());
         drop(connected);
-        if client.count(CONNECTION_BYTES).1 > self.max_bytes && client.free_bytes == 0 {
-            self.evict(Instant::now());
+        if client.count(CONNECTION_BYTES).1 > self.max_bytes() && client.free_bytes == 0 {
+            self.evict(Instant::now(), FREED_BYTES);
         }
         Connection(client)
     }
 
-    /// Evicts the largest connections of the host that uses the most memory, unless recently
-    /// evicted connections are still closing.
-    fn evict(&self, now: Instant) {
+    /// Evicts the largest connections of the host that uses the most memory, until they add up to
+    /// `wanted_bytes`. Does nothing while recently evicted connections are still closing.
+    fn evict(&self, now: Instant, wanted_bytes: usize) {
         let mut connected = self.lock();
         let is_recent = connected.last_told.is_some_and(|told| now - told < FREED_AFTER);
         if is_recent && connected.leaving.iter().any(|client| client.strong_count() > 0) {
@@ -250,7 +264,7 @@ impl MemoryBudget {
         let mut bytes = 0;
         connected.leaving.clear();
         for (reserved, client) in clients {
-            if bytes >= FREED_BYTES {
+            if bytes >= wanted_bytes {
                 break;
             }
             bytes += reserved;
@@ -298,13 +312,13 @@ impl Client {
     /// room once other connections have been evicted.
     fn take(&self, bytes: usize) -> Result<(), Error> {
         let (own, all) = self.count(bytes);
-        let max_bytes = self.all.max_bytes;
+        let max_bytes = self.all.max_bytes();
         // Beyond `RESERVED_BYTES`, a client may use no more memory than it leaves free for others.
         if own + all <= max_bytes || own <= RESERVED_BYTES && all <= max_bytes {
             return Ok(());
         }
         if own <= RESERVED_BYTES && all <= max_bytes + RESERVED_BYTES {
-            self.all.evict(Instant::now());
+            self.all.evict(Instant::now(), FREED_BYTES);
             return Ok(());
         }
         self.release(bytes);
@@ -496,6 +510,15 @@ pub(crate) mod tests {
         assert!(!evicted(&honest.0) && !evicted(&other.0));
         drop((held, greedy, of_honest, of_other, honest, other));
         assert_eq!((reserved_bytes(&all), all.lock().clients.len()), (0, 0));
+    }
+
+    #[test]
+    fn a_lowered_budget_evicts_the_surplus() {
+        let all = Arc::new(MemoryBudget::default());
+        let clients: Vec<_> = (0..8).map(|_| all.connect(None)).collect();
+        let _held: Vec<_> = clients.iter().map(|client| hold(&client.0, 40)).collect();
+        all.resize(100 * MIB);
+        assert_eq!(clients.iter().filter(|client| !evicted(&client.0)).count(), 2);
     }
 
     #[test]

@@ -56,6 +56,10 @@ impl ValueReader {
         self.0.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn resize_cache(&self, max_bytes: usize) {
+        self.cache().resize(max_bytes);
+    }
+
     /// The current size of the value cache in bytes.
     pub fn cached_bytes(&self) -> usize {
         self.cache().size_bytes()

@@ -1,11 +1,15 @@
-//! Publishes this member's memory budget through the log. The smallest budget limits the size of
-//! the store's in-memory index on all members, so that a write is rejected everywhere before it
-//! exhausts the memory of any member.
+//! Divides this member's memory budget, follows its changes, and publishes it through the log.
+//!
+//! The smallest budget limits the size of the store's in-memory index on all members, so that a
+//! write is rejected everywhere before it exhausts the memory of any member.
 
+use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_kv::{KvReplica, Replica};
 use tenure_store::ClusterCommand;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::service::Service;
@@ -15,10 +19,73 @@ const RETRY: Duration = Duration::from_millis(500);
 /// Interval at which this member checks that the replicated state has the right memory budgets,
 /// even if the membership has not changed.
 const INTERVAL: Duration = Duration::from_mins(1);
+/// Interval at which the memory limit is read. The kernel does not report its changes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum size of the value cache. It can be small, because the page cache backs it, and a hit
+/// saves only a system call and decompression.
+const MAX_CACHE_BYTES: usize = 64 << 20;
+/// Maximum size of the values in memory at which a checkpoint moves them to a file.
+const MAX_UNSAVED_BYTES: usize = 32 << 20;
+
+/// A function that returns the current memory limit of the process in bytes, or `None` if it cannot
+/// be determined at the moment. It must not block.
+#[derive(Clone)]
+pub struct MemoryProbe(pub Arc<dyn Fn() -> Option<u64> + Send + Sync>);
+
+impl fmt::Debug for MemoryProbe {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("MemoryProbe").finish_non_exhaustive()
+    }
+}
+
+/// The parts of a memory budget that each member enforces for itself, in bytes.
+pub(crate) struct Shares {
+    pub(crate) clients: usize,
+    pub(crate) cache: usize,
+    unsaved: usize,
+}
+
+impl Shares {
+    pub(crate) fn new(budget_bytes: Option<u64>) -> Shares {
+        let bytes = budget_bytes.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
+        Shares {
+            clients: bytes / 8,
+            cache: (bytes / 32).min(MAX_CACHE_BYTES),
+            unsaved: (bytes / 32).min(MAX_UNSAVED_BYTES),
+        }
+    }
+}
+
+/// Returns the runtime's option `max_unsaved_bytes` for a memory budget; `None` means no limit.
+pub fn max_unsaved_bytes(budget_bytes: Option<u64>) -> u64 {
+    Shares::new(budget_bytes).unsaved as u64
+}
+
+/// Publishes the budget with which the member has started, and then follows `probe`.
+pub(crate) async fn run(service: Service, bytes: Option<u64>, probe: Option<MemoryProbe>) {
+    let budget = watch::Sender::new(bytes.unwrap_or(0));
+    tokio::join!(publish(&service, budget.subscribe()), follow(&service, probe, &budget));
+}
+
+/// Adjusts this member's own limits to the memory limit, even while there is no quorum.
+async fn follow(service: &Service, probe: Option<MemoryProbe>, budget: &watch::Sender<u64>) {
+    let Some(MemoryProbe(probe)) = probe else { return };
+    loop {
+        sleep(PROBE_INTERVAL).await;
+        let Some(bytes) = probe() else { continue };
+        let shares = Shares::new(Some(bytes));
+        service.memory().resize(shares.clients);
+        if budget.send_if_modified(|last| std::mem::replace(last, bytes) != bytes) {
+            tracing::info!(memory_budget_bytes = bytes, "the memory limit has changed");
+            service.values().resize_cache(shares.cache);
+            service.member().set_max_unsaved_bytes(shares.unsaved as u64).await;
+        }
+    }
+}
 
 /// Records this member's memory budget in the replicated state, and clears the budgets of removed
-/// members. `bytes` is this member's budget, or 0 for no limit.
-pub(crate) async fn run(service: Service, bytes: u64) {
+/// members. A budget of 0 means no limit.
+async fn publish(service: &Service, mut budget: watch::Receiver<u64>) {
     let mut changes = service.member().changes();
     loop {
         // During a migration the member follows etcd's log, which has no such command.
@@ -26,11 +93,16 @@ pub(crate) async fn run(service: Service, bytes: u64) {
             sleep(RETRY).await;
             continue;
         }
+        let bytes = *budget.borrow_and_update();
         // Read linearizably: a stale state may show the right budget from an earlier start,
         // although a later entry has changed it.
         match service.member().read_replica(move |replica| correction(replica, bytes)).await {
             Ok(Some(command)) if service.execute(command.clone(), 0).await.is_ok() => {}
-            Ok(None) => drop(timeout(INTERVAL, changes.next()).await),
+            Ok(None) => tokio::select! {
+                biased;
+                _ = timeout(INTERVAL, changes.next()) => {}
+                Ok(()) = budget.changed() => {}
+            },
             Ok(Some(_)) | Err(_) => sleep(RETRY).await,
         }
     }
