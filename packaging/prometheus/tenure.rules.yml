@@ -31,7 +31,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} refuses puts: too few members have space"
-          description: Delete keys and compact, enlarge the disks, or raise --quota-backend-bytes.
+          description: Delete keys and compact, enlarge the disks or the memory, or raise --quota-backend-bytes.
       - alert: TenureMemberLowOnSpace
         expr: tenure_members_low_on_space{job="tenure"} > 0
         for: 5m
@@ -40,12 +40,34 @@ groups:
           summary: "{{ $value }} members have a full disk, or a state above the quota"
           description: Puts are refused when too few others have space. `tenure alarm list` names the members.
       - alert: TenureQuotaNearlyUsed
-        expr: etcd_mvcc_db_total_size_in_bytes{job="tenure"} / (etcd_server_quota_backend_bytes{job="tenure"} > 0) > 0.8
+        expr: tenure_space_used_bytes{job="tenure", limit="quota"} / tenure_space_limit_bytes > 0.8
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "the state of {{ $labels.instance }} takes more than 80 % of the quota"
           description: Compact the history (--auto-compaction-retention), delete keys, or raise --quota-backend-bytes.
+      - alert: TenureMemoryNearlyUsed
+        expr: tenure_space_used_bytes{job="tenure", limit="memory"} / tenure_space_limit_bytes > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the index of {{ $labels.instance }} takes more than 80 % of what the smallest memory budget allows"
+          description: Compact the history (--auto-compaction-retention), delete keys, or give the members more memory.
+      - alert: TenureDiskNearlyUsed
+        expr: tenure_space_used_bytes{job="tenure", limit="disk"} / tenure_space_limit_bytes > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the state of {{ $labels.instance }} takes more than 80 % of the disk space that it can use"
+          description: Compact the history (--auto-compaction-retention), delete keys, or free or enlarge the volume.
+      - alert: TenureDiskFillingUp
+        # The limit falls when other programs fill the volume.
+        expr: predict_linear(tenure_space_limit_bytes{job="tenure", limit="disk"}[1h], 4 * 3600) < tenure_space_used_bytes
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "at this rate, the volume of {{ $labels.instance }} is full within four hours"
+          description: Find out what else writes to the volume, or enlarge it.
       - alert: TenureBackupNotUploaded
         expr: tenure_backup_uploaded_age_seconds{job="tenure"} > 300
         for: 5m

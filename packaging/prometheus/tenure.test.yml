@@ -11,9 +11,12 @@ tests:
       - { series: 'etcd_server_leader_changes_seen_total{job="tenure", instance="n1"}', values: "1x30" }
       - { series: 'tenure_refuses_puts{job="tenure", instance="n1"}', values: "0x30" }
       - { series: 'tenure_members_low_on_space{job="tenure", instance="n1"}', values: "0x30" }
-      - { series: 'etcd_mvcc_db_total_size_in_bytes{job="tenure", instance="n1"}', values: "100x30" }
-      # The metric is 0 if there is no quota.
-      - { series: 'etcd_server_quota_backend_bytes{job="tenure", instance="n1"}', values: "0x30" }
+      - { series: 'tenure_space_used_bytes{job="tenure", instance="n1", limit="quota"}', values: "70x30" }
+      - { series: 'tenure_space_limit_bytes{job="tenure", instance="n1", limit="quota"}', values: "100x30" }
+      - { series: 'tenure_space_used_bytes{job="tenure", instance="n1", limit="memory"}', values: "70x30" }
+      - { series: 'tenure_space_limit_bytes{job="tenure", instance="n1", limit="memory"}', values: "100x30" }
+      - { series: 'tenure_space_used_bytes{job="tenure", instance="n1", limit="disk"}', values: "70x30" }
+      - { series: 'tenure_space_limit_bytes{job="tenure", instance="n1", limit="disk"}', values: "100x30" }
       - { series: 'grpc_server_handled_total{job="tenure", instance="n1", grpc_code="OK"}', values: "0+60x30" }
       - { series: 'grpc_server_handled_total{job="tenure", instance="n1", grpc_code="Unavailable"}', values: "0+1x30" }
       - { series: 'tenure_clients{job="tenure", instance="n1"}', values: "50x30" }
@@ -33,8 +36,12 @@ tests:
       - { series: 'tenure_backup_problem{job="tenure", instance="n1", kind="unreadable"}', values: "1x30" }
       - { series: 'tenure_backup_gaps_total{job="tenure", instance="n1"}', values: "0x10 1x20" }
       - { series: 'tenure_members_low_on_space{job="tenure", instance="n1"}', values: "2x30" }
-      - { series: 'etcd_mvcc_db_total_size_in_bytes{job="tenure", instance="n1"}', values: "90x30" }
-      - { series: 'etcd_server_quota_backend_bytes{job="tenure", instance="n1"}', values: "100x30" }
+      - { series: 'tenure_space_used_bytes{job="tenure", instance="n1", limit="quota"}', values: "90x30" }
+      - { series: 'tenure_space_limit_bytes{job="tenure", instance="n1", limit="quota"}', values: "100x30" }
+      - { series: 'tenure_space_used_bytes{job="tenure", instance="n1", limit="memory"}', values: "90x30" }
+      - { series: 'tenure_space_limit_bytes{job="tenure", instance="n1", limit="memory"}', values: "100x30" }
+      - { series: 'tenure_space_used_bytes{job="tenure", instance="n1", limit="disk"}', values: "90x30" }
+      - { series: 'tenure_space_limit_bytes{job="tenure", instance="n1", limit="disk"}', values: "130-1x30" }
       - { series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="tenure", instance="n1", le="0.512"}', values: "0x30" }
       - { series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="tenure", instance="n1", le="1.024"}', values: "0+9x30" }
       - { series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="tenure", instance="n1", le="+Inf"}', values: "0+9x30" }
@@ -52,6 +59,9 @@ tests:
           - { labels: '{alertname="TenurePutsRefused"}', value: 1 }
           - { labels: '{alertname="TenureMemberLowOnSpace"}', value: 1 }
           - { labels: '{alertname="TenureQuotaNearlyUsed"}', value: 1 }
+          - { labels: '{alertname="TenureMemoryNearlyUsed"}', value: 1 }
+          - { labels: '{alertname="TenureDiskNearlyUsed"}', value: 1 }
+          - { labels: '{alertname="TenureDiskFillingUp"}', value: 1 }
           - { labels: '{alertname="TenureBackupStale"}', value: 1 }
           - { labels: '{alertname="TenureBackupNotUploaded"}', value: 1 }
           - { labels: '{alertname="TenureBackupNotReplayed"}', value: 1 }

@@ -1,5 +1,6 @@
 //! The settings of the front end.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,10 @@ pub struct Options {
     /// The storage quota in bytes, or `None` for no limit. The front end only reports it, in the
     /// Status response.
     pub quota_bytes: Option<u64>,
+    /// A directory on the volume of the checkpoints, whose free space the metrics report.
+    pub data_dir: PathBuf,
+    /// A directory on the volume of the log, whose free space the metrics report.
+    pub log_dir: PathBuf,
     /// Whether a client without a token is authenticated by its TLS certificate, with the common
     /// name as the user name.
     pub client_cert_auth: bool,

@@ -43,6 +43,8 @@ pub struct Status {
     pub downgrade: Option<ApiVersion>,
     /// The approximate size of the current key-value pairs, without their history, in bytes.
     pub live_bytes: u64,
+    /// The quota in force, in bytes: the smaller of this member's and the leader's.
+    pub quota_bytes: Option<u64>,
     /// The size of the index in bytes. The index is the part of the store that cannot be moved to
     /// value files, and so must fit in memory.
     pub index_bytes: u64,
@@ -121,6 +123,7 @@ impl KvReplica for Replica {
             operations: machine(self).operations(),
             downgrade: store.downgrade(),
             live_bytes: store.live_bytes(),
+            quota_bytes: store.quota_bytes().into_iter().chain(replica.quota_bytes).min(),
             index_bytes: store.index_bytes(),
             index_limit_bytes: store.index_limit_bytes(),
             values: self.value_status(),

@@ -10,6 +10,7 @@ use tenure_etcd::OnLogLevel;
 use tenure_migrate::{Layout, MigrateError};
 use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
+use tenure_replica::data_dir::{CHECKPOINT_DIR, LOG_DIR, MEMBER_DIR};
 use tenure_runtime::{Host, Options, OptionsError};
 use tenure_service::{AutoCompaction, Jwt, JwtSettings, MemoryProbe, RootPassword};
 use tenure_zookeeper::Address;
@@ -445,9 +446,12 @@ impl Config {
 
     /// Returns the options for the etcd front end.
     pub(crate) fn front_end_options(&self, on_log_level: OnLogLevel) -> tenure_etcd::Options {
+        let member_dir = self.data_dir.join(MEMBER_DIR);
         tenure_etcd::Options {
             on_log_level,
             quota_bytes: self.quota_backend_bytes,
+            data_dir: member_dir.join(CHECKPOINT_DIR),
+            log_dir: self.wal_dir.clone().unwrap_or_else(|| member_dir.join(LOG_DIR)),
             client_cert_auth: self.client_cert_auth,
             cors: self.cors.clone(),
             host_whitelist: self.host_whitelist.clone(),

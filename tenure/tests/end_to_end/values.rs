@@ -320,6 +320,8 @@ async fn the_smallest_memory_budget_limits_the_index_on_all_members() {
     .await;
     assert_eq!(error.message(), "etcdserver: mvcc: database space exceeded");
     assert!((6..=8).contains(&count), "after {count} puts");
+    let quota = member.metric("etcd_server_quota_backend_bytes", "").await;
+    assert!(quota <= member.metric("etcd_mvcc_db_total_size_in_bytes", "").await, "{quota}");
     client.get(&key(0)).await.expect("a read");
     let delete =
         DeleteRangeRequest { key: "long/".into(), range_end: "long0".into(), prev_kv: false };

@@ -130,7 +130,7 @@ function warnings(cluster) {
   return [...errors].map((error) => {
     if (/NOSPACE/.test(error)) {
       const fullest = [...cluster.members].sort((a, b) => b.bytes - a.bytes)[0];
-      const quota = fullest.quota ? `, and may take ${size(fullest.quota)}` : '';
+      const quota = fullest.quota > 0 ? `, and may take ${size(fullest.quota)}` : '';
       return `There is no space: puts are refused, while reads and deletes go on. The state takes ${size(fullest.bytes)}${quota}. Delete keys and compact, or give it more room.`;
     }
     if (/CORRUPT/.test(error)) return `A member's data differ from the others': ${error}. See “A member with other data” in the manual for operators.`;

@@ -114,6 +114,7 @@ async fn health(
 }
 
 async fn metrics(State(handle): State<Handle>) -> Response {
+    let disk_headroom_bytes = handle.metrics.disk_headroom().await;
     match handle.status().await {
         Ok(status) => {
             let service = &handle.service;
@@ -124,6 +125,7 @@ async fn metrics(State(handle): State<Handle>) -> Response {
             let cached_bytes = service.values().cached_bytes();
             let text = handle.metrics.text(&ScrapeInput {
                 cached_bytes,
+                disk_headroom_bytes,
                 status,
                 auth_revision,
                 backup: service.member().metrics().archive.clone(),

@@ -12,12 +12,15 @@ use tenure_service::admission::memory_budget::Usage;
 use tenure_service::{Limit, WatchGauges};
 use tenure_store::OperationCounts;
 
+use super::space;
 use crate::version::{API_VERSION, CLUSTER_VERSION, VERSION};
 
 /// The member's status at the time of a scrape, from which the gauges are computed.
 pub(crate) struct ScrapeInput {
     /// The size of the value cache, in bytes.
     pub(crate) cached_bytes: usize,
+    /// The number of bytes by which the member's files can still grow, if that is known.
+    pub(crate) disk_headroom_bytes: Option<u64>,
     pub(crate) status: tenure_kv::Status,
     pub(crate) auth_revision: u64,
     pub(crate) backup: ArchiveMetrics,
@@ -39,6 +42,7 @@ pub(super) fn collect(moment: &ScrapeInput, watches: &WatchGauges, local_ranges:
     let mut gauges = Gauges::default();
     gauges.identity(&moment.status);
     gauges.consensus(&moment.status);
+    gauges.space(moment);
     gauges.state(moment);
     gauges.storage(&moment.status);
     gauges.operations(moment.status.operations, local_ranges);
@@ -63,7 +67,9 @@ impl Gauges {
     ) {
         let family = Family::<[(&str, String); 1], Gauge>::default();
         for (text, value) in samples {
-            family.get_or_create(&[(label, text.to_string())]).set(value as i64);
+            family
+                .get_or_create(&[(label, text.to_string())])
+                .set(value.try_into().unwrap_or(i64::MAX));
         }
         self.0.register(name, help, family);
     }
@@ -164,16 +170,33 @@ impl Gauges {
         );
     }
 
-    fn state(&mut self, ScrapeInput { status, auth_revision, .. }: &ScrapeInput) {
-        let bytes = status.replica.state_bytes;
-        let quota = status.replica.quota_bytes.unwrap_or(0);
+    fn space(&mut self, ScrapeInput { status, disk_headroom_bytes, .. }: &ScrapeInput) {
+        // With a size of zero, its ratio to the quota could not show a full disk.
+        let bytes = status.replica.state_bytes.max(1);
+        let limits = space::limits(status, *disk_headroom_bytes);
         self.one(
             "etcd_mvcc_db_total_size_in_bytes",
             bytes,
             "The size of keys and values with their history, before compression",
         );
         self.one("etcd_mvcc_db_total_size_in_use_in_bytes", bytes, "Same as the total size");
-        self.one("etcd_server_quota_backend_bytes", quota, "The storage quota; 0 if unlimited");
+        self.one(
+            "etcd_server_quota_backend_bytes",
+            space::effective_quota(bytes, &limits),
+            "The total size at which the quota, the memory budget or the disk is used up",
+        );
+        let used = limits.iter().map(|space| (space.name, space.used_bytes));
+        self.by("tenure_space_used_bytes", "limit", used, "The usage of each limit on puts");
+        let all = limits.iter().map(|space| (space.name, space.limit_bytes));
+        self.by(
+            "tenure_space_limit_bytes",
+            "limit",
+            all,
+            "The limits on puts: quota, memory, disk",
+        );
+    }
+
+    fn state(&mut self, ScrapeInput { status, auth_revision, .. }: &ScrapeInput) {
         self.one("etcd_debugging_mvcc_current_revision", status.revision, "The store's revision");
         self.one(
             "etcd_debugging_mvcc_compact_revision",

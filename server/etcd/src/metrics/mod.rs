@@ -9,6 +9,7 @@ mod calls;
 mod exposition;
 mod gauges;
 mod process;
+mod space;
 
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ pub(crate) use self::calls::Metered;
 pub(crate) use self::exposition::CONTENT_TYPE;
 pub(crate) use self::gauges::ScrapeInput;
 use self::process::ProcessMetrics;
+use self::space::Volumes;
 use crate::options::Options;
 
 /// The registry of a member's metrics, as served at `/metrics`.
@@ -28,6 +30,8 @@ pub(crate) struct Metrics {
     registry: Registry,
     pub(crate) calls: CallMetrics,
     service: tenure_service::Metrics,
+    /// The member's volumes; `None` on a simulated machine.
+    volumes: Option<Volumes>,
 }
 
 impl Metrics {
@@ -38,6 +42,8 @@ impl Metrics {
             registry.register_collector(Box::new(ProcessMetrics::new()));
         }
         let mut all = Metrics {
+            volumes: (!service.host().is_simulated())
+                .then(|| Volumes::new(options.data_dir.clone(), options.log_dir.clone())),
             calls: CallMetrics::register(
                 &mut registry,
                 options.extensive_metrics,
@@ -49,6 +55,11 @@ impl Metrics {
         all.register(member);
         all.register_cluster(member.clone());
         Arc::new(all)
+    }
+
+    /// Returns the number of bytes by which the member's files can still grow, if that is known.
+    pub(crate) async fn disk_headroom(&self) -> Option<u64> {
+        self.volumes.as_ref()?.headroom().await
     }
 
     fn register(&mut self, member: &MemberMetrics) {

@@ -77,7 +77,7 @@ impl Services {
         let max_bytes = oversize::max_message_bytes(handle.service.max_request_bytes());
         let transfer_timeout = Duration::from_millis(options.election_timeout_ms * 2);
         let quota_bytes =
-            options.quota_bytes.map_or(0, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
+            options.quota_bytes.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
         let maintenance =
             MaintenanceService { handle: handle.clone(), transfer_timeout, quota_bytes };
         let handlers = Handlers {

@@ -25,7 +25,7 @@ pub(crate) struct MaintenanceService {
     pub(crate) handle: Handle,
     /// The timeout for `MoveLeader`. By then the leader has aborted an unfinished transfer.
     pub(crate) transfer_timeout: Duration,
-    /// The storage quota that Status reports, in bytes; 0 if there is no limit.
+    /// The storage quota that Status reports, in bytes; -1 if there is no limit.
     pub(crate) quota_bytes: i64,
 }
 
