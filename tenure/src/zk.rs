@@ -186,7 +186,7 @@ fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
     let mut settings = TlsSettings::default();
     (settings.cert_file, settings.key_file, settings.trusted_ca_file) =
         (cert_file, key_file, trusted_ca_file);
-    let tls = Tls::for_urls(&settings, &TlsProtocol::default(), &[])?;
+    let tls = Tls::for_urls(&settings, &TlsProtocol::lenient(), &[])?;
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let mut client = Client::connect(server, &tls).await.context(
             "cannot open a session (check --server; the cluster may have no leader, \
@@ -256,7 +256,7 @@ pub(crate) fn for_console(servers: Vec<Address>) -> ReadZnode {
             !servers.is_empty(),
             "start the console with --zookeeper HOST:PORT to browse the znodes"
         );
-        let tls = Tls::for_urls(&TlsSettings::default(), &TlsProtocol::default(), &[])?;
+        let tls = Tls::for_urls(&TlsSettings::default(), &TlsProtocol::lenient(), &[])?;
         let mut client = Client::connect(&servers, &tls).await?;
         let node = client.get(&path).await;
         let children = client.children(&path).await;

@@ -55,8 +55,8 @@ pub struct TlsProtocol {
     pub tls13: bool,
     /// The names of the enabled TLS 1.2 cipher suites. An empty list enables all supported suites.
     pub cipher_suites: Vec<String>,
-    /// Whether to accept only certificates that webpki accepts. By default, certificates that Go
-    /// accepts are accepted too, such as X.509 v1.
+    /// Whether to accept only certificates that webpki accepts; true by default. Otherwise an
+    /// unaudited fallback also accepts the certificates that Go accepts, such as X.509 v1.
     pub strict_certificates: bool,
     /// The names by which errors refer to the TLS settings; [`TlsOptionNames::DEFAULT`] by default.
     pub option_names: &'static TlsOptionNames,
@@ -83,13 +83,20 @@ impl TlsOptionNames {
     };
 }
 
+impl TlsProtocol {
+    /// Returns the default settings without [`strict_certificates`](Self::strict_certificates).
+    pub fn lenient() -> TlsProtocol {
+        TlsProtocol { strict_certificates: false, ..TlsProtocol::default() }
+    }
+}
+
 impl Default for TlsProtocol {
     fn default() -> Self {
         Self {
             tls12: true,
             tls13: true,
             cipher_suites: Vec::new(),
-            strict_certificates: false,
+            strict_certificates: true,
             option_names: &TlsOptionNames::DEFAULT,
         }
     }

@@ -1,5 +1,5 @@
 //! `verify CA_FILE CHAIN_FILE…` prints, for each client certificate chain (PEM, leaf first),
-//! whether default verification and strict verification accept it.
+//! whether lenient verification and strict verification accept it.
 
 use std::time::Duration;
 

@@ -57,22 +57,22 @@ impl Verifier {
     pub fn from_file(file: &Path) -> Result<Verifier, TlsError> {
         let trusted = files::certificates(file)?;
         let hints = trusted.iter().map(|certificate| certificate.subject.clone().into()).collect();
-        Ok(Verifier { trust: Trust::These(trusted), is_strict: false, policy: None, hints })
+        Ok(Verifier { trust: Trust::These(trusted), is_strict: true, policy: None, hints })
     }
 
     /// Creates a verifier that trusts the CAs of the system.
     pub fn from_system_roots() -> Verifier {
-        Verifier { trust: Trust::System, is_strict: false, policy: None, hints: Vec::new() }
+        Verifier { trust: Trust::System, is_strict: true, policy: None, hints: Vec::new() }
     }
 
     /// Creates a verifier that accepts every certificate: the connection is encrypted, but the
     /// remote side is not authenticated.
     pub fn insecure() -> Verifier {
-        Verifier { trust: Trust::Anybody, is_strict: false, policy: None, hints: Vec::new() }
+        Verifier { trust: Trust::Anybody, is_strict: true, policy: None, hints: Vec::new() }
     }
 
     /// Sets whether to accept only the chains that webpki accepts, which follows the rules of the
-    /// public web. By default, chains that Go's TLS accepts are valid too.
+    /// public web. That is the default. Otherwise, chains that Go's TLS accepts are valid too.
     #[must_use]
     pub fn strict(self, is_strict: bool) -> Verifier {
         Verifier { is_strict, ..self }

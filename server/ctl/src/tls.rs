@@ -81,6 +81,8 @@ impl TlsOptions {
         } else {
             Verifier::from_file(Path::new(&self.authorities))?
         };
+        // Every certificate that etcdctl accepts must work.
+        let verifier = verifier.strict(false);
         let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         if self.certificate.is_empty() != self.key.is_empty() {
             let given = if self.key.is_empty() { &self.certificate } else { &self.key };

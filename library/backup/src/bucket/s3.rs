@@ -58,7 +58,7 @@ impl S3 {
         let mut settings = TlsSettings::default();
         settings.trusted_ca_file =
             std::env::var_os("AWS_CA_BUNDLE").filter(|it| !it.is_empty()).map(Into::into);
-        let tls = Tls::for_urls(&settings, &TlsProtocol::default(), &[])
+        let tls = Tls::for_urls(&settings, &TlsProtocol::lenient(), &[])
             .map_err(|error| SettingError::new(format!("AWS_CA_BUNDLE: {error}")))?;
         let store = AmazonS3Builder::from_env()
             .with_bucket_name(bucket)

@@ -179,6 +179,24 @@ fn failed_reload_is_retried() {
     assert!(!Arc::ptr_eq(&before, &tls.contents()));
 }
 
+#[test]
+fn a_ca_certificate_as_a_leaf_is_accepted_only_on_request() {
+    use rustls::server::danger::ClientCertVerifier;
+
+    let directory = TempDir::new().expect("a directory");
+    let mut parameters = CertificateParams::new(["localhost".to_owned()]).expect("a name");
+    parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let leaf = parameters.self_signed(&KeyPair::generate().expect("a key")).expect("a certificate");
+    let trusted = file(directory.path(), "ca.pem", leaf.pem());
+    let verifier = || Verifier::from_file(&trusted).expect("a CA");
+    let accepts = |verifier: Verifier| {
+        verifier.verify_client_cert(leaf.der(), &[], rustls::pki_types::UnixTime::now()).is_ok()
+    };
+    assert!(!accepts(verifier()));
+    assert!(!accepts(verifier().strict(TlsProtocol::default().strict_certificates)));
+    assert!(accepts(verifier().strict(TlsProtocol::lenient().strict_certificates)));
+}
+
 /// Checks that a client without its own certificate rejects a server certificate from a trusted CA
 /// if it is revoked or does not match the expected name. `server_name` overrides the URL's host as
 /// that name.
