@@ -44,6 +44,8 @@ pub(crate) enum Command {
     Dev(DevArguments),
     #[command(flatten)]
     Client(ClientCommand),
+    /// Print the version of etcdctl that the client commands match, and Tenure's version
+    Version(Box<tenure_ctl::options::Options>),
     /// List and verify the continuous backup, and restore to a point in time
     #[command(subcommand)]
     Backup(crate::backup::BackupCommand),
@@ -100,10 +102,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Com
     let words: Vec<OsString> = arguments.into_iter().collect();
     match try_parse(words.clone()) {
         Ok(Parsed::Command(command)) => Ok(*command),
-        Ok(Parsed::Version) => match stdout::write(version_lines()) {
-            Ok(()) => Err(ExitCode::SUCCESS),
-            Err(_) => Err(ExitCode::FAILURE),
-        },
+        Ok(Parsed::Version) => Err(print(version_lines())),
         Err(error) => {
             // Nothing can be done if even the error cannot be printed.
             let _ = error.print();
@@ -152,6 +151,9 @@ fn try_parse(mut words: Vec<OsString>) -> Result<Parsed, clap::Error> {
     }
     let arguments = tenure_ctl::arguments::rewrite(&definition, words);
     let mut matches = definition.clone().try_get_matches_from(arguments)?;
+    for line in tenure_ctl::options::debug_lines(&matches) {
+        eprintln!("{line}");
+    }
     let cli =
         Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition))?;
     let mut command = cli.command;
@@ -160,6 +162,19 @@ fn try_parse(mut words: Vec<OsString>) -> Result<Parsed, clap::Error> {
         serve.log_format = serve.log_format.or(is_etcd.then_some(serve::flags::LogFormat::Json));
     }
     Ok(Parsed::Command(Box::new(command)))
+}
+
+fn print(text: String) -> ExitCode {
+    if stdout::write(text).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Runs `version`, which prints etcdctl's lines, followed by Tenure's own version.
+pub(crate) fn print_client_version() -> ExitCode {
+    use tenure_server::{API_VERSION, VERSION};
+    let (api, _patch) = API_VERSION.rsplit_once('.').expect("a version has three numbers");
+    print(format!(
+        "etcdctl version: {API_VERSION}\nAPI version: {api}\nTenure version: {VERSION}\n"
+    ))
 }
 
 /// Returns the output of `--version`: etcd's lines, which other programs parse, followed by

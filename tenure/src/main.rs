@@ -44,6 +44,7 @@ fn main() -> ExitCode {
         Command::Sim(arguments) => sim::main(&arguments),
         #[cfg(feature = "lab")]
         Command::Lab(arguments) => lab::main(&arguments),
+        Command::Version(_options) => cli::print_client_version(),
         Command::Backup(command) => backup::main(command),
         Command::Migrate(command) => migrate::main(&command),
         Command::Salvage(arguments) => salvage::main(&arguments),

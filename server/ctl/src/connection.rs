@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::error::Error;
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tenure_api::ApiError;
 use tenure_api::error::REASON;
@@ -39,7 +39,10 @@ pub(crate) enum Kind {
 /// disabled, returns a connection without a token.
 async fn sign_in(options: &Options, channel: Channel) -> Result<Connection, Status> {
     let token = match options.credentials() {
-        Some((name, password)) => Token::log_in(&channel, name, password).await?,
+        Some((name, password)) => {
+            options.trace(format_args!("logging in as {name}"));
+            Token::log_in(&channel, name, password).await?
+        }
         None => Token::ANONYMOUS,
     };
     Ok(token.attach(channel))
@@ -140,6 +143,7 @@ async fn try_endpoint(options: &Options, endpoint: &str, call: &Call<'_>) -> Res
 async fn ask(options: &Options, channel: Channel, call: &Call<'_>) -> Result<(), Status> {
     with_deadline(options.command_timeout, async { call(sign_in(options, channel).await?).await })
         .await
+        .inspect_err(|status| options.trace(format_args!("request failed: {}", describe(status))))
 }
 
 pub(super) async fn with_deadline<T>(
@@ -155,6 +159,16 @@ pub(super) async fn with_deadline<T>(
 async fn connect(options: &Options, endpoint: &str) -> Result<Channel, String> {
     let connector = Connector::new(options, endpoint, b"h2")?;
     connector.prefetch().await;
+    let transport = if connector.is_encrypted() { "with TLS" } else { "without TLS" };
+    options.trace(format_args!("{endpoint}: connecting {transport}"));
+    let began = Instant::now();
+    let result = dial(options, connector).await;
+    let outcome = result.as_ref().err().map_or("connected", String::as_str);
+    options.trace(format_args!("{endpoint}: {outcome}, after {:.1?}", began.elapsed()));
+    result
+}
+
+async fn dial(options: &Options, connector: Connector) -> Result<Channel, String> {
     // The connector establishes the connection, including TLS, so tonic always sees `http://`.
     let builder = Endpoint::from_shared(format!("http://{}", connector.authority()));
     let mut dialer = Dialer::new(builder.map_err(|error| root_cause(&error))?);

@@ -5,7 +5,7 @@ use std::env;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use clap::{Args, Command, FromArgMatches};
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 
 use crate::boolean::GoBool;
 use crate::discovery::DiscoveryOptions;
@@ -15,7 +15,7 @@ use crate::{Failure, duration};
 
 /// The id of each option, and the environment variables that can set it. Tenure's variable takes
 /// precedence over etcdctl's.
-const ENVIRONMENT: [(&str, [&str; 2]); 19] = [
+const ENVIRONMENT: [(&str, [&str; 2]); 20] = [
     ("endpoints", ["TENURE_ENDPOINTS", "ETCDCTL_ENDPOINTS"]),
     ("discovery_srv", ["TENURE_DISCOVERY_SRV", "ETCDCTL_DISCOVERY_SRV"]),
     ("discovery_srv_name", ["TENURE_DISCOVERY_SRV_NAME", "ETCDCTL_DISCOVERY_SRV_NAME"]),
@@ -31,6 +31,7 @@ const ENVIRONMENT: [(&str, [&str; 2]); 19] = [
         ["TENURE_INSECURE_SKIP_TLS_VERIFY", "ETCDCTL_INSECURE_SKIP_TLS_VERIFY"],
     ),
     ("write_out", ["TENURE_WRITE_OUT", "ETCDCTL_WRITE_OUT"]),
+    ("debug", ["TENURE_DEBUG", "ETCDCTL_DEBUG"]),
     ("hex", ["TENURE_HEX", "ETCDCTL_HEX"]),
     ("dial_timeout", ["TENURE_DIAL_TIMEOUT", "ETCDCTL_DIAL_TIMEOUT"]),
     ("command_timeout", ["TENURE_COMMAND_TIMEOUT", "ETCDCTL_COMMAND_TIMEOUT"]),
@@ -67,6 +68,9 @@ pub struct Options {
     /// Print in hexadecimal: keys and values with -w simple, and ids in some other formats
     #[arg(long, go_bool = false)]
     pub(crate) hex: bool,
+    /// Print these options, and each connection and login, to standard error
+    #[arg(long, go_bool = false)]
+    pub(crate) debug: bool,
     /// Timeout for connecting to an endpoint, once its name is resolved
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration::parse)]
     pub(crate) dial_timeout: Duration,
@@ -128,6 +132,13 @@ impl Options {
         Some(user.split_once(':').unwrap_or_else(asked))
     }
 
+    /// Prints a line to standard error if `--debug` is set.
+    pub(crate) fn trace(&self, line: std::fmt::Arguments<'_>) {
+        if self.debug {
+            eprintln!("debug: {line}");
+        }
+    }
+
     /// The maximum size of a request, in bytes.
     pub(crate) fn send_limit_bytes(&self) -> usize {
         if self.max_request_bytes == 0 {
@@ -149,6 +160,29 @@ pub fn with_environment(definition: Command) -> Command {
     with_variables(definition, &|variable| {
         env::var_os(variable).is_some_and(|value| !value.is_empty())
     })
+}
+
+/// Returns the lines with which `--debug` lists the options of a parsed client command, or none
+/// without that flag. They have etcdctl's form, but passwords are masked.
+pub fn debug_lines(matches: &ArgMatches) -> Vec<String> {
+    if let Some((_, inner)) = matches.subcommand() {
+        return debug_lines(inner);
+    }
+    if !matches!(matches.try_get_one("debug"), Ok(Some(true))) {
+        return Vec::new();
+    }
+    let mut lines = ENVIRONMENT.map(|(id, [_, variable])| {
+        let values = matches.try_get_raw(id).ok().flatten().into_iter().flatten();
+        let value = values.map(|value| value.to_string_lossy()).collect::<Vec<_>>().join(",");
+        match (id, value.split_once(':')) {
+            ("password", _) if !value.is_empty() => format!("{variable}=***"),
+            ("user", Some((name, _))) => format!("{variable}={name}:***"),
+            ("endpoints", _) => format!("{variable}=[{value}]"),
+            _ => format!("{variable}={value}"),
+        }
+    });
+    lines.sort();
+    lines.into()
 }
 
 /// Whether `name` is an environment variable that sets an option of the client commands.

@@ -33,6 +33,32 @@ fn tenure_at(endpoints: &str, words: &[&str], input: &str) -> String {
 }
 
 #[test]
+fn version_needs_no_server() {
+    let text = tenure_at("127.0.0.1:1", &["version"], "");
+    assert!(text.starts_with("etcdctl version: 3.7.3\nAPI version: 3.7\n"), "{text}");
+}
+
+#[tokio::test]
+async fn debug_shows_the_options_and_the_connections_but_no_password() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let at = cluster.endpoints();
+    for (words, variable, is_shown) in [
+        (["--debug", "--user=ann:secret"], "", true),
+        (["--user=ann", "--password=secret"], "true", true),
+        (["--debug=false", "--user=ann:secret"], "true", false),
+    ] {
+        let mut command = tenure();
+        command.args(words).args(["put", "k", "v", &format!("--endpoints=127.0.0.1:1,{at}")]);
+        let output = command.env("ETCDCTL_DEBUG", variable).output().expect("it starts");
+        let log = String::from_utf8_lossy(&output.stderr);
+        assert!(output.stdout == b"OK\n" && !log.contains("secret"), "{log}");
+        for text in ["ETCDCTL_DIAL_TIMEOUT=2s\n", ":1: Connection refused", ": connected"] {
+            assert_eq!(log.contains(text), is_shown, "{text} in {log}");
+        }
+    }
+}
+
+#[test]
 fn a_closed_output_is_not_an_error() {
     for words in
         [&["completions", "bash"][..], &["sim", "--seed", "7", "--short", "--seconds", "1"]]
