@@ -52,6 +52,7 @@ mod migration;
 mod observing;
 mod overload;
 mod passwords;
+mod pings;
 mod ports;
 mod process;
 mod quotas;
