@@ -8,14 +8,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tenure_raft::Time;
 use tenure_store::znodes::{
-    Access, Batch, Change, Connect, Effect, Identity, Outcome, Readers, Session, Tree, TreeCommand,
-    Write, grace_us, read_ahead,
+    Access, Batch, Change, Connect, Effect, Identity, Outcome, QuotaMode, Readers, Session, Tree,
+    TreeCommand, Write, grace_us, read_ahead,
 };
 
 pub use self::renewal::Renewal;
 use super::reads::ReadContext;
 use super::request::{Output, QUEUED_BYTES, Read, Request, Response};
 use super::watches::Watches;
+use crate::command::QUOTA_LEVEL;
 
 /// Number of znodes that are prefetched at a time. This many fit into the CPU's L1 cache.
 const READ_AHEAD: usize = 128;
@@ -128,6 +129,7 @@ pub struct Processor<T> {
     ready: BTreeSet<u64>,
     event_bytes: usize,
     linearizable_reads: bool,
+    quota_mode: QuotaMode,
 }
 
 impl<T> Processor<T> {
@@ -142,7 +144,18 @@ impl<T> Processor<T> {
             ready: BTreeSet::new(),
             event_bytes: 0,
             linearizable_reads,
+            quota_mode: QuotaMode::Unsupported,
         }
+    }
+
+    /// Sets whether the following writes are checked against quotas. Until this is called with a
+    /// `cluster_level` at which all members know quotas, they can be neither set nor enforced.
+    pub fn configure_quotas(&mut self, cluster_level: u8, enforce: bool) {
+        self.quota_mode = match (cluster_level >= QUOTA_LEVEL, enforce) {
+            (false, _) => QuotaMode::Unsupported,
+            (true, false) => QuotaMode::Counted,
+            (true, true) => QuotaMode::Enforced,
+        };
     }
 
     /// The tree from which local reads are served.
@@ -285,7 +298,15 @@ impl<T> Processor<T> {
         };
         let bytes = bytes + identities.iter().map(|identity| identity.id.len()).sum::<usize>();
         let Session { id: session, generation, .. } = session;
-        let batch = Batch { connection: id, session, generation, time_ms, identities, writes };
+        let batch = Batch {
+            connection: id,
+            session,
+            generation,
+            time_ms,
+            identities,
+            quota_mode: self.quota_mode,
+            writes,
+        };
         Some((TreeCommand::Batch(batch), bytes))
     }
 
@@ -394,7 +415,10 @@ impl<T> Processor<T> {
                         self.close(connection);
                     }
                 }
-                Effect::Refused(_) | Effect::Done { .. } | Effect::Barrier(_) => {}
+                Effect::Refused(_)
+                | Effect::Done { .. }
+                | Effect::OverQuota(_)
+                | Effect::Barrier(_) => {}
             }
             if let Some(id) = proposer {
                 self.respond(id, effect, &mut access);
@@ -445,7 +469,7 @@ impl<T> Processor<T> {
                     connection.serve_read(id, tree, &mut self.watches, access);
                 }
             }
-            Effect::Changed(_) | Effect::Ended(_) => {}
+            Effect::Changed(_) | Effect::Ended(_) | Effect::OverQuota(_) => {}
         }
     }
 
@@ -539,7 +563,8 @@ impl<T> Connection<T> {
             .iter_mut()
             .take_while(|pending| Arc::ptr_eq(&pending.identities, &identities))
         {
-            if bytes >= max_bytes {
+            // A new quota ends the batch, so that one entry takes at most one pass over the tree.
+            if bytes >= max_bytes || writes.last().is_some_and(Write::may_add_quota) {
                 break;
             }
             requests += 1;

@@ -74,7 +74,11 @@ impl ReadContext<'_, '_> {
 
     fn readable(&mut self, path: &[u8], wanted: i32) -> Result<Node, Code> {
         let node = self.tree.get(path).ok_or(Code::NoNode)?;
-        if self.access.permits(node, wanted) { Ok(node.clone()) } else { Err(Code::NoAuth) }
+        if self.access.permits(node, wanted) {
+            Ok(self.tree.for_reading(node))
+        } else {
+            Err(Code::NoAuth)
+        }
     }
 
     fn watch_if(&mut self, watch: bool, path: &[u8], kind: WatchKinds) {

@@ -133,3 +133,24 @@ fn an_unsent_child_list_counts_replaced_znodes_as_pinned() {
     member.processor.take_output(WATCHER);
     assert_eq!(member.processor.pinned_bytes(WATCHER), 0);
 }
+
+#[test]
+fn an_entry_has_at_most_one_write_that_adds_a_quota() {
+    let mut member = Member::new();
+    for path in ["/a", "/zookeeper/quota/a/zookeeper_stats", "/zookeeper/quota/b/zookeeper_stats"] {
+        let create = Op::Create {
+            path: path.into(),
+            data: None,
+            acl: Acl::default(),
+            kind: Kind::Persistent,
+            is_sequential: false,
+        };
+        member.processor.push(WRITER, (), Request::Write(Write::One(create)), 0);
+    }
+    for responses in [2, 1] {
+        let (command, _) = member.processor.poll(WRITER, Time(0), 0).expect("a batch");
+        member.processor.take_output(WRITER);
+        member.apply(command);
+        assert_eq!(member.processor.take_output(WRITER).len(), responses);
+    }
+}

@@ -4,7 +4,7 @@
 use tenure_kv::{Kv, KvReplica};
 use tenure_replica::{FeatureLevel, Halt, Incompatible, Options, Reply, StateMachine};
 use tenure_store::Command;
-use tenure_store::znodes::TreeCommand;
+use tenure_store::znodes::{Batch, QuotaMode, TreeCommand};
 
 use crate::harness::{Cluster, Disks};
 
@@ -16,7 +16,15 @@ fn older() -> Options {
 
 /// A command that older releases do not support, because it needs the newest feature level.
 fn newest() -> Command {
-    Command::Znodes(TreeCommand::Expire)
+    Command::Znodes(TreeCommand::Batch(Batch {
+        connection: 1,
+        session: 1,
+        generation: 1,
+        time_ms: 0,
+        identities: Vec::new(),
+        quota_mode: QuotaMode::Counted,
+        writes: Vec::new(),
+    }))
 }
 
 #[test]

@@ -12,3 +12,4 @@ mod rules;
 mod transcripts;
 mod values;
 mod vectors;
+mod znode_quotas;

@@ -6,6 +6,7 @@
 //!         | 3                                                        expire
 //!         | 4 mzxid data time_ms
 //!         | 5 count session…                                         renew
+//!         | 6 and 7, like 2                    a batch whose quotas are counted, or enforced
 //! write   = op | 16 count op… | 17 (barrier) | 18 (close) | 19 last_zxid | 20 count record…
 //!         | 21 timeout_ms | 22 count (session timeout_ms)…
 //! op      = 1 path data acl kind is_sequential:1 | 2 path version | 3 path data version
@@ -20,6 +21,7 @@ use super::acl::{Acl, Identity, Scheme};
 use super::command::{Batch, Connect, ImportStep, Op, TreeCommand, Write};
 use super::node::{Kind, Meta, Record};
 use super::outcome::Code;
+use super::quota::QuotaMode;
 use crate::wire::{
     DecodeError, Reader, put_bytes, put_list, put_signed, put_varint, take_flags, take_list,
 };
@@ -44,9 +46,14 @@ impl TreeCommand {
                 generation,
                 time_ms,
                 identities,
+                quota_mode,
                 writes,
             }) => {
-                out.push(2);
+                out.push(match quota_mode {
+                    QuotaMode::Unsupported => 2,
+                    QuotaMode::Counted => 6,
+                    QuotaMode::Enforced => 7,
+                });
                 put_numbers([*connection as i64, *session, *generation, *time_ms], out);
                 put_list(identities, out, |Identity { scheme, id }, out| {
                     out.push(*scheme as u8);
@@ -83,7 +90,12 @@ impl TreeCommand {
                     password,
                 })
             }
-            2 => {
+            tag @ (2 | 6 | 7) => {
+                let quota_mode = match tag {
+                    2 => QuotaMode::Unsupported,
+                    6 => QuotaMode::Counted,
+                    _ => QuotaMode::Enforced,
+                };
                 let [connection, session, generation, time_ms] = take_numbers(reader)?;
                 let identities = take_list(reader, |reader| {
                     Ok(Identity { scheme: Scheme::decode(reader)?, id: reader.bytes()? })
@@ -96,6 +108,7 @@ impl TreeCommand {
                     generation,
                     time_ms,
                     identities,
+                    quota_mode,
                     writes,
                 })
             }

@@ -1,11 +1,12 @@
 //! The commands on the tree of znodes. A command contains every input that could differ between
-//! members: the wall-clock time, identities and passwords.
+//! members: the wall-clock time, identities, passwords, and whether quotas are enforced.
 
 use bytes::Bytes;
 
 use super::acl::{Acl, Identity};
 use super::node::{Kind, Record};
 use super::outcome::Code;
+use super::quota::{self, QuotaMode};
 use super::tree::Password;
 
 /// A command on znodes or ZooKeeper sessions, as stored in a log entry.
@@ -63,6 +64,8 @@ pub struct Batch {
     pub time_ms: i64,
     /// The authenticated identities of the connection's client.
     pub identities: Vec<Identity>,
+    /// The treatment of quotas in these requests.
+    pub quota_mode: QuotaMode,
     /// The requests, in order.
     pub writes: Vec<Write>,
 }
@@ -140,6 +143,13 @@ impl Write {
             Write::Multi(ops) => ops,
             Write::Barrier | Write::Close | Write::Import(_) => &[],
         }
+    }
+
+    /// Whether the request may add a quota, which takes a pass over the quota's subtree.
+    pub fn may_add_quota(&self) -> bool {
+        let adds =
+            |op: &Op| matches!(op, Op::Create { path, .. } if quota::defined_by(path).is_some());
+        matches!(self, Write::Import(ImportStep::Nodes(_))) || self.ops().iter().any(adds)
     }
 
     fn needs_space(&self) -> bool {

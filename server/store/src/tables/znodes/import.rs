@@ -229,6 +229,7 @@ impl Tree {
             tree.add_record(&take_record(&mut Reader::sharing(&record)).ok()?, 0, 0).ok()?;
         }
         tree.start_sessions(timeout_ms as u32, 0).ok()?;
+        tree.refresh_quotas();
         Some(tree)
     }
 }

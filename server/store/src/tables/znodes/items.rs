@@ -19,6 +19,7 @@ use bytes::Bytes;
 use super::codec::{put_numbers, put_record, take_numbers, take_record};
 use super::node::{Fields, Kind, Node, Record};
 use super::path::{BUILT_IN, is_valid_path, parent_path};
+use super::quota::Quota;
 use super::tree::{FIRST_ZXID, MAX_ZXID, Session, Tree};
 use crate::Cursor;
 use crate::checkpoint::error::{CheckpointError, require};
@@ -220,6 +221,11 @@ impl Table for Tree {
         Ok(())
     }
 
+    fn end_part(&mut self, _progress: &mut Progress) -> Result<(), CheckpointError> {
+        self.refresh_quotas();
+        Ok(())
+    }
+
     fn verify(
         &self,
         item: &mut Reader<'_>,
@@ -277,6 +283,8 @@ impl Table for Tree {
             (rebuilt.sum, rebuilt.node_bytes) == (self.sum, self.node_bytes),
             "the sums are those of the znodes"
         );
+        let quotas = Quota::of_znodes(nodes.iter().map(|node| (node.path(), node.data())));
+        assert!(self.quotas().eq(&quotas), "the quotas are those of the znodes");
         let indexes =
             |tree: &Tree| (tree.ephemerals.clone(), tree.due.clone(), tree.by_end.clone());
         assert!(

@@ -6,8 +6,8 @@
 //! watch events (ADR 42).
 //!
 //! Reading order: `node`, `acl` and `access` (the data), `command` and `outcome` (the interface),
-//! `tree` and `index` (the table), `writes` and `sessions` (how commands are applied), `import`
-//! (migration and backups), `items` (checkpoints).
+//! `tree`, `index` and `quota` (the table), `writes` and `sessions` (how commands are applied),
+//! `import` (migration and backups), `items` (checkpoints).
 
 mod access;
 mod acl;
@@ -19,6 +19,7 @@ mod items;
 mod node;
 mod outcome;
 mod path;
+mod quota;
 mod sessions;
 mod tree;
 mod writes;
@@ -29,6 +30,7 @@ pub use command::{Batch, Connect, ImportStep, Op, TreeCommand, Write};
 pub use node::{Kind, MAX_TTL_MS, Meta, Node, Record, Stat, read_ahead};
 pub use outcome::{Change, Code, Effect, EventType, Outcome, Refusal, WriteResult};
 pub use path::{CONFIG_PATH, QUOTA_PATH, is_valid_path, parent_path};
+pub use quota::{Excess, Limit, Quota, QuotaMode, Usage};
 pub use sessions::MAX_SESSIONS;
 pub use tree::{Password, Session, Tree, grace_us};
 

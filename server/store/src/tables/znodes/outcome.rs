@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::node::Node;
+use super::quota::Excess;
 use super::tree::{Session, Tree};
 
 macro_rules! codes {
@@ -55,7 +56,8 @@ codes! {
     ReconfigDisabled = -123,
     /// The connection has not authenticated with a required scheme.
     SessionClosedRequireAuth = -124,
-    /// The state has reached its quota or its memory budget, or the disks are full.
+    /// A subtree has reached a hard limit, the state has reached its quota or its memory budget, or
+    /// the disks are full.
     QuotaExceeded = -125,
 }
 
@@ -118,6 +120,8 @@ pub enum Effect {
     Ended(i64),
     /// The command was rejected, and not executed.
     Refused(Refusal),
+    /// A write has exceeded a soft limit of a quota, or was rejected by a hard limit.
+    OverQuota(Box<Excess>),
     /// The next write of the batch was executed. Only the member that proposed the batch gets this
     /// effect.
     Done {

@@ -11,6 +11,7 @@ use super::command::{Batch, Connect, ImportStep, TreeCommand, Write};
 use super::node::read_ahead;
 use super::outcome::{Effect, Outcome, Refusal, WriteResult};
 use super::path::{CONFIG_PATH, parent_path};
+use super::quota::QuotaMode;
 use super::tree::{Session, Tree};
 use super::writes::Execution;
 use crate::table::{Applying, Responses};
@@ -49,6 +50,8 @@ impl Tree {
             access: Access::default(),
             max_bytes: applying.space_bytes.map(|bytes| bytes.saturating_add(self.size_bytes())),
             is_corrupt,
+            quota_mode: QuotaMode::Unsupported,
+            is_in_multi: false,
             effects: Vec::new(),
             tree: self,
         };
@@ -58,6 +61,7 @@ impl Tree {
                 (execution.session, execution.access) =
                     (batch.session, Access::new(&batch.identities));
                 execution.time_ms = batch.time_ms;
+                execution.quota_mode = batch.quota_mode;
                 (Some(batch.connection), execution.batch(batch, is_awaited))
             }
             TreeCommand::Renew(sessions) => {
@@ -66,6 +70,7 @@ impl Tree {
             }
             TreeCommand::Expire => {
                 execution.expire();
+                execution.tree.refresh_quotas();
                 (None, Ok(()))
             }
             TreeCommand::Configure { mzxid, data, time_ms } => {
@@ -116,6 +121,7 @@ impl Tree {
             | Write::Import(
                 ImportStep::Nodes(_) | ImportStep::Sessions(_) | ImportStep::End { .. },
             ) => usize::MAX,
+            write if write.may_add_quota() => usize::MAX,
             write => write.ops().len().saturating_mul(1 + self.max_acl_bytes / ACL_BYTES_PER_OP),
         };
         batch.writes.iter().map(work).fold(0, usize::saturating_add) > most
@@ -178,6 +184,7 @@ impl Execution<'_> {
                     WriteResult::One(Ok(None))
                 }
             };
+            self.tree.refresh_quotas();
             self.effects
                 .extend(is_awaited.then_some(Effect::Done { zxid: self.tree.zxid, result }));
             if matches!(write, Write::Close) {

@@ -54,6 +54,7 @@ impl Client {
             generation,
             time_ms: 0,
             identities,
+            quota_mode: QuotaMode::Enforced,
             writes,
         })
     }
@@ -450,6 +451,10 @@ fn a_session_with_most_of_the_znodes_ends_as_if_each_were_deleted() {
         .collect();
     for path in &paths {
         assert_eq!(client.create(path, Kind::Ephemeral(0)), Ok(()));
+    }
+    // The invariants compare this quota's usage with the remaining znodes.
+    for name in ["", "/zookeeper_limits", "/zookeeper_stats"] {
+        assert_eq!(client.create(&format!("/zookeeper/quota/a{name}"), Kind::Persistent), Ok(()));
     }
     let before = client.store.snapshot();
     let ops =

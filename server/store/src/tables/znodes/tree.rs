@@ -9,6 +9,7 @@ use super::acl::{Acl, AclEntry, perms};
 use super::index::Index;
 use super::node::{Fields, Key, Kind, Meta, Node};
 use super::path::{self, BUILT_IN, CONFIG_PATH};
+use super::quota::{Quota, Quotas};
 use crate::hash::Hasher;
 
 /// The zxid of a new tree: the beginning of epoch 1.
@@ -115,6 +116,7 @@ pub struct Tree {
     pub(super) due: OrdSet<(u64, Key)>,
     /// The session ids, ordered by expiry time.
     pub(super) by_end: OrdSet<(u64, i64)>,
+    pub(super) quotas: Quotas,
     /// The sum of the hashes of all znodes and sessions.
     pub(super) sum: u64,
     pub(super) node_bytes: u64,
@@ -168,6 +170,20 @@ impl Tree {
     /// is the root.
     pub fn get(&self, path: &[u8]) -> Option<&Node> {
         self.nodes.get(if path.is_empty() { b"/" } else { path })
+    }
+
+    /// Returns a znode of this tree as a client reads it: the `zookeeper_stats` of a quota has the
+    /// current usage as its data.
+    pub fn for_reading(&self, node: &Node) -> Node {
+        match self.quotas.stats(node.path()) {
+            Some(stats) => node.with_data(Some(stats.as_bytes()), node.fields()),
+            None => node.clone(),
+        }
+    }
+
+    /// All quotas, in the order of their paths.
+    pub fn quotas(&self) -> impl Iterator<Item = &Quota> {
+        self.quotas.iter()
     }
 
     /// The names of a znode's children, ascending.
@@ -272,6 +288,7 @@ impl Tree {
             ephemerals,
             due,
             by_end,
+            quotas: Quotas::default(),
             sum: 0,
             node_bytes: 0,
             replaced_bytes: 0,
@@ -282,7 +299,9 @@ impl Tree {
 
     /// Adds or replaces a znode.
     pub(super) fn put(&mut self, node: &Node) {
-        if let Some(old) = self.nodes.insert(node) {
+        let old = self.nodes.insert(node);
+        self.quotas.on_change(node.path(), old.as_ref(), Some(node));
+        if let Some(old) = old {
             self.unindex(&old);
         }
         self.sum = self.sum.wrapping_add(node.hash());
@@ -299,6 +318,7 @@ impl Tree {
     /// Removes a znode, if it exists.
     pub(super) fn remove(&mut self, path: &[u8]) {
         if let Some(old) = self.nodes.remove(path) {
+            self.quotas.on_change(path, Some(&old), None);
             self.unindex(&old);
         }
     }
@@ -320,13 +340,24 @@ impl Tree {
         let before_bytes = std::mem::take(&mut self.node_bytes);
         (self.nodes, self.ephemerals, self.due) = Default::default();
         self.sum = self.sessions.values().fold(0, |sum, session| sum.wrapping_add(session.hash()));
+        // The quotas have counted the remaining znodes already.
+        let quotas = std::mem::take(&mut self.quotas);
         for node in &others {
             self.put(node);
+        }
+        self.quotas = quotas;
+        for node in &owned {
+            self.quotas.on_change(node.path(), Some(node), None);
         }
         self.replaced_bytes += before_bytes - self.node_bytes;
         // The next checkpoint writes the remaining znodes, instead of all deletions.
         self.deletions = Deletions::complete_above(self.zxid);
         owned
+    }
+
+    /// Puts the quotas into force whose znodes have changed since the last call.
+    pub(super) fn refresh_quotas(&mut self) {
+        self.quotas.refresh(&self.nodes);
     }
 
     fn unindex(&mut self, node: &Node) {

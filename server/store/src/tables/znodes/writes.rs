@@ -9,6 +9,7 @@ use super::command::Op;
 use super::node::{Fields, Kind, MAX_TTL_MS, Meta, Node};
 use super::outcome::{Change, Code, Effect, EventType};
 use super::path::{BUILT_IN, QUOTA_PATH, is_valid_path, parent_path};
+use super::quota::{Excess, Quota, QuotaMode, Usage};
 use super::tree::Tree;
 
 /// The time for which a container stays after its last child is deleted, in microseconds. ZooKeeper
@@ -32,6 +33,9 @@ pub(super) struct Execution<'a> {
     pub(super) max_bytes: Option<u64>,
     /// Whether a corruption alarm forbids all writes.
     pub(super) is_corrupt: bool,
+    pub(super) quota_mode: QuotaMode,
+    /// Whether the current operation is a part of a multi, which checks the quotas itself.
+    pub(super) is_in_multi: bool,
     pub(super) effects: Vec<Effect>,
 }
 
@@ -63,19 +67,62 @@ fn next_version(current: i32, expected: i32) -> Result<i32, Code> {
 impl Execution<'_> {
     /// Executes the operations atomically. On failure, rolls back and returns the index and the
     /// error of the failed operation.
+    ///
+    /// Quotas are checked at the end, so that the space which one operation frees is available to
+    /// all others. The failed operation is then the first one that went beyond the limit.
     pub(super) fn multi(&mut self, ops: &[Op]) -> Result<Vec<Option<Node>>, (usize, Code)> {
         let before = self.tree.clone();
         let effects = self.effects.len();
-        let results: Result<Vec<_>, _> = ops
-            .iter()
-            .enumerate()
-            .map(|(at, op)| self.execute(op).map_err(|code| (at, code)))
-            .collect();
+        self.is_in_multi = true;
+        let mut over_quota = Vec::new();
+        let execute = |(at, op)| {
+            let node = self.execute(op).map_err(|code| (at, code))?;
+            if let Some(node) = &node {
+                over_quota.extend(self.excesses_since(&before, node.path()).map(|it| (at, it)));
+            }
+            Ok(node)
+        };
+        let mut results: Result<Vec<_>, _> = ops.iter().enumerate().map(execute).collect();
+        self.is_in_multi = false;
+        let remaining = over_quota.iter().filter_map(|(at, excess)| {
+            let mut now = self.excesses_since(&before, &excess.path);
+            Some((*at, now.find(|it| it.unit == excess.unit)?))
+        });
+        let worst = remaining.min_by_key(|(_, it)| !it.limit.is_hard).filter(|_| results.is_ok());
+        if let Some((at, excess)) = &worst
+            && excess.limit.is_hard
+        {
+            results = Err((*at, Code::QuotaExceeded));
+        }
         if results.is_err() {
             *self.tree = before;
             self.effects.truncate(effects);
         }
+        self.effects.extend(worst.map(|(_, excess)| Effect::OverQuota(Box::new(excess))));
         results
+    }
+
+    /// Returns the limits that the growth since `before` violates, in the quota that covers `path`.
+    fn excesses_since(&self, before: &Tree, path: &[u8]) -> impl Iterator<Item = Excess> + use<> {
+        let quotas = self.enforced_quota(path).zip(before.quotas.innermost(path));
+        quotas.map(|(now, before)| now.excesses(before.usage, now.usage)).into_iter().flatten()
+    }
+
+    /// Checks that a single operation may change the usage at `path` by `change`.
+    fn check_quota(&mut self, path: &[u8], change: Usage) -> Result<(), Code> {
+        let Some(quota) = self.enforced_quota(path).filter(|_| !self.is_in_multi) else {
+            return Ok(());
+        };
+        for excess in quota.excesses(quota.usage, quota.usage.plus(change)) {
+            let is_hard = excess.limit.is_hard;
+            self.effects.push(Effect::OverQuota(Box::new(excess)));
+            require(!is_hard, Code::QuotaExceeded)?;
+        }
+        Ok(())
+    }
+
+    fn enforced_quota(&self, path: &[u8]) -> Option<&Quota> {
+        if self.quota_mode == QuotaMode::Enforced { self.tree.quotas.innermost(path) } else { None }
     }
 
     /// Executes an operation within the current zxid. After an error nothing has changed.
@@ -96,6 +143,7 @@ impl Execution<'_> {
             }
             Op::SetData { path, data, version } => {
                 let node = self.existing(path, perms::WRITE)?;
+                self.check_quota(path, Usage::of(data.as_deref()).minus(Usage::of(node.data())))?;
                 let version = next_version(node.fields().meta.version, *version)?;
                 Ok(Some(self.set_data(&node, data.as_deref(), version)))
             }
@@ -158,8 +206,9 @@ impl Execution<'_> {
         require(is_valid_path(&path), Code::BadArguments)?;
         require(self.tree.get(&path).is_none(), Code::NodeExists)?;
         require(!matches!(parent.kind(), Kind::Ephemeral(_)), Code::NoChildrenForEphemerals)?;
-        // ZooKeeper's quotas are not enforced, so it is better to reject one than to accept it.
-        require(parent.path() != QUOTA_PATH, Code::Unimplemented)?;
+        let supports_quotas = self.quota_mode != QuotaMode::Unsupported;
+        require(supports_quotas || parent.path() != QUOTA_PATH, Code::Unimplemented)?;
+        self.check_quota(&path, Usage::of(data))?;
 
         let zxid = self.tree.zxid;
         let time_ms = self.time_ms;
