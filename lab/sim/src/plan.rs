@@ -54,6 +54,11 @@ impl Plan {
         self.zookeeper_clients > 0 && self.cluster.seed.is_multiple_of(5)
     }
 
+    /// Whether ZooKeeper clients set, read and remove quotas.
+    pub fn has_znode_quotas(&self) -> bool {
+        self.zookeeper_clients > 0 && self.cluster.seed % 3 == 2
+    }
+
     /// A short description of the plan in one line.
     pub fn summary(&self) -> String {
         let ClusterPlan { members, spares, network, faults, .. } = &self.cluster;

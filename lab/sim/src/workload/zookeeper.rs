@@ -93,6 +93,8 @@ pub(crate) struct ZooKeeperClient {
     /// child.
     watches: [BTreeSet<Bytes>; 3],
     random: Random,
+    /// The random stream for requests about quotas; `None` if the client sends none.
+    pub(crate) quota_random: Option<Random>,
 }
 
 impl ZooKeeperClient {
@@ -107,6 +109,7 @@ impl ZooKeeperClient {
             last_zxid: 0,
             watches,
             random,
+            quota_random: None,
         }
     }
 
@@ -156,6 +159,9 @@ impl ZooKeeperClient {
         }
         let count = self.random.pick(&[1, 1, 2, 6]);
         let mut frames: Vec<Frame> = (0..count).map(|_| Frame::Request(self.request())).collect();
+        if let Some(random) = &mut self.quota_random {
+            frames.extend(quota_requests(random).into_iter().map(Frame::Request));
+        }
         let fate = self.random.below(60);
         match fate {
             0 => frames.push(Frame::Request(Request::Write(Write::Close))),
@@ -272,6 +278,33 @@ impl ZooKeeperClient {
         }
         None
     }
+}
+
+/// Draws requests that set, change, read or remove a quota. Quotas may be nested.
+fn quota_requests(random: &mut Random) -> Vec<Request> {
+    let parent = format!("/zookeeper/quota{}", random.pick(&["/a", "/a", "/b", "/b", "/a/x"]));
+    let limits = Bytes::from(format!("{parent}/zookeeper_limits"));
+    let stats = Bytes::from(format!("{parent}/zookeeper_stats"));
+    let data = Some(Bytes::from(format!(
+        "count=1,bytes=-1=;byteHardLimit={};countHardLimit={}",
+        random.pick(&[-1, 2, 5, 8]),
+        random.pick(&[-1, 1, 2, 3]),
+    )));
+    let create = |path| Op::Create {
+        path,
+        data: data.clone(),
+        acl: Acl::default(),
+        kind: Kind::Persistent,
+        is_sequential: false,
+    };
+    let ops = match random.below(12) {
+        0..2 => vec![create(parent.into()), create(limits), create(stats)],
+        2 => vec![Op::SetData { path: limits, data, version: -1 }],
+        3 => vec![Op::Delete { path: limits, version: -1 }],
+        4..8 => return vec![Request::Read(Read::GetData { path: stats, watch: true })],
+        _ => Vec::new(),
+    };
+    ops.into_iter().map(|op| Request::Write(Write::One(op))).collect()
 }
 
 impl ZooKeeperAction {

@@ -1,10 +1,12 @@
-//! Tests of ZooKeeper sessions while disks stall or a member is cut off.
+//! Tests of ZooKeeper sessions while disks stall or a member is cut off, and of quotas.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use tenure_kv::zookeeper::Output;
+use tenure_kv::zookeeper::{Output, Response};
 use tenure_sim::{Activity, Intervention, Observation, Plan, Run, Traffic, ZooKeeperAction};
+use tenure_store::znodes::Code;
 
 use crate::recorded::seeds;
 
@@ -74,4 +76,36 @@ fn a_member_stops_responding_if_it_is_cut_off_or_only_its_own_disk_stalls() {
         assert_eq!(disconnected(1, &[Intervention::Cut { links: links.collect() }]), expected);
         assert_eq!(disconnected(1, &[stall(machine)]), expected);
     }
+}
+
+#[test]
+fn quotas_reject_writes_and_report_their_usage_under_faults() {
+    let seen = Rc::new(RefCell::new(BTreeSet::new()));
+    for seed in seeds(&[98, 134], 0..200) {
+        let plan = Plan::from_seed(seed);
+        if !plan.has_znode_quotas() {
+            continue;
+        }
+        let mut run = Run::new(plan);
+        let seen = Rc::clone(&seen);
+        run.listen(Box::new(move |_, observation| {
+            let Observation::Workload(Activity::ZooKeeper { traffic, .. }) = observation else {
+                return;
+            };
+            let Traffic::Received(Output::Response { result, .. }) = traffic else { return };
+            let situation = match result {
+                Err(Code::QuotaExceeded) => "rejected write",
+                Ok(Response::Aborted(_, Code::QuotaExceeded)) => "rejected multi",
+                Ok(Response::Node(node)) if node.data() == Some(b"count=2,bytes=6") => "usage",
+                _ => return,
+            };
+            seen.borrow_mut().insert((seed, situation));
+        }));
+        run.finish().unwrap_or_else(|failure| panic!("{failure}"));
+    }
+    let seen = Vec::from_iter(seen.take());
+    let complete = seen.chunk_by(|one, next| one.0 == next.0).filter(|of_seed| of_seed.len() == 3);
+    let complete: Vec<u64> = complete.map(|of_seed| of_seed[0].0).collect();
+    println!("seeds to record: one of {complete:?}");
+    assert!(!complete.is_empty(), "no seed reaches all three situations: {seen:?}");
 }

@@ -10,7 +10,7 @@ use tenure_kv::zookeeper::{Output, Read, Request, Response};
 use tenure_store::Command;
 use tenure_store::znodes::{Batch, Code, EventType, Op, Refusal, Session, TreeCommand, Write};
 
-use super::model::{Model, Results, Znodes, grace_us, parent_of, text};
+use super::model::{Model, Results, Znodes, grace_us, parent_of, read_znode, text};
 use super::watches::Watches;
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
 use crate::observation::{Activity, Fault, Observation, Traffic};
@@ -314,7 +314,7 @@ fn is_result_of(read: &Read, result: &Result<Response, Code>, znodes: &Znodes) -
         return matches!(result, Ok(Response::Empty));
     };
     let path = text(path);
-    match (znodes.get(&path), result) {
+    match (read_znode(znodes, &path), result) {
         (None, Err(Code::NoNode)) => true,
         (Some(znode), Ok(Response::Node(node))) => {
             (znode.stat, znode.data.as_deref()) == (node.stat(), node.data())

@@ -2,4 +2,5 @@
 
 pub(super) mod connections;
 mod model;
+mod quotas;
 mod watches;

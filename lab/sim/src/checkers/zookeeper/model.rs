@@ -6,8 +6,12 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use tenure_store::znodes::{
-    Batch, Code, Connect, EventType, Kind, Op, Refusal, Stat, Tree, Write, perms,
+    Batch, Code, Connect, EventType, Kind, Op, QuotaMode, Refusal, Stat, Tree, Write, perms,
 };
+
+use super::quotas::{Contents, Quotas};
+
+const QUOTA_PATH: &str = "/zookeeper/quota";
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Znode {
@@ -17,8 +21,7 @@ pub(super) struct Znode {
     sequence: i32,
 }
 
-/// The znodes of a tree, by path. Built-in znodes below the root, which clients do not touch, are
-/// left out.
+/// The znodes of a tree, by path. The built-in znodes that clients do not touch are left out.
 pub(super) type Znodes = BTreeMap<String, Rc<Znode>>;
 
 /// The result of a write: the path and Stat that each operation returns, if any, or the position
@@ -56,7 +59,9 @@ impl Default for Model {
             ..Znode::default()
         };
         let first = Transaction {
-            znodes: Rc::new([("/".to_owned(), Rc::new(root))].into()),
+            znodes: Rc::new(
+                [("/".to_owned(), Rc::new(root)), (QUOTA_PATH.to_owned(), Rc::default())].into(),
+            ),
             changes: Vec::new(),
             results: Ok(Vec::new()),
         };
@@ -75,6 +80,21 @@ pub(super) fn text(path: &[u8]) -> String {
 
 pub(super) fn parent_of(path: &str) -> &str {
     &path[..path.rfind('/').unwrap_or(0).max(1)]
+}
+
+fn contents(znodes: &Znodes) -> Contents<'_> {
+    znodes.iter().map(|(path, it)| (&**path, it.data.as_deref().unwrap_or_default())).collect()
+}
+
+/// Returns the znode at `path` as a client reads it.
+pub(super) fn read_znode(znodes: &Znodes, path: &str) -> Option<Znode> {
+    let mut znode = Znode::clone(znodes.get(path)?);
+    let contents = contents(znodes);
+    if let Some(stats) = Quotas::of(&contents).stats(&contents, path) {
+        znode.stat.data_length = stats.len() as i32;
+        znode.data = Some(stats.into());
+    }
+    Some(znode)
 }
 
 /// The grace period, in microseconds, for which a session outlasts its timeout: a quarter of the
@@ -117,7 +137,7 @@ impl Model {
         {
             return Err(Refusal::Expired);
         }
-        self.transact(id, 0, &[]);
+        self.transact(id, 0, QuotaMode::Counted, &Write::Multi(Vec::new()));
         let mut session = Session { connect, generation: self.zxid(), end_us: 0 };
         session.renew(now_us);
         self.sessions.insert(id, session);
@@ -140,7 +160,7 @@ impl Model {
                 self.end(batch.session);
                 break;
             }
-            self.transact(batch.session, batch.time_ms, write.ops());
+            self.transact(batch.session, batch.time_ms, batch.quota_mode, write);
         }
         zxids
     }
@@ -173,22 +193,27 @@ impl Model {
         let owned = self.znodes().iter().filter(|(_, znode)| znode.stat.ephemeral_owner == session);
         let deletes: Vec<Op> =
             owned.map(|(path, _)| Op::Delete { path: path.clone().into(), version: -1 }).collect();
-        self.transact(session, 0, &deletes);
+        self.transact(session, 0, QuotaMode::Counted, &Write::Multi(deletes));
     }
 
-    fn transact(&mut self, session: i64, time_ms: i64, ops: &[Op]) {
+    fn transact(&mut self, session: i64, time_ms: i64, quota_mode: QuotaMode, write: &Write) {
         let mut draft = Draft {
             znodes: self.znodes().clone(),
             changes: Vec::new(),
             session,
             zxid: self.zxid() + 1,
             time_ms,
+            quota_mode,
         };
-        let results: Results = ops
-            .iter()
-            .enumerate()
-            .map(|(at, op)| draft.execute(op).map_err(|code| (at, code)))
-            .collect();
+        let results: Results = match draft.clone().over_quota(write) {
+            Some(at) => Err((at, Code::QuotaExceeded)),
+            None => write
+                .ops()
+                .iter()
+                .enumerate()
+                .map(|(at, op)| draft.execute(op).map_err(|code| (at, code)))
+                .collect(),
+        };
         let (znodes, changes) = if results.is_ok() {
             (draft.znodes, draft.changes)
         } else {
@@ -198,12 +223,14 @@ impl Model {
     }
 }
 
+#[derive(Clone)]
 struct Draft {
     znodes: Rc<Znodes>,
     changes: Vec<(EventType, String)>,
     session: i64,
     zxid: i64,
     time_ms: i64,
+    quota_mode: QuotaMode,
 }
 
 fn require(holds: bool, code: Code) -> Result<(), Code> {
@@ -211,6 +238,25 @@ fn require(holds: bool, code: Code) -> Result<(), Code> {
 }
 
 impl Draft {
+    /// Returns the index of the operation that a quota rejects, by trying the write without limits.
+    fn over_quota(mut self, write: &Write) -> Option<usize> {
+        if self.quota_mode != QuotaMode::Enforced || self.znodes[QUOTA_PATH].stat.num_children == 0
+        {
+            return None;
+        }
+        let mut write = write.clone();
+        // Outside a multi, the quota is checked before the version.
+        if let Write::One(Op::SetData { version, .. }) = &mut write {
+            *version = -1;
+        }
+        let before = self.znodes.clone();
+        let steps = write.ops().iter().map(|op| self.execute(op).map(|_| self.znodes.clone()));
+        let steps: Vec<_> = steps.collect::<Result<_, _>>().ok()?;
+        let steps: Vec<_> = steps.iter().map(|znodes| contents(znodes)).collect();
+        let before = contents(&before);
+        Quotas::of(&before).rejected(&before, &steps)
+    }
+
     fn get(&mut self, path: &str, writes: bool) -> Result<&mut Znode, Code> {
         let znode = Rc::make_mut(Rc::make_mut(&mut self.znodes).get_mut(path).ok_or(Code::NoNode)?);
         require(!writes || !znode.is_read_only, Code::NoAuth).map(|()| znode)
@@ -230,6 +276,8 @@ impl Draft {
                 }
                 require(!self.znodes.contains_key(&path), Code::NodeExists)?;
                 require(parent.stat.ephemeral_owner == 0, Code::NoChildrenForEphemerals)?;
+                let supports_quotas = self.quota_mode != QuotaMode::Unsupported;
+                require(supports_quotas || parent_of(&path) != QUOTA_PATH, Code::Unimplemented)?;
                 let stat = Stat {
                     czxid: zxid,
                     mzxid: zxid,

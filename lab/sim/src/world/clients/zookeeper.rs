@@ -41,16 +41,16 @@ struct Wire {
 impl ZooKeeper {
     pub(crate) fn new(plan: &Plan) -> ZooKeeper {
         let mut random = Random::new(plan.cluster.seed ^ 0x200c);
+        let mut for_quotas = Random::new(plan.cluster.seed ^ 0x9007a);
         let client = |number| {
             let behavior = if number % 2 == 1 { Behavior::Idle } else { Behavior::Busy };
-            (
-                number,
-                ZooKeeperClient::new(
-                    random.pick(&[1_000, 4_000, 10_000]),
-                    behavior,
-                    random.split(),
-                ),
-            )
+            let mut client = ZooKeeperClient::new(
+                random.pick(&[1_000, 4_000, 10_000]),
+                behavior,
+                random.split(),
+            );
+            client.quota_random = plan.has_znode_quotas().then(|| for_quotas.split());
+            (number, client)
         };
         ZooKeeper {
             clients: (0..plan.zookeeper_clients).map(client).collect(),
@@ -244,6 +244,8 @@ pub(crate) fn serve_zookeeper(world: &mut World, member: usize) -> bool {
         std::mem::take(notices).iter().filter_map(Notice::get),
         replica.store().tree().clone(),
     );
+    // The members' flags differ, and their states must not.
+    processor.configure_quotas(replica.feature_level(), member % 3 != 1);
     let mut connections = processor.take_ready();
     connections.extend(ready.drain(..));
     let mut has_proposed = false;
