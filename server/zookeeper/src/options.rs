@@ -48,6 +48,7 @@ pub const DEFAULT_WORDS: &str = "ruok,isro,srvr,stat,mntr,conf,envi";
 /// The settings of the ZooKeeper front end. The defaults are ZooKeeper's, except for the
 /// four-letter words, of which ZooKeeper allows only `srvr`.
 #[derive(Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a setting")]
 pub struct Options {
     /// Minimum session timeout, in milliseconds.
     pub min_session_timeout_ms: u32,
@@ -57,6 +58,11 @@ pub struct Options {
     pub max_request_bytes: usize,
     /// Whether reads are linearizable, as if each followed a `sync`.
     pub linearizable_reads: bool,
+    /// Whether the writes of this member's clients are checked against the quotas below
+    /// `/zookeeper/quota`, like ZooKeeper's `enforceQuota`.
+    pub enforce_quota: bool,
+    /// Whether this member's clients pass every ACL check, like ZooKeeper's `skipACL`.
+    pub skip_acl: bool,
     /// The hash algorithm of the digest scheme. It must be the same on all members.
     pub digest_algorithm: DigestAlgorithm,
     /// The passwords of the SASL DIGEST-MD5 users, by user name.
@@ -83,6 +89,8 @@ impl Default for Options {
             max_session_timeout_ms: 40_000,
             max_request_bytes: 0xf_ffff,
             linearizable_reads: false,
+            enforce_quota: false,
+            skip_acl: false,
             digest_algorithm: DigestAlgorithm::default(),
             sasl_users: BTreeMap::new(),
             super_digest: None,

@@ -45,6 +45,13 @@ pub(super) struct ZooKeeperArguments {
     /// Serve every read as if it followed a sync
     #[arg(long)]
     zookeeper_linearizable_reads: bool,
+    /// Reject writes beyond the hard limits that zkCli's setquota has set, and log those beyond the
+    /// soft limits, as enforceQuota. Set it on all members
+    #[arg(long)]
+    zookeeper_enforce_quota: bool,
+    /// Let every client of this member pass every ACL check, as skipACL
+    #[arg(long)]
+    zookeeper_skip_acl: bool,
     /// The four-letter words to respond to, separated by commas, as 4lw.commands.whitelist; * adds
     /// cons, wchs and dump
     #[arg(
@@ -127,6 +134,8 @@ impl ZooKeeperArguments {
             max_session_timeout_ms: self.zookeeper_max_session_timeout as u32,
             max_request_bytes: self.zookeeper_max_request_bytes as usize,
             linearizable_reads: self.zookeeper_linearizable_reads,
+            enforce_quota: self.zookeeper_enforce_quota,
+            skip_acl: self.zookeeper_skip_acl,
             digest_algorithm: self.zookeeper_digest_algorithm,
             sasl_users: self.zookeeper_jaas_file.clone().map(|users| users.0).unwrap_or_default(),
             super_digest: self.zookeeper_super_digest.clone(),

@@ -2,6 +2,7 @@
 //! clients and compares with ZooKeeper.
 
 use std::io;
+use std::process::Command;
 
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -15,11 +16,15 @@ const CREATE: i32 = 1;
 const EXISTS: i32 = 3;
 const GET_DATA: i32 = 4;
 const SET_DATA: i32 = 5;
+const SET_ACL: i32 = 7;
 const PING: i32 = 11;
 const ADD_WATCH: i32 = 106;
 const WHO_AM_I: i32 = 107;
 const MARSHALLING_ERROR: i32 = -5;
+const UNIMPLEMENTED: i32 = -6;
 const NO_NODE: i32 = -101;
+const NO_AUTH: i32 = -102;
+const QUOTA_EXCEEDED: i32 = -125;
 
 fn buffer(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as i32).to_be_bytes(), bytes].concat()
@@ -83,10 +88,16 @@ impl Session {
     }
 }
 
+/// Returns the command for a member of a cluster whose ZooKeeper ports begin at `port`.
+fn command(cluster: &Cluster, position: usize, port: u16) -> Command {
+    let mut command = cluster.command(position);
+    command.arg(format!("--listen-zookeeper-urls=tcp://127.0.0.1:{}", port + position as u16));
+    command
+}
+
 async fn start(cluster: &mut Cluster, port: u16) {
     for position in 0..cluster.members.len() {
-        let mut command = cluster.command(position);
-        command.arg(format!("--listen-zookeeper-urls=tcp://127.0.0.1:{}", port + position as u16));
+        let command = command(cluster, position, port);
         cluster.members[position].launch(command);
     }
     cluster.healthy().await;
@@ -213,6 +224,69 @@ async fn bad_frames_get_an_error_or_a_closed_connection_and_the_session_continue
         stream.read_to_string(&mut text).await.expect("text");
         assert!(text.contains(expected), "{text}");
     }
+}
+
+#[tokio::test]
+async fn members_with_different_flags_for_quotas_and_acls_have_the_same_tree() {
+    let mut cluster = Cluster::new(2, &[]);
+    let port = free_ports(2);
+    for (position, flag) in ["--zookeeper-enforce-quota", "--zookeeper-skip-acl"].iter().enumerate()
+    {
+        let mut command = command(&cluster, position, port);
+        command.arg(flag);
+        cluster.members[position].launch(command);
+    }
+    let mut strict = Session::open(port, 40_000, None).await;
+    let mut lax = Session::open(port + 1, 40_000, None).await;
+    let acl =
+        [&[0, 0, 0, 1, 0, 0, 0, 31][..], &buffer(b"digest"), &buffer(b"former:user")].concat();
+    for request in [
+        create("/a", b"", 0),
+        create("/zookeeper/quota/a", b"", 0),
+        create("/zookeeper/quota/a/zookeeper_limits", b"countHardLimit=2", 0),
+        create("/zookeeper/quota/a/zookeeper_stats", b"", 0),
+        create("/a/locked", b"", 0),
+        request(SET_ACL, &[&buffer(b"/a/locked"), &acl, &[255; 4]]),
+    ] {
+        assert_eq!(strict.call(&request).await, 0);
+    }
+    for (request, error) in [
+        (create("/a/more", b"data", 0), QUOTA_EXCEEDED),
+        (create("/a/locked/child", b"", 0), NO_AUTH),
+        (read(GET_DATA, "/a/locked"), NO_AUTH),
+    ] {
+        assert_eq!([strict.call(&request).await, lax.call(&request).await], [error, 0]);
+    }
+    for port in [port, port + 1] {
+        let mut session = Session::open(port, 40_000, None).await;
+        session.send(&read(GET_DATA, "/zookeeper/quota/a/zookeeper_stats")).await;
+        assert!(session.response().await.1.starts_with(&buffer(b"count=4,bytes=4")));
+    }
+    cluster.members[0].await_log("3 znodes in /a exceed the hard limit of 2").await;
+    cluster.members[1].await_log("ACLs are not checked").await;
+}
+
+#[tokio::test]
+async fn quotas_wait_until_all_members_are_upgraded() {
+    let mut cluster = Cluster::new(2, &["--zookeeper-enforce-quota"]);
+    let port = free_ports(2);
+    for position in 0..2 {
+        let mut command = command(&cluster, position, port);
+        command.env("TENURE_TEST_FEATURE_LEVEL", "3");
+        cluster.members[position].launch(command);
+    }
+    let set_quota = create("/zookeeper/quota/a", b"", 0);
+    for position in 0..2 {
+        let mut session = Session::open(port, 40_000, None).await;
+        assert_eq!(session.call(&create("/n", b"", 2)).await, 0);
+        assert_eq!(session.call(&set_quota).await, UNIMPLEMENTED);
+        cluster.members[position].kill();
+        let command = command(&cluster, position, port);
+        cluster.members[position].launch(command);
+    }
+    let mut session = Session::open(port, 40_000, None).await;
+    eventually("a quota is set", async || (session.call(&set_quota).await == 0).then_some(()))
+        .await;
 }
 
 #[tokio::test]

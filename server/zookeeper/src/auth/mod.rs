@@ -30,11 +30,10 @@ pub(crate) struct Auth {
     identities: Arc<[Identity]>,
     /// The nonce of the SASL challenge that awaits the client's response.
     nonce: Option<String>,
-    /// The wildcard identity [`Options::any_sasl_user`], which every SASL user receives for ACL
-    /// checks only. It is also in `identities`, and is remembered here so that it can be left out
-    /// of the client's own identities, for example when an ACL with the scheme `auth` is resolved.
-    /// `None` if the client has not received it, or has authenticated under that very name.
-    implied: Option<Identity>,
+    /// The members of `identities` that serve only for ACL checks, such as the wildcard
+    /// [`Options::any_sasl_user`]. They are left out of the client's own identities, for example
+    /// when an ACL with the scheme `auth` is resolved.
+    implied: Vec<Identity>,
 }
 
 impl Auth {
@@ -50,12 +49,12 @@ impl Auth {
             id: address.to_canonical().to_string().into(),
         });
         let subject = subject.map(|subject| Identity { scheme: Scheme::X509, id: subject.into() });
-        Auth {
-            options,
-            identities: address.into_iter().chain(subject).collect(),
-            nonce: None,
-            implied: None,
-        }
+        // The identities are part of each log entry, so members without this setting apply the
+        // client's writes in the same way.
+        let unchecked = Identity { scheme: Scheme::Super, id: "skipACL".into() };
+        let implied = Vec::from_iter(options.skip_acl.then_some(unchecked));
+        let identities = address.into_iter().chain(subject).chain(implied.clone()).collect();
+        Auth { options, identities, nonce: None, implied }
     }
 
     /// Returns the client's identities. The `Arc` is replaced only when an identity is added.
@@ -75,10 +74,9 @@ impl Auth {
         self.options.max_request_bytes + (4 << 20)
     }
 
-    /// Returns the client's own identities, without the wildcard `Options::any_sasl_user` that is
-    /// added for ACL checks.
+    /// Returns the client's own identities, without those that serve only for ACL checks.
     fn proved(&self) -> impl Iterator<Item = &Identity> + Clone {
-        self.identities.iter().filter(|identity| self.implied.as_ref() != Some(identity))
+        self.identities.iter().filter(|identity| !self.implied.contains(identity))
     }
 
     /// Whether the client has authenticated with a required scheme, or none is required. Until then
@@ -145,8 +143,9 @@ impl Auth {
             self.insert(Scheme::Super, Vec::new()).ok()?;
         }
         if let Some(any) = self.options.any_sasl_user.clone() {
-            self.implied =
-                (any != user).then(|| Identity { scheme: Scheme::Sasl, id: any.clone().into() });
+            let wildcard = Identity { scheme: Scheme::Sasl, id: any.clone().into() };
+            self.implied.retain(|identity| *identity != wildcard);
+            self.implied.extend((any != user).then_some(wildcard));
             self.insert(Scheme::Sasl, any.into_bytes()).ok()?;
         }
         self.insert(Scheme::Sasl, user.into_bytes()).ok().map(|()| proof)

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use flate2::Crc;
 use tenure_store::znodes::{
-    Acl, AclEntry, Kind, MAX_TTL_MS, Meta, QUOTA_PATH, Record, is_valid_path, parent_path,
+    Acl, AclEntry, Kind, MAX_TTL_MS, Meta, Quota, Record, Usage, is_valid_path, parent_path,
 };
 
 use super::acls;
@@ -139,10 +139,23 @@ impl Database {
         }
         self.verify_digest()?;
         self.warnings.extend(acls::warnings(self.nodes.values()));
-        if self.nodes.keys().any(|path| parent_path(path) == Some(QUOTA_PATH)) {
-            self.warnings.push("the quotas below /zookeeper/quota are not imported".to_owned());
-        }
+        self.warn_of_quotas();
         Ok(())
+    }
+
+    /// Lists the exceeded limits. ZooKeeper checks none by default, so a tree may be far above them
+    /// without anybody having noticed.
+    fn warn_of_quotas(&mut self) {
+        let quotas =
+            Quota::of_znodes(self.nodes.values().map(|it| (&it.path[..], it.data.as_deref())));
+        if !quotas.is_empty() {
+            self.warnings.push(format!(
+                "the tree has quotas ({}), which apply only with --zookeeper-enforce-quota",
+                quotas.len()
+            ));
+        }
+        let excesses = quotas.iter().flat_map(|it| it.excesses(Usage::default(), it.usage));
+        self.warnings.extend(excesses.map(|excess| excess.to_string()));
     }
 
     /// Compares the tree with ZooKeeper's digest. The digest covers the paths in the default

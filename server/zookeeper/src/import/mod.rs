@@ -13,7 +13,7 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use tenure_store::znodes::{Code, ImportStep, MAX_SESSIONS, QUOTA_PATH, Record};
+use tenure_store::znodes::{Code, ImportStep, MAX_SESSIONS, Record};
 
 pub use self::database::Database;
 use crate::client::{Client, ClientError};
@@ -229,16 +229,13 @@ pub async fn load(database: &Database, client: &mut Client) -> Result<(), Import
     for chunk in owners.chunks(CHUNK_SESSIONS) {
         client.import(&ImportStep::Sessions(chunk.to_vec())).await.map_err(explain)?;
     }
-    let is_quota = |record: &&Record| {
-        record.path.strip_prefix(QUOTA_PATH).is_some_and(|rest| rest.starts_with(b"/"))
-    };
     let mut chunk = Vec::new();
     let mut bytes = 0;
     // A path sorts before all paths that begin with it, so parents come first. The root is sent
     // last, because undoing an import does not restore the root's ACL.
     let root = database.nodes.values().take(1);
     let others = database.nodes.values().skip(1);
-    for record in others.filter(|record| !is_quota(record)).chain(root) {
+    for record in others.chain(root) {
         let acl_bytes: usize = record.acl.entries().map(|entry| 16 + entry.id.len()).sum();
         let size =
             96 + record.path.len() + record.data.as_ref().map_or(0, bytes::Bytes::len) + acl_bytes;

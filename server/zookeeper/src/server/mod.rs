@@ -30,6 +30,12 @@ pub fn serve(
     tasks: &mut JoinSet<()>,
 ) {
     let Some(first) = listeners.first() else { return };
+    if options.skip_acl {
+        tracing::warn!(
+            "ACLs are not checked: every ZooKeeper client of this member can read and change all \
+             znodes (remove --zookeeper-skip-acl)"
+        );
+    }
     let server = Arc::new(Server::new(
         service.clone(),
         options,

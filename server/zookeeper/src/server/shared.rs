@@ -11,7 +11,7 @@ use tenure_net::socket::RemoteAddr;
 use tenure_raft::Time;
 use tenure_service::{Service, TreeUpdate};
 use tenure_store::Command;
-use tenure_store::znodes::Tree;
+use tenure_store::znodes::{Effect, Outcome, Tree};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
@@ -44,6 +44,7 @@ pub(super) struct State {
     pub(super) last_id: u64,
     pub(super) latency: Latency,
     pub(super) refusals: LogThrottle,
+    excesses: LogThrottle,
 }
 
 /// The part of a connection's state that other tasks use: its wake-up signal and its statistics.
@@ -117,6 +118,20 @@ impl State {
         }
     }
 
+    /// Logs the writes of this member's clients that have run into a limit of a quota.
+    fn on_outcome(&mut self, outcome: &Outcome) {
+        if outcome.connection.is_none() {
+            return;
+        }
+        for effect in &outcome.effects {
+            let Effect::OverQuota(excess) = effect else { continue };
+            if let Some(times) = self.excesses.record() {
+                let rejected = excess.limit.is_hard;
+                tracing::warn!(%excess, rejected, times, "ZooKeeper quota exceeded");
+            }
+        }
+    }
+
     /// Wakes the task of each connection for which the request processor has new work or output.
     fn wake(&mut self) {
         for id in self.processor.take_ready() {
@@ -128,8 +143,8 @@ impl State {
 impl Server {
     pub(super) fn new(service: Service, options: Options, port: u16) -> Server {
         let processor = Processor::new(Tree::default(), options.linearizable_reads);
-        let (peers, last_id, latency, refusals) = Default::default();
-        let state = Mutex::new(State { processor, peers, last_id, latency, refusals });
+        let (peers, last_id, latency, refusals, excesses) = Default::default();
+        let state = Mutex::new(State { processor, peers, last_id, latency, refusals, excesses });
         Server { service, options: Arc::new(options), port, started: Instant::now(), state }
     }
 
@@ -183,6 +198,7 @@ impl Server {
                     let tree = batch.last().expect("there is one").tree.clone();
                     let before = state.processor.tree().clone();
                     state.processor.advance(batch.iter().flat_map(TreeUpdate::outcomes), tree);
+                    batch.iter().flat_map(TreeUpdate::outcomes).for_each(|it| state.on_outcome(it));
                     state.wake();
                     before
                 };
