@@ -2,18 +2,18 @@
 //! input is untrusted.
 
 use std::collections::BTreeSet;
-use std::fmt::Write;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use x509_parser::asn1_rs::{Any, Tag, ToDer};
+use x509_parser::asn1_rs::{Any, Tag};
 use x509_parser::prelude::{
-    AttributeTypeAndValue, FromDer, GeneralName, GeneralSubtree, ParsedExtension, X509Certificate,
-    X509Extension, X509Name, X509Version,
+    FromDer, GeneralName, GeneralSubtree, ParsedExtension, X509Certificate, X509Extension,
+    X509Version,
 };
 
 use crate::names::{Constraint, Name};
 use crate::public_key::{Algorithm, PublicKey};
+use crate::subject::{self, Charset};
 
 /// An X.509 certificate of version 1 or 3.
 #[derive(Clone, Debug)]
@@ -73,8 +73,8 @@ impl Certificate {
         }
         // Of several common names, Go takes the last, which is the most specific:
         // `CN=Users, CN=ann` is ann.
-        let common_name =
-            parsed.subject().iter_common_name().last().map(|name| text(name.attr_value()));
+        let last_name = parsed.subject().iter_common_name().last();
+        let common_name = last_name.map_or(Ok(None), |name| text(name.attr_value()))?;
         let is_version_3 = parsed.version() == X509Version::V3;
         let validity = parsed.validity();
         Ok(Certificate {
@@ -90,17 +90,21 @@ impl Certificate {
             is_version_3,
             extensions: Extensions::parse(if is_version_3 { parsed.extensions() } else { &[] })?,
             serial_number: parsed.raw_serial().to_vec(),
-            common_name: common_name.transpose()?,
+            common_name,
         })
     }
 
-    /// The subject in the form of RFC 2253, as Java writes it: `CN=ann,O=Example`. ZooKeeper uses
-    /// it as the client's identity.
+    /// The subject in the form of RFC 2253, as Java 25 writes it: `CN=ann,O=Example`. ZooKeeper
+    /// uses it as the client's identity.
     pub fn distinguished_name(&self) -> String {
-        let Ok((_, name)) = X509Name::from_der(&self.subject) else { return String::new() };
-        let relative =
-            name.iter().map(|names| names.iter().map(attribute).collect::<Vec<_>>().join("+"));
-        relative.collect::<Vec<_>>().into_iter().rev().collect::<Vec<_>>().join(",")
+        subject::format(&self.subject, Charset::OfType)
+    }
+
+    /// The subject as Java 17 writes it, which decodes every type of string as UTF-8. It differs
+    /// from [`Certificate::distinguished_name`] for a `BMPString`, and for a `TeletexString` that
+    /// is not ASCII. Bytes that are not UTF-8 become U+FFFD, so subjects may share this name.
+    pub fn legacy_distinguished_name(&self) -> String {
+        subject::format(&self.subject, Charset::Utf8)
     }
 
     /// The common name of the subject, which etcd uses as the user name.
@@ -136,40 +140,9 @@ impl Certificate {
     }
 }
 
-/// Formats one attribute of a distinguished name as `TYPE=value` (RFC 2253, §2.3 and §2.4).
-fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
-    const TYPES: [(&str, &str); 9] = [
-        ("2.5.4.3", "CN"),
-        ("2.5.4.6", "C"),
-        ("2.5.4.7", "L"),
-        ("2.5.4.8", "ST"),
-        ("2.5.4.9", "STREET"),
-        ("2.5.4.10", "O"),
-        ("2.5.4.11", "OU"),
-        ("0.9.2342.19200300.100.1.1", "UID"),
-        ("0.9.2342.19200300.100.1.25", "DC"),
-    ];
-    let id = attribute.attr_type().to_id_string();
-    let name = TYPES.iter().find(|(known, _)| *known == id).map(|(_, name)| *name);
-    let mut out = format!("{}=", name.unwrap_or(&id));
-    let Some(value) = name.and_then(|_| text(attribute.attr_value()).ok()) else {
-        out.push('#');
-        for byte in attribute.attr_value().to_der_vec().unwrap_or_default() {
-            write!(out, "{byte:02x}").expect("a string takes everything");
-        }
-        return out;
-    };
-    let inner =
-        value.len() - value.trim_start_matches(' ').len()..value.trim_end_matches(' ').len();
-    for (at, c) in value.char_indices() {
-        out.extend((!inner.contains(&at) || ",=+<>#;\"\\".contains(c)).then_some('\\'));
-        out.push(c);
-    }
-    out
-}
-
-/// Decodes a directory string (RFC 5280, §4.1.2.4) according to its ASN.1 type.
-fn text(value: &Any<'_>) -> Result<String, String> {
+/// Decodes a directory string (RFC 5280, §4.1.2.4) according to its ASN.1 type. Returns `None`
+/// for the types that Java accepts and Go does not, which therefore name no etcd user.
+fn text(value: &Any<'_>) -> Result<Option<String>, String> {
     let bytes = value.data;
     let text = match value.tag() {
         Tag::Utf8String => String::from_utf8(bytes.to_vec()).ok(),
@@ -181,9 +154,10 @@ fn text(value: &Any<'_>) -> Result<String, String> {
             let units = bytes.strip_suffix(&[0, 0]).unwrap_or(bytes).chunks(2);
             units.map(|unit| char::from_u32(u32::from(unit[0]) << 8 | u32::from(unit[1]))).collect()
         }
+        Tag::GeneralString | Tag::UniversalString | Tag::VisibleString => return Ok(None),
         _ => None,
     };
-    text.ok_or_else(|| "the certificate's common name is not valid text".to_owned())
+    text.map(Some).ok_or_else(|| "the certificate's common name is not valid text".to_owned())
 }
 
 impl Extensions {

@@ -11,6 +11,7 @@ mod files;
 mod names;
 mod pem;
 mod public_key;
+mod subject;
 mod verifier;
 
 use std::fmt::Display;
