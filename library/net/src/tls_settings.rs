@@ -24,6 +24,9 @@ pub struct TlsSettings {
     /// Whether every client must present a certificate. This setting needs `trusted_ca_file`, and
     /// so do `crl_file`, `allowed_cns` and `allowed_hostnames`.
     pub client_cert_auth: bool,
+    /// Whether a client may connect without a certificate although `trusted_ca_file` is set. No
+    /// check of certificates applies to such a client. `client_cert_auth` overrides this setting.
+    pub client_cert_optional: bool,
     /// The file with the certificate revocation lists: one or more, in DER or PEM.
     pub crl_file: Option<PathBuf>,
     /// The common names that the remote certificate may have. An empty list allows any.

@@ -28,6 +28,7 @@ static SYSTEM: LazyLock<Vec<Certificate>> = LazyLock::new(|| {
 pub struct Verifier {
     trust: Trust,
     is_strict: bool,
+    is_optional: bool,
     policy: Option<Arc<dyn Policy>>,
     /// The subjects of the trusted certificates. A server sends them as hints, by which the client
     /// chooses its certificate.
@@ -57,18 +58,22 @@ impl Verifier {
     pub fn from_file(file: &Path) -> Result<Verifier, TlsError> {
         let trusted = files::certificates(file)?;
         let hints = trusted.iter().map(|certificate| certificate.subject.clone().into()).collect();
-        Ok(Verifier { trust: Trust::These(trusted), is_strict: true, policy: None, hints })
+        Ok(Verifier { hints, ..Verifier::new(Trust::These(trusted)) })
     }
 
     /// Creates a verifier that trusts the CAs of the system.
     pub fn from_system_roots() -> Verifier {
-        Verifier { trust: Trust::System, is_strict: true, policy: None, hints: Vec::new() }
+        Verifier::new(Trust::System)
     }
 
     /// Creates a verifier that accepts every certificate: the connection is encrypted, but the
     /// remote side is not authenticated.
     pub fn insecure() -> Verifier {
-        Verifier { trust: Trust::Anybody, is_strict: true, policy: None, hints: Vec::new() }
+        Verifier::new(Trust::Anybody)
+    }
+
+    fn new(trust: Trust) -> Verifier {
+        Verifier { trust, is_strict: true, is_optional: false, policy: None, hints: Vec::new() }
     }
 
     /// Sets whether to accept only the chains that webpki accepts, which follows the rules of the
@@ -76,6 +81,13 @@ impl Verifier {
     #[must_use]
     pub fn strict(self, is_strict: bool) -> Verifier {
         Verifier { is_strict, ..self }
+    }
+
+    /// Sets whether a client may connect without a certificate. A certificate that it does present
+    /// is verified either way.
+    #[must_use]
+    pub fn optional(self, is_optional: bool) -> Verifier {
+        Verifier { is_optional, ..self }
     }
 
     /// Adds a policy with further checks. The checks run during the handshake, so that the remote
@@ -240,6 +252,10 @@ impl ServerCertVerifier for Verifier {
 }
 
 impl ClientCertVerifier for Verifier {
+    fn client_auth_mandatory(&self) -> bool {
+        !self.is_optional
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &self.hints
     }

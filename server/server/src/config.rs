@@ -13,7 +13,7 @@ use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_replica::data_dir::{CHECKPOINT_DIR, LOG_DIR, MEMBER_DIR};
 use tenure_runtime::{Host, Options, OptionsError};
 use tenure_service::{AutoCompaction, Jwt, JwtSettings, MemoryProbe, RootPassword};
-use tenure_zookeeper::Address;
+use tenure_zookeeper::{Address, ClientAuth, Scheme};
 
 use crate::flag_names::{FLAG_NAMES, TLS_FLAG_NAMES};
 
@@ -237,7 +237,7 @@ pub enum ConfigError {
     /// ZooKeeper clients are required to authenticate with this scheme, but it is not configured.
     #[error(
         "--zookeeper-require-auth {0} cannot be met: sasl needs --zookeeper-jaas-file, and x509 a \
-         tls:// address with --trusted-ca-file"
+         tls:// address with --trusted-ca-file, and not --zookeeper-client-auth none"
     )]
     UnavailableScheme(&'static str),
     /// The ZooKeeper super user's digest has the wrong length for the digest algorithm, so no
@@ -250,6 +250,18 @@ pub enum ConfigError {
          --auth-token or --client-cert-auth"
     )]
     NoLogin,
+    /// ZooKeeper clients are to be asked for certificates, but none could be verified.
+    #[error(
+        "--zookeeper-client-auth asks for certificates, which needs --trusted-ca-file and a tls:// \
+         address in --listen-zookeeper-urls"
+    )]
+    ZooKeeperClientAuth,
+    /// There is an X.509 super user, but no ZooKeeper client can present a certificate.
+    #[error(
+        "--zookeeper-x509-super-user needs --trusted-ca-file and a tls:// address in \
+         --listen-zookeeper-urls, and not --zookeeper-client-auth none"
+    )]
+    X509SuperUser,
     /// A flag that must be positive is zero.
     #[error("--{flag} must be at least 1")]
     Zero {
@@ -347,6 +359,15 @@ impl Config {
         {
             return Err(ConfigError::NoCertificate { url: address.to_string(), flag: "" });
         }
+        self.check_zookeeper()?;
+        if self.client_tls.is_empty() && self.listen_metrics_urls.iter().any(Url::is_encrypted) {
+            return Err(ConfigError::NoCertificateForMetrics);
+        }
+        check_authorities(&self.client_tls, "trusted-ca-file", CLIENT_REQUIREMENTS)?;
+        check_authorities(&self.peer_tls, "peer-trusted-ca-file", PEER_REQUIREMENTS)
+    }
+
+    fn check_zookeeper(&self) -> Result<(), ConfigError> {
         if self.zookeeper.min_session_timeout_ms > self.zookeeper.max_session_timeout_ms {
             return Err(ConfigError::SessionTimeouts);
         }
@@ -364,11 +385,15 @@ impl Config {
         {
             return Err(ConfigError::SuperDigest);
         }
-        if self.client_tls.is_empty() && self.listen_metrics_urls.iter().any(Url::is_encrypted) {
-            return Err(ConfigError::NoCertificateForMetrics);
+        let asks_for_certificates =
+            matches!(zookeeper.client_auth, Some(ClientAuth::Want | ClientAuth::Need));
+        if asks_for_certificates && !zookeeper.has_certificates {
+            return Err(ConfigError::ZooKeeperClientAuth);
         }
-        check_authorities(&self.client_tls, "trusted-ca-file", CLIENT_REQUIREMENTS)?;
-        check_authorities(&self.peer_tls, "peer-trusted-ca-file", PEER_REQUIREMENTS)
+        if zookeeper.x509_super_user.is_some() && !zookeeper.offers(Scheme::X509) {
+            return Err(ConfigError::X509SuperUser);
+        }
+        Ok(())
     }
 
     /// Checks that the data directory is readable, if it exists. An unreadable directory would look

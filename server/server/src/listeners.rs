@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tenure_etcd::Scope;
 use tenure_net::tls::Tls;
 use tenure_net::{Listener, Url};
+use tenure_zookeeper::Address;
 
 use crate::config::Config;
 
@@ -38,11 +39,7 @@ pub(crate) async fn for_clients(
             continue;
         }
         for url in urls {
-            // As in etcd, an address that is listed with and without TLS serves both.
-            let has_both = urls.iter().any(|other| {
-                other.is_encrypted() != url.is_encrypted()
-                    && (other.socket(), other.address()) == (url.socket(), url.address())
-            });
+            let has_both = has_both_schemes(url, urls);
             if url.is_encrypted() || !has_both {
                 let mut listener = open(config, url, tls, whom, flag).await?;
                 listener.accept_plain_text |= has_both;
@@ -60,12 +57,27 @@ pub(crate) async fn for_zookeeper(
 ) -> Result<Vec<Listener>, ListenError> {
     let mut listeners = Vec::new();
     for address in &config.listen_zookeeper_urls {
-        let listener =
-            open(config, address.url(), tls, "ZooKeeper's clients", "listen-zookeeper-urls").await;
-        listeners
-            .push(listener.map_err(|error| ListenError { url: address.to_string(), ..error })?);
+        let url = address.url();
+        let has_both = has_both_schemes(url, config.listen_zookeeper_urls.iter().map(Address::url));
+        if url.is_encrypted() || !has_both {
+            let mut listener =
+                open(config, url, tls, "ZooKeeper's clients", "listen-zookeeper-urls")
+                    .await
+                    .map_err(|error| ListenError { url: address.to_string(), ..error })?;
+            listener.accept_plain_text |= has_both;
+            listeners.push(listener);
+        }
     }
     Ok(listeners)
+}
+
+/// Whether the address of `url` is listed both with and without TLS. As in etcd, one socket then
+/// serves both. ZooKeeper calls this port unification.
+fn has_both_schemes<'a>(url: &Url, urls: impl IntoIterator<Item = &'a Url>) -> bool {
+    urls.into_iter().any(|other| {
+        other.is_encrypted() != url.is_encrypted()
+            && (other.socket(), other.address()) == (url.socket(), url.address())
+    })
 }
 
 async fn open(

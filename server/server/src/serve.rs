@@ -10,13 +10,13 @@ use std::time::Duration;
 use tenure_etcd::{OnLogLevel, RestoreOptions, Scope, VERSION};
 use tenure_kv::{Kv, ValueOptions};
 use tenure_migrate::{EtcdLock, Layout, Migration, Settings};
-use tenure_net::Url;
-use tenure_net::tls::Tls;
+use tenure_net::tls::{Tls, TlsSettings};
+use tenure_net::{Listener, Url};
 use tenure_runtime::unstable::Recovered;
 use tenure_runtime::{StartError, Term};
 use tenure_service::admission::fd_budget::FdBudget;
 use tenure_service::{Jwt, OnPhase, Phase, Running};
-use tenure_zookeeper::Address;
+use tenure_zookeeper::{Address, ClientAuth};
 use tokio::task::JoinSet;
 
 use crate::backup::BackupConfig;
@@ -127,7 +127,7 @@ async fn run_once(
     let is_early = |scope| scope != Scope::Probes || on_start.is_none();
     let mut client_listeners =
         listeners::for_clients(config, client_tls.as_ref(), is_early).await?;
-    let zookeeper_listeners = listeners::for_zookeeper(config, client_tls.as_ref()).await?;
+    let zookeeper_listeners = zookeeper_listeners(config, client_tls.clone()).await?;
     // The take-over comes only now, so that etcd can still be started after a mistake in the flags.
     migrate_directory(config, &options, layout.as_ref(), etcd_lock).await?;
     let values = ValueOptions { max_files: descriptors.value_files, ..ValueOptions::default() };
@@ -242,13 +242,43 @@ fn client_tls(config: &Config) -> Result<Option<Arc<Tls>>, ServeError> {
     if !is_encrypted {
         return Ok(None);
     }
+    let settings = client_tls_settings(config);
+    let protocol = config.tls_protocol_with_flag_names();
+    Ok(Some(Tls::for_urls(&settings, &protocol, &config.listen_client_urls)?))
+}
+
+/// Binds the ZooKeeper ports. They share `client_tls` unless they need settings of their own.
+async fn zookeeper_listeners(
+    config: &Config,
+    client_tls: Option<Arc<Tls>>,
+) -> Result<Vec<Listener>, ServeError> {
+    let tls = zookeeper_tls(config)?.or(client_tls);
+    Ok(listeners::for_zookeeper(config, tls.as_ref()).await?)
+}
+
+/// Loads the certificates again for the ZooKeeper port, if it demands less of clients than the
+/// other client ports do.
+fn zookeeper_tls(config: &Config) -> Result<Option<Arc<Tls>>, ServeError> {
+    let mut settings = client_tls_settings(config);
+    settings.client_cert_auth = false;
+    let options = config.zookeeper_options();
+    match options.client_auth.filter(|_| options.has_certificates) {
+        None | Some(ClientAuth::Need) => return Ok(None),
+        Some(ClientAuth::Want) => settings.client_cert_optional = true,
+        Some(ClientAuth::None) => settings.trusted_ca_file = None,
+    }
+    let urls = config.listen_zookeeper_urls.iter().map(Address::url);
+    let urls: Vec<Url> = urls.filter(|url| url.is_encrypted()).cloned().collect();
+    Ok(Some(Tls::for_urls(&settings, &config.tls_protocol_with_flag_names(), &urls)?))
+}
+
+fn client_tls_settings(config: &Config) -> TlsSettings {
     // The self-signed certificate is stored where etcd stores it: scripts read it there, and
     // clients may be configured to trust it.
     let self_signed_dir = Some(config.data_dir.join("fixtures/client"));
     let mut settings = config.client_tls.clone();
     settings.self_signed_dir = self_signed_dir;
-    let protocol = config.tls_protocol_with_flag_names();
-    Ok(Some(Tls::for_urls(&settings, &protocol, &config.listen_client_urls)?))
+    settings
 }
 
 /// The reason why a member stops.

@@ -20,7 +20,9 @@ mod wire;
 
 pub use client::{Client, ClientError};
 pub use digest::DigestAlgorithm;
-pub use options::{Address, DEFAULT_WORDS, Options, sasl_users, super_digest};
+pub use options::{
+    Address, ClientAuth, DEFAULT_WORDS, Options, sasl_users, super_digest, x509_subject,
+};
 pub use permission::Permission;
 pub use server::{advertise, serve};
 pub use tenure_store::znodes::{Code, Scheme, Stat, is_valid_path};
@@ -29,7 +31,7 @@ pub use tenure_store::znodes::{Code, Scheme, Stat, is_valid_path};
 /// complete header.
 #[doc(hidden)]
 pub fn decode_for_fuzzing(frame: &bytes::Bytes) -> Option<tenure_kv::zookeeper::Request> {
-    let mut auth = auth::Auth::new(std::sync::Arc::new(Options::default()), None, None);
+    let mut auth = auth::Auth::new(std::sync::Arc::new(Options::default()), None, &[]);
     auth.add(b"digest", b"user:password").ok()?;
     wire::request::decode(frame, &mut auth, &|_| true).map(|decoded| decoded.request)
 }

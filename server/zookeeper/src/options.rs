@@ -41,6 +41,30 @@ impl fmt::Display for Address {
     }
 }
 
+/// The demand for client certificates at `tls://` addresses, like ZooKeeper's `ssl.clientAuth`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ClientAuth {
+    /// No certificate is requested.
+    None,
+    /// A client may present a certificate, which must then be valid.
+    Want,
+    /// Every client must present a valid certificate.
+    Need,
+}
+
+impl FromStr for ClientAuth {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<ClientAuth, &'static str> {
+        match &*text.to_ascii_lowercase() {
+            "none" => Ok(ClientAuth::None),
+            "want" => Ok(ClientAuth::Want),
+            "need" => Ok(ClientAuth::Need),
+            _ => Err("expected none, want or need"),
+        }
+    }
+}
+
 /// The four-letter words that are allowed by default, which health checks and monitoring need. They
 /// reveal no paths and no session ids.
 pub const DEFAULT_WORDS: &str = "ruok,isro,srvr,stat,mntr,conf,envi";
@@ -71,6 +95,11 @@ pub struct Options {
     pub super_digest: Option<String>,
     /// The SASL users that pass every ACL check, in addition to the user `super`.
     pub super_users: Vec<String>,
+    /// The certificate subject that passes every ACL check.
+    pub x509_super_user: Option<String>,
+    /// The demand for client certificates. If it is not set, they are needed exactly if there are
+    /// trusted CAs.
+    pub client_auth: Option<ClientAuth>,
     /// An id of the scheme `sasl` that, in an ACL, matches every authenticated SASL user.
     pub any_sasl_user: Option<String>,
     /// The schemes of which a client must authenticate with at least one. If the list is empty,
@@ -78,7 +107,7 @@ pub struct Options {
     pub required_schemes: Vec<Scheme>,
     /// The four-letter words that are allowed in addition to `srvr`. The entry `*` allows all.
     pub allowed_words: Vec<String>,
-    /// Whether clients can present certificates, so that ACLs may use the scheme `x509`.
+    /// Whether a `tls://` address has trusted CAs, so that ACLs may use the scheme `x509`.
     pub has_certificates: bool,
 }
 
@@ -95,6 +124,8 @@ impl Default for Options {
             sasl_users: BTreeMap::new(),
             super_digest: None,
             super_users: Vec::new(),
+            x509_super_user: None,
+            client_auth: None,
             any_sasl_user: None,
             required_schemes: Vec::new(),
             allowed_words: DEFAULT_WORDS.split(',').map(str::to_owned).collect(),
@@ -109,7 +140,7 @@ impl Options {
         match scheme {
             Scheme::Digest | Scheme::Ip => true,
             Scheme::Sasl => !self.sasl_users.is_empty(),
-            Scheme::X509 => self.has_certificates,
+            Scheme::X509 => self.has_certificates && self.client_auth != Some(ClientAuth::None),
             Scheme::World | Scheme::Super => false,
         }
     }
@@ -133,6 +164,27 @@ pub fn super_digest(id: &str) -> Result<String, &'static str> {
         .filter(|&len| !DigestAlgorithm::names_for(len).is_empty())
         .map(|_| id.to_owned())
         .ok_or("expected USER:BASE64(HASH(USER:PASSWORD))")
+}
+
+/// Validates a value for [`Options::x509_super_user`].
+///
+/// # Errors
+///
+/// Fails unless `subject` has the form in which Java writes it. Subjects are compared as text, so
+/// the forms that keytool and OpenSSL print by default would match no client.
+pub fn x509_subject(subject: &str) -> Result<String, &'static str> {
+    const TYPES: [&str; 9] = ["CN", "C", "L", "ST", "STREET", "O", "OU", "UID", "DC"];
+    let is_attribute = |text: &str| {
+        text.split_once('=').is_some_and(|(name, value)| {
+            let is_oid = name.split('.').all(|number| number.parse::<u128>().is_ok());
+            TYPES.contains(&name) || is_oid && value.starts_with('#')
+        })
+    };
+    let unescaped = subject.replace("\\\\", "").replace("\\,", "").replace("\\+", "");
+    unescaped.split([',', '+']).all(is_attribute).then(|| subject.to_owned()).ok_or(
+        "expected a subject as zkCli's whoami prints it, such as CN=admin,O=Example, without \
+         spaces after the commas",
+    )
 }
 
 /// Parses the text of a JAAS file, and returns the passwords by user name: the options
@@ -210,6 +262,16 @@ mod tests {
     fn super_digest_rejects_a_plaintext_password() {
         assert!(super_digest("u:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=").is_ok());
         assert!(["", "u", "u:", "u:password"].iter().all(|id| super_digest(id).is_err()));
+    }
+
+    #[test]
+    fn a_subject_that_no_client_can_have_is_rejected() {
+        assert!(
+            x509_subject(r"1.2.840.113549.1.9.1=#160161,CN=a+UID=b\\,O=Example\, Inc.").is_ok()
+        );
+        for bad in ["", "admin", "cn=a", "/CN=a", "CN = a", "CN=a, O=b", "emailAddress=a@b,CN=a"] {
+            assert!(x509_subject(bad).is_err(), "{bad}");
+        }
     }
 
     #[test]

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use tenure_zookeeper::{Address, Options, Scheme};
+use tenure_zookeeper::{Address, ClientAuth, Options, Scheme};
 
 /// The flags of `serve` that configure the ZooKeeper front end.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "ZooKeeper")]
 pub(super) struct ZooKeeperArguments {
     /// Where to listen for ZooKeeper's clients, separated by commas: tcp://HOST:PORT, or
-    /// tls://HOST:PORT with the certificates of the client port [default: none]
+    /// tls://HOST:PORT with the certificates of the client port. An address that is listed with
+    /// both schemes serves both, as client.portUnification [default: none]
     #[arg(
         long,
         value_name = "URLS",
@@ -75,6 +76,13 @@ pub(super) struct ZooKeeperArguments {
     /// zookeeper.superUser
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     zookeeper_super_user: Vec<String>,
+    /// The certificate subject that passes every ACL check, such as CN=admin,O=Example
+    #[arg(long, value_name = "SUBJECT", value_parser = tenure_zookeeper::x509_subject)]
+    zookeeper_x509_super_user: Option<String>,
+    /// Whether clients at tls:// addresses present certificates, as ssl.clientAuth: need, want or
+    /// none [default: need with --trusted-ca-file, and otherwise none]
+    #[arg(long, value_name = "MODE")]
+    zookeeper_client_auth: Option<ClientAuth>,
     /// The name that matches every SASL user in ACLs, as zookeeper.letAnySaslUserDoX
     #[arg(long, value_name = "NAME")]
     zookeeper_any_sasl_user: Option<String>,
@@ -140,6 +148,8 @@ impl ZooKeeperArguments {
             sasl_users: self.zookeeper_jaas_file.clone().map(|users| users.0).unwrap_or_default(),
             super_digest: self.zookeeper_super_digest.clone(),
             super_users: self.zookeeper_super_user.clone(),
+            x509_super_user: self.zookeeper_x509_super_user.clone(),
+            client_auth: self.zookeeper_client_auth,
             any_sasl_user: self.zookeeper_any_sasl_user.clone(),
             required_schemes: self.zookeeper_require_auth.clone(),
             allowed_words: self

@@ -56,7 +56,9 @@ fn invalid_flags_are_named_in_the_error() {
             &["--listen-peer-urls", "https://127.0.0.1:1"],
             "--peer-cert-file and --peer-key-file, or --peer-auto-tls",
         ),
+        (&["--zookeeper-x509-super-user=CN=a"], "--zookeeper-x509-super-user needs --trusted-ca"),
         // Without a CA, these flags would admit every client.
+        (&["--zookeeper-client-auth=need"], "--zookeeper-client-auth asks for certificates"),
         (&["--auto-tls", "--client-cert-auth"], "--client-cert-auth needs --trusted-ca-file"),
         (
             &["--auto-tls", "--client-cert-allowed-hostname=a"],

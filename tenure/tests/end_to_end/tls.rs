@@ -451,3 +451,46 @@ async fn a_member_whose_certificate_the_others_refuse_cannot_force_a_new_cluster
     }
     assert_eq!(cluster.members[0].log().matches("must be stopped first").count(), 2);
 }
+
+#[tokio::test]
+async fn the_zookeeper_port_has_its_own_demand_for_certificates() {
+    let directory = TempDir::new().expect("a directory");
+    let directory = directory.path();
+    let authority = Authority::new(directory, "ca");
+    authority.issue("server", "server", 1);
+    authority.issue("admin", "admin", 2);
+    Authority::new(directory, "other").issue("foreign", "admin", 3);
+    let mut cluster = Cluster::new(1, &["--client-cert-auth", "--zookeeper-client-auth=want"]);
+    let address = format!("127.0.0.1:{}", crate::ports::free_ports(1));
+    let etcd_url = format!("https://127.0.0.1:{}", cluster.members[0].client_port);
+    let mut command = cluster.command(0);
+    command.args(files(
+        directory,
+        &[("cert-file", "server.pem"), ("key-file", "server.key"), ("trusted-ca-file", "ca.pem")],
+    ));
+    command.arg(format!("--listen-client-urls={etcd_url}"));
+    command.arg(format!("--listen-zookeeper-urls=tcp://{address},tls://{address}"));
+    command.arg("--zookeeper-x509-super-user=CN=admin,CN=Users");
+    cluster.members[0].launch(command);
+    let run = |line: String| {
+        let output =
+            tenure().current_dir(directory).args(line.split(' ')).output().expect("it starts");
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or(String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    let zk = |line: &str| run(format!("zk --server tls://{address} --ca-file ca.pem {line}"));
+    let get_as = |name| zk(&format!("--cert-file {name}.pem --key-file {name}.key get /a"));
+    eventually("plain text is served", async || run(format!("zk --server {address} ls /")).ok())
+        .await;
+    assert_eq!(zk("create /a --acl digest:former:user:r"), Ok(()));
+    assert_eq!(get_as("admin"), Ok(()));
+    assert!(get_as("server").is_err_and(|error| error.contains("NoAuth")));
+    assert!(get_as("foreign").is_err_and(|error| error.contains("cannot connect")));
+
+    let get_key = format!("get k --endpoints {etcd_url} --cacert ca.pem");
+    assert_eq!(run(format!("{get_key} --cert admin.pem --key admin.key")), Ok(()));
+    assert!(run(format!("{get_key} --command-timeout 1s")).is_err(), "etcd's port needs one");
+}

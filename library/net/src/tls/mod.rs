@@ -225,7 +225,8 @@ impl Contents {
         let with_rules = |verifier: Verifier| {
             Arc::new(verifier.strict(protocol.strict_certificates).with_policy(rules.clone()))
         };
-        let authorities = authorities.map(with_rules);
+        let is_optional = settings.client_cert_optional && !settings.client_cert_auth;
+        let authorities = authorities.map(|verifier| with_rules(verifier.optional(is_optional)));
         let invalid = |error: rustls::Error| TlsError::from_setting("TLS", &error.to_string());
         let server = ServerConfig::builder_with_provider(provider.clone());
         let server = server.with_protocol_versions(protocol.versions()).map_err(invalid)?;

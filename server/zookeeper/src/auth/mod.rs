@@ -37,24 +37,28 @@ pub(crate) struct Auth {
 }
 
 impl Auth {
-    /// Creates the state for a new connection, from the client's IP address and the subject of its
-    /// verified certificate.
-    pub(crate) fn new(
-        options: Arc<Options>,
-        address: Option<IpAddr>,
-        subject: Option<String>,
-    ) -> Auth {
+    /// Creates the state for a new connection, from the client's IP address and the spellings of
+    /// its verified certificate's subject. The first spelling is the client's own identity, and all
+    /// of them match in ACLs.
+    pub(crate) fn new(options: Arc<Options>, address: Option<IpAddr>, subjects: &[String]) -> Auth {
         let address = address.map(|address| Identity {
             scheme: Scheme::Ip,
             id: address.to_canonical().to_string().into(),
         });
-        let subject = subject.map(|subject| Identity { scheme: Scheme::X509, id: subject.into() });
+        let x509 = |subject: &String| Identity { scheme: Scheme::X509, id: subject.clone().into() };
+        let mut identities: BTreeSet<_> =
+            address.into_iter().chain(subjects.first().map(x509)).collect();
+        if options.x509_super_user.as_ref().is_some_and(|subject| subjects.contains(subject)) {
+            identities.insert(Identity { scheme: Scheme::Super, id: "".into() });
+        }
+        let mut implied: Vec<_> =
+            subjects.iter().map(x509).filter(|it| !identities.contains(it)).collect();
         // The identities are part of each log entry, so members without this setting apply the
         // client's writes in the same way.
         let unchecked = Identity { scheme: Scheme::Super, id: "skipACL".into() };
-        let implied = Vec::from_iter(options.skip_acl.then_some(unchecked));
-        let identities = address.into_iter().chain(subject).chain(implied.clone()).collect();
-        Auth { options, identities, nonce: None, implied }
+        implied.extend(options.skip_acl.then_some(unchecked));
+        identities.extend(implied.clone());
+        Auth { options, identities: identities.into_iter().collect(), nonce: None, implied }
     }
 
     /// Returns the client's identities. The `Arc` is replaced only when an identity is added.
@@ -201,7 +205,7 @@ impl Auth {
             Scheme::Ip => parse_network(id).is_some(),
             // These schemes must be configured, or no client could ever match the entry.
             Scheme::Sasl => self.options.offers(scheme) && is_principal(text),
-            Scheme::X509 => self.options.offers(scheme) && text.contains('='),
+            Scheme::X509 => self.options.has_certificates && text.contains('='),
             Scheme::Super => false,
         }
     }

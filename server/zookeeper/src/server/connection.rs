@@ -75,8 +75,11 @@ pub(super) async fn serve(server: Arc<Server>, accepted: Accepted) {
             slot.on_request();
             let address =
                 if let RemoteAddr::Address(address) = remote { Some(address.ip()) } else { None };
-            let subject = stream.certificate().map(|certificate| certificate.distinguished_name());
-            let auth = Auth::new(server.options.clone(), address, subject);
+            // An imported ACL has the spelling of the Java release on which ZooKeeper ran.
+            let subjects = stream
+                .certificate()
+                .map(|it| vec![it.distinguished_name(), it.legacy_distinguished_name()]);
+            let auth = Auth::new(server.options.clone(), address, &subjects.unwrap_or_default());
             let mut connection =
                 Connection::new(server, remote, auth, Reservation::new(client.clone()), input);
             let mut run = std::pin::pin!(async {

@@ -86,7 +86,7 @@ fn a_long_list_is_charged_while_it_is_decoded() {
             left.set(left.get().and_then(|left| left.checked_sub(bytes)));
             left.get().is_some()
         };
-        let mut auth = crate::auth::Auth::new(std::sync::Arc::default(), None, None);
+        let mut auth = crate::auth::Auth::new(std::sync::Arc::default(), None, &[]);
         super::request::decode(frame, &mut auth, &reserve)
             .is_some_and(|it| !matches!(it.request, Request::Read(Read::Reply(_))))
     };
