@@ -26,7 +26,11 @@ def expect(name, pattern):
 
 values = dict(line.split("\t") for line in word("mntr").splitlines())
 assert 0 < int(values["zk_open_file_descriptor_count"]) < int(values["zk_max_file_descriptor_count"])
+assert values["zk_peer_state"] == {"leader": "leading", "follower": "following"}[values["zk_server_state"]] + " - broadcast"
+assert values["zk_quorum_size"] == "3" and int(values["zk_looking_count"]) > 0 and int(values["zk_cnt_election_time"]) > 0
+assert ("zk_leader_uptime" in values) == (values["zk_server_state"] == "leader")
 if values["zk_server_state"] == "leader":
+    assert 0 < int(values["zk_leader_uptime"]) < 600_000
     assert [values[f"zk_{key}"] for key in ("learners", "synced_followers", "pending_syncs")] == ["2", "2", "0"], values
     # ZooKeeper dropped `zk_followers` in 3.6; Tenure reports it.
     assert values.get("zk_followers") == ("2" if "tenure" in values["zk_version"] else None)
@@ -46,4 +50,8 @@ expect(
     rf"^ /127.0.0.1:{port}\[1\]\(queued=0,recved=\d,sent=\d,sid={name},lop=GETD,est=\d{{13}},to=30000,lcxid=0x3,lzxid=0x[0-9a-f]+,"
     r"lresp=\d+,llat=\d+,minlat=\d+,avglat=\d+,maxlat=\d+\)$",
 )
+# The last response had a header, empty data and a Stat.
+expect("mntr", r"^zk_last_client_response_size\t88$")
+for key in "cnt_readlatency", "cnt_updatelatency", "cnt_fsynctime", "response_bytes":
+    expect("mntr", rf"^zk_{key}\t[1-9]")
 session.call(CLOSE)

@@ -66,7 +66,7 @@ impl FromStr for ClientAuth {
 }
 
 /// The four-letter words that are allowed by default, which health checks and monitoring need. They
-/// reveal no paths and no session ids.
+/// reveal no session ids, and no paths except for the top-level znodes above quotas.
 pub const DEFAULT_WORDS: &str = "ruok,isro,srvr,stat,mntr,conf,envi";
 
 /// The settings of the ZooKeeper front end. The defaults are ZooKeeper's, except for the

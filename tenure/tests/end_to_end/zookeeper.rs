@@ -88,6 +88,15 @@ impl Session {
     }
 }
 
+/// Returns the response to a four-letter word.
+async fn word(port: u16, word: &str) -> String {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
+    let mut text = String::new();
+    stream.write_all(word.as_bytes()).await.expect("it is open");
+    stream.read_to_string(&mut text).await.expect("text");
+    text
+}
+
 /// Returns the command for a member of a cluster whose ZooKeeper ports begin at `port`.
 fn command(cluster: &Cluster, position: usize, port: u16) -> Command {
     let mut command = cluster.command(position);
@@ -146,6 +155,21 @@ async fn writes_in_flight_complete_once_and_in_order_when_the_leader_is_killed()
             (0, buffer(format!("/q/{number:010}").as_bytes()).into())
         );
     }
+    let mut reports = String::new();
+    for survivor in [1, 2] {
+        reports += &word(port + (leader as u16 + survivor) % 3, "mntr").await;
+    }
+    for text in [
+        "leading - broadcast",
+        "following - broadcast",
+        "zk_quorum_size\t3\n",
+        "zk_leader_uptime\t",
+        "zk_cnt_updatelatency\t1001\n",
+        "zk_cnt_fsynctime\t",
+    ] {
+        assert!(reports.contains(text), "no {text:?} in {reports}");
+    }
+    assert!(!reports.contains("zk_looking_count\t1\n"), "both have seen a second election");
 }
 
 #[tokio::test]
@@ -212,16 +236,14 @@ async fn bad_frames_get_an_error_or_a_closed_connection_and_the_session_continue
         session = Session::open(port, 40_000, Some(&session)).await;
         assert_eq!(session.call(&request(PING, &[])).await, 0);
     }
-    for (word, expected) in [
+    for (name, expected) in [
         ("ruok", "imok"),
         ("isro", "rw"),
         ("srvr", "Mode: standalone"),
         ("mntr", "zk_znode_count\t5\n"),
+        ("mntr", "zk_auth_failed_count\t1\n"),
     ] {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
-        let mut text = String::new();
-        stream.write_all(word.as_bytes()).await.expect("it is open");
-        stream.read_to_string(&mut text).await.expect("text");
+        let text = word(port, name).await;
         assert!(text.contains(expected), "{text}");
     }
 }

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::admin;
 use super::shared::{Peer, Server, time_ms};
+use super::statistics::Summary;
 use crate::auth::Auth;
 use crate::wire::opcode;
 use crate::wire::request::{self, Handshake, Tag};
@@ -186,6 +187,8 @@ struct Connection {
     out: Vec<u8>,
     sent_bytes: usize,
     proposal: Option<Proposal>,
+    /// The sizes of the responses that are not in the member's statistics yet.
+    response_bytes: Summary,
 }
 
 impl Connection {
@@ -196,14 +199,14 @@ impl Connection {
         memory: Reservation,
         input: BytesMut,
     ) -> Connection {
-        let (ready, received, sent, latency, last, outputs, out) = Default::default();
+        let (ready, received, sent, latency_us, last, outputs, out) = Default::default();
         let peer = Peer {
             remote,
             ready: Arc::clone(&ready),
             established_ms: time_ms(&server.service),
             received,
             sent,
-            latency,
+            latency_us,
             last,
         };
         let mut state = server.lock();
@@ -229,6 +232,7 @@ impl Connection {
             out,
             sent_bytes: 0,
             proposal: None,
+            response_bytes: Summary::default(),
         }
     }
 
@@ -428,6 +432,10 @@ impl Connection {
         let is_sent = self.outputs.is_empty() && self.unfinished.is_none() && self.out.is_empty();
         let taken = if is_sent { state.processor.take_output(id) } else { Vec::new() };
         state.count(id, received, &taken, now, time_ms);
+        state.statistics.response_bytes.append(std::mem::take(&mut self.response_bytes));
+        if let Some((_, bytes)) = command {
+            state.statistics.proposal_bytes.record(bytes as u64);
+        }
         metrics.responses.inc_by(taken.len() as u64);
         if is_sent {
             (self.outputs, self.taken_at) = (taken.into(), Instant::now());
@@ -486,9 +494,12 @@ impl Connection {
                 Output::Response { tag: (tag, _), zxid, result } => {
                     let is_slow = is_large && !matches!(result, Ok(Response::Node(_)));
                     let encoder = Encoder::new(tag, zxid, result);
+                    let start = self.out.len();
                     if is_slow || !encoder.put_short(&mut self.out) {
                         self.encode_large(encoder).await.map_err(io::Error::other)?;
                     }
+                    // Even an unfinished frame begins with its whole length.
+                    self.response_bytes.record((&self.out[start..]).get_u32().into());
                 }
             }
         }

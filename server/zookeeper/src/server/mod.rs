@@ -4,7 +4,9 @@
 mod admin;
 mod config_node;
 mod connection;
+mod monitoring;
 mod shared;
+mod statistics;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -57,6 +59,7 @@ pub fn serve(
     }
     spawn(Box::pin(warn_of_auth(service.clone())));
     spawn(Box::pin(server.clone().renew_overdue()));
+    spawn(Box::pin(server.clone().time_elections()));
     tasks.spawn(server.follow(updates));
 }
 

@@ -16,7 +16,9 @@ use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 
+use super::statistics::{Statistics, Summary};
 use crate::options::Options;
+use crate::wire::opcode;
 use crate::wire::request::Tag;
 
 /// The number of effects (znode changes, results and so on) of one applied log entry above which
@@ -42,7 +44,7 @@ pub(super) struct State {
     pub(super) processor: Processor<(Tag, Time)>,
     pub(super) peers: BTreeMap<u64, Peer>,
     pub(super) last_id: u64,
-    pub(super) latency: Latency,
+    pub(super) statistics: Statistics,
     pub(super) refusals: LogThrottle,
     excesses: LogThrottle,
 }
@@ -55,7 +57,7 @@ pub(super) struct Peer {
     pub(super) established_ms: i64,
     pub(super) received: u64,
     pub(super) sent: u64,
-    pub(super) latency: Latency,
+    pub(super) latency_us: Summary,
     pub(super) last: LastResponse,
 }
 
@@ -69,27 +71,6 @@ pub(super) struct LastResponse {
     pub(super) zxid: i64,
     pub(super) time_ms: i64,
     pub(super) latency_us: u64,
-}
-
-/// Statistics of the time from a request's arrival to its result.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Latency {
-    pub(super) count: u64,
-    pub(super) sum_us: u64,
-    pub(super) min_us: u64,
-    pub(super) max_us: u64,
-}
-
-impl Latency {
-    fn record(&mut self, us: u64) {
-        let min_us = if self.count == 0 { us } else { self.min_us.min(us) };
-        *self = Latency {
-            count: self.count + 1,
-            sum_us: self.sum_us.saturating_add(us),
-            min_us,
-            max_us: self.max_us.max(us),
-        };
-    }
 }
 
 impl State {
@@ -107,26 +88,39 @@ impl State {
         peer.received += received as u64;
         peer.sent += sent.len() as u64;
         for output in sent {
-            if let Output::Response { tag: (tag, arrived), zxid, .. } = output {
+            if let Output::Response { tag: (tag, arrived), zxid, result } = output {
                 let xid = if tag.xid < 0 { peer.last.xid } else { tag.xid };
                 let latency_us = now.since_us(*arrived);
-                self.latency.record(latency_us);
-                peer.latency.record(latency_us);
+                let statistics = &mut self.statistics;
+                statistics.latency_us.record(latency_us);
+                match tag.opcode {
+                    opcode::AUTH | opcode::SASL => {
+                        statistics.failed_logins += u64::from(result.is_err());
+                    }
+                    code if opcode::is_update(code) => {
+                        statistics.update_latency_us.record(latency_us);
+                    }
+                    _ => statistics.read_latency_us.record(latency_us),
+                }
+                peer.latency_us.record(latency_us);
                 peer.last =
                     LastResponse { opcode: tag.opcode, xid, zxid: *zxid, time_ms, latency_us };
             }
         }
     }
 
-    /// Logs the writes of this member's clients that have run into a limit of a quota.
+    /// Counts and logs the writes of this member's clients that have run into a limit of a quota.
     fn on_outcome(&mut self, outcome: &Outcome) {
         if outcome.connection.is_none() {
             return;
         }
         for effect in &outcome.effects {
             let Effect::OverQuota(excess) = effect else { continue };
+            let rejected = excess.limit.is_hard;
+            if rejected {
+                self.statistics.on_over_quota(&excess.path);
+            }
             if let Some(times) = self.excesses.record() {
-                let rejected = excess.limit.is_hard;
                 tracing::warn!(%excess, rejected, times, "ZooKeeper quota exceeded");
             }
         }
@@ -143,8 +137,8 @@ impl State {
 impl Server {
     pub(super) fn new(service: Service, options: Options, port: u16) -> Server {
         let processor = Processor::new(Tree::default(), options.linearizable_reads);
-        let (peers, last_id, latency, refusals, excesses) = Default::default();
-        let state = Mutex::new(State { processor, peers, last_id, latency, refusals, excesses });
+        let (peers, last_id, statistics, refusals, excesses) = Default::default();
+        let state = Mutex::new(State { processor, peers, last_id, statistics, refusals, excesses });
         Server { service, options: Arc::new(options), port, started: Instant::now(), state }
     }
 
@@ -154,6 +148,22 @@ impl Server {
 
     pub(super) fn now(&self) -> Time {
         Time(self.started.elapsed().as_micros() as u64)
+    }
+
+    /// Records how long each election takes, and when it ends. Runs until the member stops.
+    pub(super) async fn time_elections(self: Arc<Self>) {
+        let mut leadership = self.service.leadership().clone();
+        loop {
+            let began = Instant::now();
+            let elected =
+                leadership.wait_for(|now| now.leader_id.is_some()).await.map(|now| now.raft_term);
+            let Ok(term) = elected else { return };
+            self.lock().statistics.on_elected(began);
+            let ended = leadership.wait_for(|now| now.leader_id.is_none() || now.raft_term != term);
+            if ended.await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Periodically renews the sessions whose normal renewal through the Raft log is overdue, in a

@@ -61,3 +61,9 @@ pub(crate) fn abbreviation(opcode: i32) -> &'static str {
         _ => "NA",
     }
 }
+
+/// Whether ZooKeeper's statistics count a request as an update, rather than as a read.
+pub(crate) fn is_update(opcode: i32) -> bool {
+    let is_create = matches!(opcode, CREATE | CREATE2 | CREATE_CONTAINER | CREATE_TTL);
+    is_create || matches!(opcode, DELETE | SET_DATA | SET_ACL | MULTI | CLOSE_SESSION | IMPORT)
+}
