@@ -80,10 +80,12 @@ class Reader:
 
 
 class Session:
-    def __init__(self, address, timeout_ms=40000, resumes=None, last_zxid=0, wait_s=30):
+    def __init__(self, address, timeout_ms=40000, resumes=None, last_zxid=0, wait_s=30, tls=None):
         host, port = address.rsplit(":", 1)
         self.socket = socket.create_connection((host, int(port)), timeout=wait_s)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_hostname=host)
         self.input, self.opcodes, self.xid = self.socket.makefile("rb"), {-2: PING}, 0
         session, password = (resumes.id, resumes.password) if resumes else (0, bytes(16))
         self.socket.sendall(encode(encode(0, Long(last_zxid), timeout_ms, Long(session), password, False)))

@@ -5,6 +5,7 @@ import java.util.*;
 import java.util.stream.Collectors;
 import javax.security.auth.login.Configuration;
 import org.apache.zookeeper.PortAssignment;
+import org.apache.zookeeper.metrics.MetricsUtils;
 import org.apache.zookeeper.server.*;
 
 /**
@@ -45,6 +46,8 @@ public class Member extends ServerCnxnFactory {
         flags.put("zookeeper-any-sasl-user", System.getProperty("zookeeper.letAnySaslUserDoX"));
         flags.put("zookeeper-4lw-whitelist", System.getProperty("zookeeper.4lw.commands.whitelist", "srvr"));
         flags.put("zookeeper-jaas-file", jaasFile(directory.resolveSibling("tenure.jaas")));
+        flags.put("zookeeper-enforce-quota", Boolean.getBoolean("zookeeper.enforceQuota"));
+        flags.put("zookeeper-skip-acl", "yes".equals(System.getProperty("zookeeper.skipACL")));
         var superUsers = System.getProperties().stringPropertyNames().stream().filter(name -> name.startsWith("zookeeper.superUser"));
         flags.put("zookeeper-super-user", superUsers.map(System::getProperty).reduce((one, other) -> one + "," + other).orElse(null));
         if (Boolean.getBoolean("zookeeper.sessionRequireClientSASLAuth")) {
@@ -55,6 +58,7 @@ public class Member extends ServerCnxnFactory {
         var command = new ArrayList<>(List.of(System.getProperty("tenure.binary"), "serve"));
         flags.forEach((name, value) -> { if (value != null) command.add("--" + name + "=" + value); });
         process = new ProcessBuilder(command).redirectError(ProcessBuilder.Redirect.INHERIT).start();
+        MetricsUtils.memberPort = getLocalPort();
         starts++;
     }
 
