@@ -19,7 +19,7 @@ use crate::error::{StartError, StopError};
 use crate::event_loop::requests::Callers;
 use crate::event_loop::workers::{Ended, LOG_THREAD, Threads, Workers};
 use crate::event_loop::{self, Context};
-use crate::host::{Executor, Host, Work, panicked};
+use crate::host::{Executor, Host, Work, first_panic, panicked};
 use crate::input::{Input, MAX_WAITING, Stop};
 use crate::member::{Member, Shared};
 use crate::metrics::Metrics;
@@ -298,6 +298,7 @@ impl Supervisor {
                     Err(why) => Err(Stop::Failed(why)),
                 }
             }
+            why = first_panic(&mut self.tasks) => Err(Stop::Failed(why)),
             () = host.crashed() => {
                 Err(Stop::Failed("the simulated process has crashed".to_owned()))
             }

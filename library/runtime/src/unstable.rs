@@ -7,7 +7,7 @@ pub use crate::backup::CheckpointReader;
 pub use crate::bootstrap::inherit;
 pub use crate::bootstrap::open::{prepare_restore, restore_state};
 pub use crate::event_loop::backups::CheckpointChunk;
-pub use crate::host::ThreadWork;
+pub use crate::host::{ThreadWork, first_panic};
 pub use crate::observer::{Dropper, Observer};
 pub use crate::predecessor::{HttpHandler, Predecessor, PredecessorError};
 pub use crate::start::Recovered;

@@ -1,8 +1,7 @@
 //! Starts a member, runs it, and stops it cleanly.
 
-use std::convert::Infallible;
 use std::fs::File;
-use std::future::{Future, pending};
+use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +11,7 @@ use tenure_kv::{Kv, ValueOptions};
 use tenure_migrate::{EtcdLock, Layout, Migration, Settings};
 use tenure_net::tls::{Tls, TlsSettings};
 use tenure_net::{Listener, Url};
-use tenure_runtime::unstable::Recovered;
+use tenure_runtime::unstable::{Recovered, first_panic};
 use tenure_runtime::{StartError, Term};
 use tenure_service::admission::fd_budget::FdBudget;
 use tenure_service::{Jwt, OnPhase, Phase, Running};
@@ -184,12 +183,7 @@ async fn run_once(
         config.advertised_zookeeper_address(),
         config.advertise_zookeeper_url.is_some(),
     ));
-    if let Some(BackupConfig { archive, settings, .. }) = config.backup.clone() {
-        let member = service.member().clone();
-        running.spawn(Box::pin(async move {
-            archive.upload(member, settings).await.expect("the configuration was checked");
-        }));
-    }
+    start_backup(&mut running, config);
     let identity = running.service().identity();
     tracing::info!(
         version = VERSION,
@@ -202,7 +196,8 @@ async fn run_once(
         "started"
     );
     running.announce(texts(&config.advertise_client_urls), on_phase.clone());
-    let Err(cause) = supervise(&mut running, &migration, shutdown, pending::<Infallible>()).await;
+    let end = supervise(&mut running, &migration, shutdown, first_panic(&mut clients)).await;
+    let (Ok(cause) | Err(cause)) = end.map(Cause::Fault);
     stop(running, cause, clients, config.backup.as_ref(), on_phase).await
 }
 
@@ -226,6 +221,16 @@ async fn migrate_directory(
         }
     }
     Ok(())
+}
+
+/// Spawns the tasks of the continuous backup, if one is configured.
+fn start_backup(running: &mut Running, config: &Config) {
+    if let Some(BackupConfig { archive, settings, .. }) = config.backup.clone() {
+        let member = running.service().member().clone();
+        running.spawn(Box::pin(async move {
+            archive.upload(member, settings).await.expect("the configuration was checked");
+        }));
+    }
 }
 
 /// Loads the certificates of the client ports. Returns `None` if no such port uses TLS.
@@ -302,7 +307,7 @@ async fn supervise<T>(
     tokio::select! {
         // The channel closes when the event loop ends.
         _ = leadership.wait_for(|_| false) => Err(Cause::Ended),
-        Some(why) = running.fault() => Err(Cause::Fault(why)),
+        why = running.fault() => Err(Cause::Fault(why)),
         () = migration.needs_restart() => Err(Cause::Restart),
         result = step => Ok(result),
         () = shutdown => Err(Cause::Shutdown),

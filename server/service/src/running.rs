@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tenure_kv::{Kv, KvReplica, Proposal};
 use tenure_runtime::StartError;
-use tenure_runtime::unstable::Recovered;
+use tenure_runtime::unstable::{Recovered, first_panic};
 use tenure_store::{Command, Limits};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -242,10 +242,14 @@ impl Running {
         self.tasks.spawn(task);
     }
 
-    /// Waits until a background task detects a fault that must stop the member, and returns the
-    /// reason.
-    pub async fn fault(&mut self) -> Option<String> {
-        self.faults.recv().await
+    /// Waits until a background task panics, or detects a fault that must stop the member. Returns
+    /// the reason.
+    pub async fn fault(&mut self) -> String {
+        tokio::select! {
+            biased;
+            Some(why) = self.faults.recv() => why,
+            why = first_panic(&mut self.tasks) => why,
+        }
     }
 
     /// Ends all watches, and signals the front ends to stop through [`Service::stopping`].

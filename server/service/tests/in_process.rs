@@ -18,12 +18,16 @@ use tenure_store::{
     LeaseCommand, PutRequest, ROOT, RangeRequest, Rejection, UserCommand, UserRejection,
 };
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
 const LOCK: Bytes = Bytes::from_static(b"lock");
 
 fn run(options: Options, test: impl AsyncFnOnce(&Service)) {
+    run_owner(options, async |running| test(running.service()).await);
+}
+
+fn run_owner(options: Options, test: impl AsyncFnOnce(Running)) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.unwrap().block_on(async {
@@ -32,7 +36,7 @@ fn run(options: Options, test: impl AsyncFnOnce(&Service)) {
         let recovered = Recovered::open(member.host(host), Kv::default()).await.unwrap();
         let running = Running::start(Options { bcrypt_cost: 4, ..options }, recovered).unwrap();
         running.service().read().await.unwrap();
-        test(running.service()).await;
+        test(running).await;
     });
 }
 
@@ -56,6 +60,17 @@ async fn contend(service: &Service, lease: i64) -> JoinHandle<Result<HeldLock, E
     let call = tokio::spawn(async move { service.lock(LOCK, lease, Bytes::new()).await });
     sleep(SECOND / 10).await;
     call
+}
+
+#[test]
+fn the_panic_of_a_background_task_is_a_fault_and_its_return_is_not() {
+    run_owner(Options::default(), async |mut running| {
+        running.spawn(Box::pin(async {}));
+        assert!(timeout(SECOND, running.fault()).await.is_err());
+        running.spawn(Box::pin(async { panic!("a broken invariant") }));
+        let why = timeout(SECOND, running.fault()).await.unwrap();
+        assert!(why.ends_with("a background task panicked: a broken invariant"), "{why}");
+    });
 }
 
 #[test]

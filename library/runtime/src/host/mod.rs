@@ -355,11 +355,26 @@ impl Host {
 
 /// Returns the error message with which a member stops after a panic in `thread`.
 pub(crate) fn panicked(thread: &str, panic: &(dyn Any + Send)) -> String {
+    describe_panic(&format!("the {thread} thread"), panic)
+}
+
+/// Waits until one of `tasks` panics, and returns the error message with which the member stops.
+/// Tasks that return are removed from the set.
+pub async fn first_panic(tasks: &mut tokio::task::JoinSet<()>) -> String {
+    while let Some(result) = tasks.join_next().await {
+        if let Err(Ok(panic)) = result.map_err(tokio::task::JoinError::try_into_panic) {
+            return describe_panic("a background task", &*panic);
+        }
+    }
+    std::future::pending().await
+}
+
+fn describe_panic(subject: &str, panic: &(dyn Any + Send)) -> String {
     let text = panic
         .downcast_ref::<String>()
         .map(String::as_str)
         .or(panic.downcast_ref::<&str>().copied());
-    format!("a bug in this program: the {thread} thread panicked: {}", text.unwrap_or("?"))
+    format!("a bug in this program: {subject} panicked: {}", text.unwrap_or("?"))
 }
 
 #[cfg(test)]
