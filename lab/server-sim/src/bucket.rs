@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tenure_backup::{Archive, Bucket, Encryption, Pending};
+use tenure_backup::{Activity, Archive, Bucket, Encryption, Pending};
 use tenure_workload::Random;
 use tokio::time::{Instant, sleep};
 
@@ -14,6 +14,12 @@ use tokio::time::{Instant, sleep};
 pub(crate) const SAVED_KEY: &str = "0123456789abcdef0123456789abcdef";
 /// A second backup encryption key, which only one misconfigured member has.
 pub(crate) const OTHER_KEY: &str = "fedcba9876543210fedcba9876543210";
+
+/// The time after which a server abandons a hung request. It is short, like the other intervals of
+/// a simulated backup.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The transfer rate of a bucket that is `Slow`.
+const SLOW_BYTES_PER_SECOND: usize = 200;
 
 /// The current fault mode of a bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +32,8 @@ pub(crate) enum Health {
     Flaky,
     /// Like `Flaky`, and in addition an upload may store a truncated object.
     Tearing,
+    /// Uploads and downloads make steady progress, but can take longer than `STALL_TIMEOUT`.
+    Slow,
     /// One kind of request is denied, as by an access policy or an object lock.
     Denying(Request),
 }
@@ -156,6 +164,17 @@ impl FaultyBucket {
         objects.entry(name.clone()).and_modify(|stored| stored.object = object.into());
     }
 
+    /// Delays the transfer of an object for as long as the bucket is `Slow`.
+    async fn transfer(&self, object: &[u8], activity: &Activity) {
+        for _ in object.chunks(SLOW_BYTES_PER_SECOND / 10) {
+            if self.state().health != Health::Slow {
+                return;
+            }
+            sleep(Duration::from_millis(100)).await;
+            activity.record();
+        }
+    }
+
     /// Applies the current fault mode to a request: delays it, fails it, or lets it hang. On
     /// success, returns whether the bucket is `Flaky` or `Tearing`.
     async fn arrive(&self, request: Request) -> io::Result<bool> {
@@ -165,7 +184,7 @@ impl FaultyBucket {
             Health::Denying(denied) if denied == request => {
                 return Err(io::ErrorKind::PermissionDenied.into());
             }
-            Health::Good | Health::Denying(_) => return Ok(false),
+            Health::Good | Health::Slow | Health::Denying(_) => return Ok(false),
             Health::Down if random.percent(30) => std::future::pending().await,
             Health::Down => return Err(io::ErrorKind::ConnectionRefused.into()),
             Health::Flaky | Health::Tearing => {
@@ -177,8 +196,14 @@ impl FaultyBucket {
 }
 
 impl Bucket for FaultyBucket {
-    fn put<'a>(&'a self, name: &'a str, mut object: Bytes) -> Pending<'a, ()> {
+    fn put<'a>(
+        &'a self,
+        name: &'a str,
+        mut object: Bytes,
+        activity: &'a Activity,
+    ) -> Pending<'a, ()> {
         Box::pin(async move {
+            self.transfer(&object, activity).await;
             let is_flaky = self.arrive(Request::Put).await?;
             let mut random = self.random();
             let is_lost = is_flaky && random.percent(15);
@@ -214,7 +239,7 @@ impl Bucket for FaultyBucket {
         })
     }
 
-    fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Bytes> {
+    fn get<'a>(&'a self, name: &'a str, activity: &'a Activity) -> Pending<'a, Bytes> {
         Box::pin(async move {
             self.arrive(Request::Get).await?;
             let stored = self
@@ -223,11 +248,17 @@ impl Bucket for FaultyBucket {
                 .get(name)
                 .cloned()
                 .filter(|stored| stored.exists_from <= Instant::now());
-            Ok(stored.ok_or(io::ErrorKind::NotFound)?.object)
+            let object = stored.ok_or(io::ErrorKind::NotFound)?.object;
+            self.transfer(&object, activity).await;
+            Ok(object)
         })
     }
 
-    fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>> {
+    fn list<'a>(
+        &'a self,
+        directory: Option<&'a str>,
+        _: &'a Activity,
+    ) -> Pending<'a, Vec<(String, u64)>> {
         Box::pin(async move {
             self.arrive(Request::List).await?;
             let state = self.state();
@@ -248,5 +279,9 @@ impl Bucket for FaultyBucket {
             self.state().objects.remove(name);
             Ok(())
         })
+    }
+
+    fn stall_timeout(&self) -> Duration {
+        STALL_TIMEOUT
     }
 }

@@ -101,6 +101,8 @@ kinds! {
         BucketTearing,
         /// The bucket denies one kind of request.
         BucketDenying,
+        /// The link to the bucket is slow.
+        BucketSlow,
         /// Random objects are deleted from the bucket.
         DeletedObjects,
         /// One member encrypts its backup uploads with a key of which the operator has no copy.
@@ -239,6 +241,7 @@ impl Feature {
             Self::WrongClocks
             | Self::BucketFlaky
             | Self::BucketDenying
+            | Self::BucketSlow
             | Self::DifferingSnapshots => 30,
             Self::Upgrade | Self::DamagedValues | Self::ShortLogHold | Self::DifferingRetention => {
                 20
@@ -252,7 +255,7 @@ impl Feature {
     /// The number of the random stream from which the feature is drawn, if it has its own. Adding
     /// such a feature does not change the other choices of any seed.
     fn own_stream(self) -> Option<u64> {
-        let features = [Self::Learner, Self::RootPassword, Self::Resizes];
+        let features = [Self::Learner, Self::RootPassword, Self::Resizes, Self::BucketSlow];
         features.into_iter().zip(1..).find_map(|(it, number)| (it == self).then_some(number))
     }
 

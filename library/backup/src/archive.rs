@@ -6,20 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::timeout;
 
-use crate::bucket::{self, Bucket};
+use crate::bucket::{self, Activity, Bucket, within};
 use crate::encryption::Encryption;
 use crate::error::ObjectError;
 use crate::format::{Log, Manifest};
 use crate::names::{BaseName, Directory, LogName, Name, Object};
 use crate::point::SettingError;
 
-/// The timeout of a delete, and the fixed part of the timeout of an upload.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The slowest tolerated upload rate. An upload's timeout grows by one second per this many bytes.
-const MIN_BYTES_PER_SECOND: u64 = 128 << 10;
-const DOWNLOAD_TIMEOUT: Duration = Duration::from_mins(5);
+/// The rate at which the buffers of the kernel and of proxies are assumed to drain. They can take
+/// in megabytes of an upload at once, whose further progress the sender cannot see.
+const DRAIN_BYTES_PER_SECOND: u64 = 16 << 10;
+const MAX_DRAIN_TIME: Duration = Duration::from_mins(4);
 /// The timeout for listing all pages of a bucket's objects. It is generous: a week of a busy
 /// cluster's objects takes 120 pages, and a bucket that rejects deletes keeps growing.
 const LIST_TIMEOUT: Duration = Duration::from_hours(1);
@@ -36,13 +34,12 @@ impl Archive {
     /// Opens the archive at `s3://BUCKET/PREFIX` or `file:///DIRECTORY`, without sending any
     /// request.
     ///
-    /// For S3, reads the environment variables `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_CA_BUNDLE`,
-    /// `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. If the last two are not set, the
-    /// credentials of the pod, the container or the machine are used.
+    /// For S3, the endpoint, the region, the credentials, the proxy and the CAs come from the same
+    /// environment variables and files as for the AWS CLI.
     ///
     /// # Errors
     ///
-    /// Fails if the URL or one of these variables is invalid.
+    /// Fails if the URL or one of these settings is invalid.
     pub fn open(url: &str, encryption: Encryption) -> Result<Archive, SettingError> {
         Ok(Archive::new(bucket::open(url)?, encryption))
     }
@@ -59,17 +56,20 @@ impl Archive {
         directory: Option<Directory>,
     ) -> io::Result<Vec<(String, u64)>> {
         let directory = directory.map(|directory| directory.to_string());
-        within(LIST_TIMEOUT, self.bucket.list(directory.as_deref())).await
+        let activity = Activity::default();
+        let request = self.bucket.list(directory.as_deref(), &activity);
+        within(LIST_TIMEOUT, activity.watch(self.bucket.stall_timeout(), request)).await
     }
 
     pub(crate) async fn put(&self, name: &str, object: Bytes) -> io::Result<()> {
-        let limit =
-            REQUEST_TIMEOUT + Duration::from_secs(object.len() as u64 / MIN_BYTES_PER_SECOND);
-        within(limit, self.bucket.put(name, object)).await
+        let drain_time = Duration::from_secs(object.len() as u64 / DRAIN_BYTES_PER_SECOND);
+        let limit = self.bucket.stall_timeout() + drain_time.min(MAX_DRAIN_TIME);
+        let activity = Activity::default();
+        activity.watch(limit, self.bucket.put(name, object, &activity)).await
     }
 
     pub(crate) async fn delete(&self, name: Name) -> io::Result<()> {
-        within(REQUEST_TIMEOUT, self.bucket.delete(&name.to_string())).await
+        within(self.bucket.stall_timeout(), self.bucket.delete(&name.to_string())).await
     }
 
     /// Downloads, verifies and decrypts an object. Returns its content and the id of the key that
@@ -81,7 +81,10 @@ impl Archive {
 
     /// Downloads an object as it is stored, without verifying or decrypting it.
     pub(crate) async fn get_sealed(&self, name: &str) -> Result<Bytes, ObjectError> {
-        within(DOWNLOAD_TIMEOUT, self.bucket.get(name)).await.map_err(|error| match error.kind() {
+        let activity = Activity::default();
+        let request = self.bucket.get(name, &activity);
+        let result = activity.watch(self.bucket.stall_timeout(), request).await;
+        result.map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => ObjectError::Missing,
             io::ErrorKind::FileTooLarge => ObjectError::Damaged,
             _ => error.into(),
@@ -105,14 +108,4 @@ impl Archive {
         Manifest::decode(&base, self.get(Name(directory, Object::Base(base))).await?.0)
             .ok_or(ObjectError::Damaged)
     }
-}
-
-/// Awaits `request`, or fails with `TimedOut` after `limit`.
-pub(crate) async fn within<T, E: From<io::Error>>(
-    limit: Duration,
-    request: impl Future<Output = Result<T, E>>,
-) -> Result<T, E> {
-    let late =
-        || io::Error::new(io::ErrorKind::TimedOut, format!("no response within {limit:.0?}"));
-    timeout(limit, request).await.unwrap_or_else(|_| Err(late().into()))
 }

@@ -18,7 +18,7 @@ mod restore;
 mod upload;
 
 pub use archive::Archive;
-pub use bucket::{Bucket, Pending};
+pub use bucket::{Activity, Bucket, Pending};
 pub use catalog::{Branch, Catalog, Gap, Range};
 pub use encryption::Encryption;
 pub use error::{ArchiveError, Candidate, ObjectError};

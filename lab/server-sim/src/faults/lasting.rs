@@ -62,6 +62,7 @@ pub(crate) async fn disturb_bucket(cluster: Rc<Cluster>) {
         (Feature::BucketDenying, Health::Denying(denied)),
         (Feature::BucketDown, Health::Down),
         (Feature::BucketFlaky, Health::Flaky),
+        (Feature::BucketSlow, Health::Slow),
         (Feature::BucketTearing, Health::Tearing),
         (Feature::DeletedObjects, Health::Good),
     ];

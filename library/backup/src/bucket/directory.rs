@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,11 +11,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
-use super::{Bucket, Pending, check_size};
+use super::{Activity, Bucket, Pending, check_size};
 
 /// The maximum number of concurrent file operations. A hung file system blocks every thread that
 /// calls it, and must not exhaust tokio's blocking pool.
 const MAX_THREADS: usize = 8;
+/// The amount of a file that is written and synced between two reports of progress.
+const WRITE_CHUNK_BYTES: usize = 1 << 20;
+/// The amount of a file that is read between two reports of progress.
+const READ_CHUNK_BYTES: u64 = 128 << 10;
 
 #[derive(Debug)]
 pub(super) struct Directory {
@@ -48,7 +52,8 @@ impl Directory {
 }
 
 impl Bucket for Directory {
-    fn put<'a>(&'a self, name: &'a str, object: Bytes) -> Pending<'a, ()> {
+    fn put<'a>(&'a self, name: &'a str, object: Bytes, activity: &'a Activity) -> Pending<'a, ()> {
+        let activity = activity.clone();
         self.run(name, move |path| {
             let directory = path.parent().expect("a name has a slash");
             let temporary = path.with_extension("tmp");
@@ -64,7 +69,7 @@ impl Bucket for Directory {
                 .truncate(false)
                 .mode(0o600)
                 .open(&temporary)?;
-            if let Err(error) = file.write_all(&object).and_then(|()| file.sync_all()) {
+            if let Err(error) = write_synced(&mut file, &object, &activity) {
                 let _ = fs::remove_file(&temporary);
                 return Err(error);
             }
@@ -73,15 +78,28 @@ impl Bucket for Directory {
         })
     }
 
-    fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Bytes> {
-        self.run(name, |path| {
-            check_size(path.metadata()?.len())?;
-            Ok(fs::read(path)?.into())
+    fn get<'a>(&'a self, name: &'a str, activity: &'a Activity) -> Pending<'a, Bytes> {
+        let activity = activity.clone();
+        self.run(name, move |path| {
+            let file = File::open(path)?;
+            let size = file.metadata()?.len();
+            check_size(size)?;
+            let mut object = Vec::with_capacity(size as usize);
+            let mut file = file.take(size);
+            while file.by_ref().take(READ_CHUNK_BYTES).read_to_end(&mut object)? > 0 {
+                activity.record();
+            }
+            Ok(object.into())
         })
     }
 
-    fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>> {
+    fn list<'a>(
+        &'a self,
+        directory: Option<&'a str>,
+        activity: &'a Activity,
+    ) -> Pending<'a, Vec<(String, u64)>> {
         let only = directory.map(str::to_owned);
+        let activity = activity.clone();
         self.run("", move |root| {
             let mut directories = Vec::from_iter(only);
             let mut objects = Vec::new();
@@ -93,7 +111,7 @@ impl Bucket for Directory {
                 }
             }
             for directory in directories {
-                let files = list_files(&root.join(&directory))?.into_iter();
+                let files = list_files(&root.join(&directory), &activity)?.into_iter();
                 objects.extend(
                     files.map(|(name, bytes)| (format!("{directory}/{}", name.display()), bytes)),
                 );
@@ -107,17 +125,27 @@ impl Bucket for Directory {
     }
 }
 
+fn write_synced(file: &mut File, object: &[u8], activity: &Activity) -> io::Result<()> {
+    for chunk in object.chunks(WRITE_CHUNK_BYTES) {
+        file.write_all(chunk)?;
+        file.sync_all()?;
+        activity.record();
+    }
+    Ok(())
+}
+
 /// Returns the names and sizes of the files in a directory.
 ///
 /// A scan may miss a file that is created while it runs and still see a later file, which would
 /// look like a gap in the backup. A second scan therefore adds the files that are no newer than the
 /// newest file of the first scan.
-fn list_files(directory: &Path) -> io::Result<BTreeMap<OsString, u64>> {
+fn list_files(directory: &Path, activity: &Activity) -> io::Result<BTreeMap<OsString, u64>> {
     let mut files = BTreeMap::new();
     let mut newest = None;
     for is_first_scan in [true, false] {
         for entry in unless_missing(fs::read_dir(directory))?.into_iter().flatten() {
             let entry = entry?;
+            activity.record();
             if files.contains_key(&entry.file_name()) {
                 continue;
             }

@@ -3,15 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Bucket, Pending};
+use super::{Activity, Bucket, Pending};
 
 #[derive(Default, Debug)]
 pub(crate) struct Memory {
     objects: Mutex<BTreeMap<String, Bytes>>,
     pub(crate) is_down: AtomicBool,
+    /// Whether objects are transferred at ten bytes per second.
+    pub(crate) is_slow: AtomicBool,
     pub(crate) panics: AtomicBool,
     pub(crate) denies_listings: AtomicBool,
 }
@@ -19,6 +22,13 @@ pub(crate) struct Memory {
 impl Memory {
     pub(crate) fn objects(&self) -> MutexGuard<'_, BTreeMap<String, Bytes>> {
         self.objects.lock().unwrap()
+    }
+
+    async fn transfer(&self, object: &[u8], activity: &Activity) {
+        for _ in object.chunks(10).take_while(|_| self.is_slow.load(Ordering::Relaxed)) {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            activity.record();
+        }
     }
 
     fn respond<T: Send + 'static>(
@@ -36,18 +46,26 @@ impl Memory {
 }
 
 impl Bucket for Memory {
-    fn put<'a>(&'a self, name: &'a str, object: Bytes) -> Pending<'a, ()> {
-        self.respond(|all| {
-            all.insert(name.to_owned(), object);
-            Some(())
+    fn put<'a>(&'a self, name: &'a str, object: Bytes, activity: &'a Activity) -> Pending<'a, ()> {
+        Box::pin(async move {
+            self.transfer(&object, activity).await;
+            self.respond(|all| Some(all.insert(name.to_owned(), object))).await.map(drop)
         })
     }
 
-    fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Bytes> {
-        self.respond(|all| all.get(name).cloned())
+    fn get<'a>(&'a self, name: &'a str, activity: &'a Activity) -> Pending<'a, Bytes> {
+        Box::pin(async move {
+            let object = self.respond(|all| all.get(name).cloned()).await?;
+            self.transfer(&object, activity).await;
+            Ok(object)
+        })
     }
 
-    fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>> {
+    fn list<'a>(
+        &'a self,
+        directory: Option<&'a str>,
+        _: &'a Activity,
+    ) -> Pending<'a, Vec<(String, u64)>> {
         if self.denies_listings.load(Ordering::Relaxed) {
             return Box::pin(std::future::ready(Err(std::io::ErrorKind::PermissionDenied.into())));
         }

@@ -1,5 +1,6 @@
 //! The `Bucket` trait, which abstracts object storage, and its implementations.
 
+mod activity;
 mod directory;
 #[cfg(test)]
 pub(crate) mod memory;
@@ -10,9 +11,12 @@ use std::fmt::Debug;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
+pub use self::activity::Activity;
+pub(crate) use self::activity::within;
 use crate::point::SettingError;
 
 /// The maximum size of an object. No larger object is uploaded, so a larger one is rejected as
@@ -27,21 +31,31 @@ pub type Pending<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a
 ///
 /// Few guarantees are required. A failed or dropped request may still take effect at any later
 /// time. An object may be listed late, or while it is incomplete. The caller applies timeouts and
-/// retries.
+/// retries. A transfer may be slow, as long as it [records](Activity::record) its progress.
 pub trait Bucket: Debug + Send + Sync + 'static {
     /// Stores an object. If a name is stored more than once, the content is always the same.
-    fn put<'a>(&'a self, name: &'a str, object: Bytes) -> Pending<'a, ()>;
+    fn put<'a>(&'a self, name: &'a str, object: Bytes, activity: &'a Activity) -> Pending<'a, ()>;
 
     /// Reads an object. Fails with [`NotFound`](io::ErrorKind::NotFound) if the object does not
     /// exist.
-    fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Bytes>;
+    fn get<'a>(&'a self, name: &'a str, activity: &'a Activity) -> Pending<'a, Bytes>;
 
     /// Lists the names and sizes in bytes of the objects, in any order. If `directory` is given,
     /// lists only the objects whose names begin with `directory` and a slash.
-    fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>>;
+    fn list<'a>(
+        &'a self,
+        directory: Option<&'a str>,
+        activity: &'a Activity,
+    ) -> Pending<'a, Vec<(String, u64)>>;
 
     /// Deletes an object, if it exists.
     fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()>;
+
+    /// The time without progress after which a request is dropped. The default is a minute, as in
+    /// the AWS CLI. A large upload gets up to four minutes more, for the buffers on its way.
+    fn stall_timeout(&self) -> Duration {
+        Duration::from_mins(1)
+    }
 }
 
 /// Opens the bucket at a URL, without sending any request.

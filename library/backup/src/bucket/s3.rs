@@ -24,7 +24,7 @@ use tenure_net::tls::{self, Tls, TlsProtocol, TlsSettings};
 use tenure_net::{Url, socket};
 use tokio::time::timeout;
 
-use super::{Bucket, MAX_OBJECT_BYTES, Pending};
+use super::{Activity, Bucket, MAX_OBJECT_BYTES, Pending};
 use crate::point::SettingError;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -172,13 +172,13 @@ fn is_http_url(text: &str) -> bool {
 }
 
 impl Bucket for S3 {
-    fn put<'a>(&'a self, name: &'a str, object: Bytes) -> Pending<'a, ()> {
+    fn put<'a>(&'a self, name: &'a str, object: Bytes, _: &'a Activity) -> Pending<'a, ()> {
         Box::pin(
             async move { Ok(self.store.put(&self.path(name), object.into()).await.map(drop)?) },
         )
     }
 
-    fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Bytes> {
+    fn get<'a>(&'a self, name: &'a str, _: &'a Activity) -> Pending<'a, Bytes> {
         Box::pin(async move {
             let response = self.store.get(&self.path(name)).await?;
             super::check_size(response.range.end)?;
@@ -186,7 +186,11 @@ impl Bucket for S3 {
         })
     }
 
-    fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>> {
+    fn list<'a>(
+        &'a self,
+        directory: Option<&'a str>,
+        _: &'a Activity,
+    ) -> Pending<'a, Vec<(String, u64)>> {
         Box::pin(async move {
             let listed = list_all(&self.store, &self.path(directory.unwrap_or(""))).await?;
             let with_name = |object: &ObjectMeta| {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::context::RETRY_DELAY;
 use super::writer::Writer;
-use crate::archive::within;
+use crate::bucket::within;
 use crate::catalog::{Branch, HashCache};
 use crate::error::ObjectError;
 use crate::format::Manifest;
@@ -99,7 +99,7 @@ impl<M: StateMachine> Writer<'_, M> {
     /// Downloads an object, and returns the id of its encryption key, or `None` if the object is
     /// missing or unusable.
     async fn key_of(&self, object: Object) -> io::Result<Option<u64>> {
-        match self.context.read(self.context.archive.get(Name(self.directory, object))).await {
+        match self.context.archive.get(Name(self.directory, object)).await {
             Err(ObjectError::Bucket(error)) => Err(error),
             result => Ok(result.ok().map(|(_, key_id)| key_id)),
         }
@@ -123,12 +123,12 @@ impl<M: StateMachine> Writer<'_, M> {
     async fn survey(&self, survey: &mut Survey) -> io::Result<()> {
         let context = self.context;
         let tail = self.await_tail(|_| true).await;
-        let listed = context.list(Some(self.directory)).await?;
+        let listed = context.archive.list(Some(self.directory)).await?;
         let own =
             Listing::group(listed).into_iter().find(|listing| listing.directory == self.directory);
         let listing =
             own.unwrap_or(Listing { directory: self.directory, objects: BTreeMap::new() });
-        let branches = context.read(context.archive.branches(&listing, &mut survey.hashes)).await?;
+        let branches = context.archive.branches(&listing, &mut survey.hashes).await?;
         survey.hashes.retain(|&(log, _), _| listing.objects.contains_key(&Object::Log(log)));
         // A machine that was reverted to a snapshot of its memory continues without an election.
         // Its uploads cause no visible fork if the objects at the same indexes have expired, so

@@ -2,7 +2,6 @@
 
 use std::fmt::Display;
 use std::future::pending;
-use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -13,16 +12,14 @@ use tenure_runtime::{Member, StateMachine};
 use tokio::time::{Instant, sleep};
 
 use super::settings::Settings;
-use crate::archive::{Archive, within};
+use crate::archive::Archive;
 use crate::clock::ClockSample;
 use crate::error::ObjectError;
-use crate::names::{Directory, Name};
+use crate::names::Name;
 use crate::point::Timestamp;
 
 /// The delay before a failed operation is retried. Polling intervals are derived from it.
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
-const MIN_READ_TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_READ_TIMEOUT: Duration = Duration::from_mins(5);
 /// The minimum time between two log lines about failures.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -59,8 +56,6 @@ pub(super) struct Context<M: StateMachine> {
 
 #[derive(Default)]
 struct Retries {
-    read_timeout: Duration,
-    list_timeout: Duration,
     last_logged: Option<Instant>,
     /// The last index in the backup at the time when this member last tried to transfer its
     /// leadership because it could not continue the backup. Prevents a second attempt at the same
@@ -158,36 +153,6 @@ impl<M: StateMachine> Context<M> {
             // This task is dropped when the transfer succeeds.
             sleep(5 * RETRY_DELAY).await;
         }
-    }
-
-    // ---- The bucket ---------------------------------------------------------------------------
-
-    /// Runs a download with an adaptive timeout, so that a hung request is abandoned. The timeout
-    /// follows the duration of recent downloads, and thus the size of the objects.
-    pub(super) async fn read<T, E: From<io::Error>>(
-        &self,
-        request: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, E> {
-        let limit = self.retries().read_timeout.max(MIN_READ_TIMEOUT);
-        let began = Instant::now();
-        let result = within(limit, request).await;
-        self.retries().read_timeout =
-            (2 * began.elapsed()).max(limit * 9 / 10).min(MAX_READ_TIMEOUT);
-        result
-    }
-
-    /// Lists the bucket with an adaptive timeout: twice the duration of the previous listing, but
-    /// at least `MIN_READ_TIMEOUT` and `Settings::idle_interval`.
-    pub(super) async fn list(
-        &self,
-        directory: Option<Directory>,
-    ) -> io::Result<Vec<(String, u64)>> {
-        let limit =
-            self.retries().list_timeout.max(MIN_READ_TIMEOUT).max(self.settings.idle_interval());
-        let began = Instant::now();
-        let result = within(limit, self.archive.list(directory)).await;
-        self.retries().list_timeout = 2 * began.elapsed();
-        result
     }
 
     // ---- Reports ------------------------------------------------------------------------------

@@ -119,7 +119,7 @@ async fn check_leader<M: StateMachine>(context: &Context<M>) {
         context.metrics().has_replay_failed.set(0);
         context.metrics().has_gap.set(0);
         let Some(name) = Name::parse(&context.archived().await.object) else { continue };
-        match context.read(context.archive.get(name)).await {
+        match context.archive.get(name).await {
             Ok(_) => context.on_readable(),
             Err(why) => context.on_unreadable(name, &why),
         }

@@ -153,7 +153,7 @@ fn new_directory<M: StateMachine>(context: &Context<M>, mark: &Mark) -> Director
 /// since a listing may lack the newest objects.
 async fn list<M: StateMachine>(context: &Context<M>, known: Option<Name>) -> Vec<Listing> {
     loop {
-        match context.list(None).await {
+        match context.archive.list(None).await {
             Ok(mut listed) => {
                 listed.extend(known.map(|name| (name.to_string(), 0)));
                 let mut listings = Listing::group(listed);
@@ -226,7 +226,7 @@ async fn continue_timeline<M: StateMachine>(
     let mut start = Start { directory, tail: None, uptime_ms: 0 };
     let end = listing.end();
     for &name in listing.log().rev().take(MAX_UNREADABLE) {
-        let log = match context.read(context.archive.get_log(directory, name)).await {
+        let log = match context.archive.get_log(directory, name).await {
             Ok(log) => log,
             Err(ObjectError::Missing | ObjectError::Damaged) => continue,
             Err(why) => return Err((Name(directory, Object::Log(name)), why)),
@@ -280,7 +280,7 @@ async fn uptime_of_bases<M: StateMachine>(
 ) -> Result<u64, Unreadable> {
     for &base in listing.bases().rev() {
         let name = Name(listing.directory, Object::Base(base));
-        match context.read(context.archive.get(name)).await {
+        match context.archive.get(name).await {
             Ok(_) => return Ok(base.lifetime.uptime_ms),
             Err(ObjectError::Missing | ObjectError::Damaged) => {}
             Err(why) => return Err((name, why)),

@@ -147,6 +147,21 @@ async fn count_at(archive: &Archive, target: Target) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backup_and_a_restore_succeed_on_a_slow_link() {
+    let cluster = Cluster::new(1, 1);
+    let bucket = Arc::new(Memory::default());
+    bucket.is_slow.store(true, Ordering::Relaxed);
+    let archive = Archive::new(bucket.clone(), Encryption::none());
+    let member = start(&cluster, 0, &archive).await;
+    count_to_fifty(&member).await;
+    sleep(Duration::from_mins(30)).await;
+    assert!(bucket.objects().values().any(|object| object.len() > 1000));
+    assert_eq!(member.metrics().archive.failures.get(), 0);
+    cluster.crash(0);
+    assert_eq!(restored_count(&archive).await, 50);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_flush_lists_the_bucket_if_the_last_reported_upload_is_older_than_the_log() {
     let (member, _, archive) = single_member().await;
     let outdated = member.inspect(|replica| replica.archived().clone()).await.unwrap();

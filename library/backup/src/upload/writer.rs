@@ -149,7 +149,7 @@ impl<'a, M: StateMachine> Writer<'a, M> {
     }
 
     async fn read_back(&self, name: &str, sealed: &Bytes) -> Result<(), ObjectError> {
-        let stored = self.context.read(self.context.archive.get_sealed(name)).await?;
+        let stored = self.context.archive.get_sealed(name).await?;
         if stored == *sealed { Ok(()) } else { Err(ObjectError::Damaged) }
     }
 }
