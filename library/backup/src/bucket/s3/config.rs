@@ -1,0 +1,293 @@
+//! The settings of the AWS CLI: environment variables, and the profiles in its two files.
+//!
+//! A value is validated before a library sees it. An error names the variable or the profile's key,
+//! but omits the value, which may be a secret.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use aws_config::profile::ProfileSet;
+use aws_runtime::env_config::file::{EnvConfigFileKind, EnvConfigFiles};
+use aws_runtime::env_config::property::PropertiesKey;
+use aws_types::os_shim_internal::{Env, Fs};
+use futures_util::FutureExt;
+use reqwest::Url;
+
+use crate::point::SettingError;
+
+/// The maximum size of a file with profiles, certificates or a token.
+const MAX_FILE_BYTES: u64 = 16 << 20;
+const MAX_URL_BYTES: usize = 2048;
+const MAX_LABEL_BYTES: usize = 63;
+
+/// A value that is not empty, and the place where it was set.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Setting {
+    pub(super) origin: String,
+    pub(super) value: String,
+}
+
+impl Setting {
+    fn new(origin: String, value: &str) -> Option<Setting> {
+        let value = value.trim();
+        (!value.is_empty()).then(|| Setting { origin, value: value.to_owned() })
+    }
+
+    /// Returns an error that consists of the setting's name and `predicate`.
+    pub(super) fn error(&self, predicate: impl Display) -> SettingError {
+        SettingError::new(format!("{} {predicate}", self.origin))
+    }
+
+    /// Returns the value if it can be sent in an HTTP header.
+    pub(super) fn word(self) -> Result<String, SettingError> {
+        if is_word(&self.value) {
+            Ok(self.value)
+        } else {
+            Err(self.error("must be one word of printable ASCII"))
+        }
+    }
+
+    pub(super) fn region(self) -> Result<String, SettingError> {
+        if is_region(&self.value) {
+            Ok(self.value)
+        } else {
+            Err(self.error("must be a name such as eu-central-1"))
+        }
+    }
+
+    pub(super) fn boolean(self) -> Result<bool, SettingError> {
+        self.value.to_ascii_lowercase().parse().map_err(|_| self.error("must be true or false"))
+    }
+
+    pub(super) fn url(&self) -> Result<Url, SettingError> {
+        parse_url(&self.value)
+            .ok_or_else(|| self.error("must be a URL such as https://HOST or http://HOST:PORT"))
+    }
+}
+
+pub(super) fn is_word(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+/// Whether `text` has only the characters that stores allow in the names of buckets and regions.
+pub(super) fn is_name(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+}
+
+pub(super) fn is_region(text: &str) -> bool {
+    is_name(text) && text.len() <= MAX_LABEL_BYTES
+}
+
+/// Parses and normalizes an `http` or `https` URL. It must be valid for both the `url` crate and
+/// the `http` crate, because the clients use both.
+pub(super) fn parse_url(text: &str) -> Option<Url> {
+    let url = Url::parse(text).ok()?;
+    let is_valid = text.len() <= MAX_URL_BYTES
+        && matches!(url.scheme(), "http" | "https")
+        && text.parse::<http::Uri>().is_ok_and(|uri| uri.scheme().is_some())
+        && url.as_str().parse::<http::Uri>().is_ok();
+    is_valid.then_some(url)
+}
+
+/// Formats an error with all of its causes, on one line.
+pub(super) fn with_causes(error: &dyn Error) -> String {
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
+        let cause = cause.to_string();
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+pub(super) fn read_file(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    if File::open(path)?.take(MAX_FILE_BYTES).read_to_end(&mut bytes)? as u64 == MAX_FILE_BYTES {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// The environment variables. An empty variable counts as unset.
+#[derive(Clone)]
+pub(super) struct Variables(pub(super) BTreeMap<String, String>);
+
+impl Variables {
+    pub(super) fn of_process() -> Variables {
+        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+        Variables(std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect())
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<Setting> {
+        Setting::new(name.to_owned(), self.0.get(name)?)
+    }
+
+    /// Returns the first of these variables that is set.
+    pub(super) fn first(&self, names: &[&str]) -> Option<Setting> {
+        names.iter().find_map(|name| self.get(name))
+    }
+
+    /// Replaces a leading `~` by the home directory.
+    pub(super) fn expand(&self, path: &str) -> PathBuf {
+        let home = || self.get("HOME").map(|home| home.value.into()).or_else(std::env::home_dir);
+        let expanded = path.strip_prefix("~/").and_then(|rest| Some(home()?.join(rest)));
+        expanded.unwrap_or_else(|| path.into())
+    }
+}
+
+/// The contents of the config file and of the credentials file.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Files {
+    config: Setting,
+    credentials: Setting,
+}
+
+impl Files {
+    pub(super) fn read(variables: &Variables) -> Result<Files, SettingError> {
+        let read = |variable: &str, default: &str| {
+            let named = variables.get(variable);
+            let path = variables.expand(named.as_ref().map_or(default, |named| &named.value));
+            let origin = format!("{variable} ({})", path.display());
+            match read_file(&path) {
+                Err(error) if named.is_some() && error.kind() != io::ErrorKind::NotFound => {
+                    Err(SettingError::new(format!("{origin} cannot be read: {error}")))
+                }
+                // Another process may write the file later, and a sandbox may hide the home
+                // directory.
+                result => Ok(Setting { origin, value: dedent(&result.unwrap_or_default()) }),
+            }
+        };
+        Ok(Files {
+            config: read("AWS_CONFIG_FILE", "~/.aws/config")?,
+            credentials: read("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials")?,
+        })
+    }
+
+    fn parse(&self) -> Result<ProfileSet, SettingError> {
+        let load = |credentials: &str, blamed: &Setting| {
+            let files = EnvConfigFiles::builder()
+                .with_contents(EnvConfigFileKind::Config, &self.config.value)
+                .with_contents(EnvConfigFileKind::Credentials, credentials)
+                .build();
+            aws_config::profile::load(&Fs::real(), &Env::from_slice(&[]), &files, None)
+                .now_or_never()
+                .expect("parsing text waits for nothing")
+                .map_err(|error| blamed.error(format!("is invalid: {}", with_causes(&error))))
+        };
+        load("", &self.config)?;
+        load(&self.credentials.value, &self.credentials)
+    }
+}
+
+/// Removes the indentation of all lines but nested keys. For the AWS CLI, a key is nested only if
+/// it is indented more than the preceding one; for `aws-config`, if it is indented at all.
+fn dedent(text: &str) -> String {
+    let mut key_indent = usize::MAX;
+    let lines = text.lines().map(|line| {
+        let content = line.trim_start();
+        let indent = line.len() - content.len();
+        if content.is_empty() || content.starts_with(['#', ';']) {
+            ""
+        } else if indent > key_indent {
+            line
+        } else {
+            key_indent = if content.starts_with('[') { usize::MAX } else { indent };
+            content
+        }
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// The variables and the profiles, at one moment.
+pub(super) struct Config {
+    pub(super) variables: Variables,
+    pub(super) files: Files,
+    /// The name of the selected profile.
+    pub(super) profile: String,
+    profiles: ProfileSet,
+}
+
+impl Config {
+    pub(super) fn new(variables: Variables, files: Files) -> Result<Config, SettingError> {
+        let selected = variables.first(&["AWS_PROFILE", "AWS_DEFAULT_PROFILE"]);
+        let profile = selected.as_ref().map_or("default", |selected| &selected.value).to_owned();
+        let config = Config { profiles: files.parse()?, variables, files, profile };
+        if let Some(selected) = selected {
+            config.require_profile(&selected)?;
+        }
+        Ok(config)
+    }
+
+    /// Checks that the profile to which `name` refers exists.
+    pub(super) fn require_profile(&self, name: &Setting) -> Result<(), SettingError> {
+        match self.profiles.get_profile(&name.value) {
+            Some(_) => Ok(()),
+            None => Err(name.error(format!("must name a profile of {}", self.file_names()))),
+        }
+    }
+
+    pub(super) fn file_names(&self) -> String {
+        format!("{} or {}", self.files.config.origin, self.files.credentials.origin)
+    }
+
+    /// Returns a variable, or else a key of the selected profile.
+    pub(super) fn get(&self, variable: &str, key: &str) -> Option<Setting> {
+        self.variables.get(variable).or_else(|| self.key(&self.profile, key))
+    }
+
+    pub(super) fn key(&self, profile: &str, key: &str) -> Option<Setting> {
+        let value = self.profiles.get_profile(profile)?.get(key)?;
+        Setting::new(format!("{key} of the profile {profile}"), value)
+    }
+
+    /// Returns a key that is nested below `s3` in the selected profile.
+    pub(super) fn s3_key(&self, key: &str) -> Option<Setting> {
+        let nested = self.key(&self.profile, "s3")?;
+        let mut pairs = nested.value.lines().filter_map(|line| line.split_once('='));
+        let (_, value) = pairs.rfind(|(name, _)| name.trim() == key)?;
+        Setting::new(format!("s3.{key} of the profile {}", self.profile), value)
+    }
+
+    pub(super) fn sso_key(&self, session: &str, key: &str) -> Option<Setting> {
+        let value = self.profiles.sso_session(session)?.get(key)?;
+        Setting::new(format!("{key} of the sso-session {session}"), value)
+    }
+
+    /// Returns the configured endpoint of a service, such as `s3` or `sts`.
+    pub(super) fn endpoint_url(&self, service: &str) -> Result<Option<Url>, SettingError> {
+        let ignore =
+            self.get("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "ignore_configured_endpoint_urls");
+        if ignore.map_or(Ok(false), Setting::boolean)? {
+            return Ok(None);
+        }
+        let specific = format!("AWS_ENDPOINT_URL_{}", service.to_ascii_uppercase());
+        let setting = self
+            .variables
+            .first(&[&specific, "AWS_ENDPOINT_URL"])
+            .or_else(|| self.endpoint_in_services(service))
+            .or_else(|| self.key(&self.profile, "endpoint_url"));
+        let Some(setting) = setting else { return Ok(None) };
+        let url = setting.url()?;
+        if url.authority().contains('@') || url.query().is_some() || url.fragment().is_some() {
+            return Err(setting.error("must be a URL without a user, a query or a fragment"));
+        }
+        Ok(Some(url))
+    }
+
+    fn endpoint_in_services(&self, service: &str) -> Option<Setting> {
+        let section = self.key(&self.profile, "services")?.value;
+        let origin = format!("{service}.endpoint_url of the services {section}");
+        let key = PropertiesKey::builder()
+            .section_key("services")
+            .section_name(section)
+            .property_name(service)
+            .sub_property_name("endpoint_url");
+        Setting::new(origin, self.profiles.other_sections().get(&key.build().ok()?)?)
+    }
+}

@@ -1,0 +1,82 @@
+//! The adapter between `object_store` and the HTTP client.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use http::Response;
+use http_body_util::BodyExt;
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
+
+use super::client::Client;
+use super::config::is_region;
+use crate::bucket::Activity;
+
+/// A cause of a failed request that the errors of `object_store` do not reveal.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// The store has refused the request, possibly because of its credentials or its region.
+    Refused {
+        bucket_region: Option<String>,
+    },
+    TooLarge,
+}
+
+/// The transport of one request to the bucket, and of its retries.
+#[derive(Clone, Debug)]
+pub(super) struct Connector {
+    client: Client,
+    activity: Activity,
+    failure: Arc<OnceLock<Failure>>,
+}
+
+impl Connector {
+    pub(super) fn new(client: Client, activity: Activity) -> Connector {
+        Connector { client, activity, failure: Arc::default() }
+    }
+
+    pub(super) fn failure(&self) -> Option<&Failure> {
+        self.failure.get()
+    }
+}
+
+impl HttpConnector for Connector {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Connector {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (head, body) = request.into_parts();
+        let request = http::Request::from_parts(head, body.collect().await?.to_bytes());
+        match self.client.send(request, &self.activity).await {
+            Ok(response) => {
+                if matches!(response.status().as_u16(), 301 | 302 | 307 | 400 | 401 | 403) {
+                    let bucket_region = bucket_region(&response).map(str::to_owned);
+                    self.failure.get_or_init(|| Failure::Refused { bucket_region });
+                }
+                Ok(response.map(Into::into))
+            }
+            Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
+                self.failure.get_or_init(|| Failure::TooLarge);
+                Err(HttpError::new(HttpErrorKind::Decode, error))
+            }
+            // This kind is always retried. All requests of the backup are idempotent.
+            Err(error) => Err(HttpError::new(HttpErrorKind::Request, error)),
+        }
+    }
+}
+
+/// Returns the region that an error response gives for the bucket.
+fn bucket_region(response: &Response<Bytes>) -> Option<&str> {
+    let region = match response.headers().get("x-amz-bucket-region") {
+        Some(header) => header.to_str().ok()?,
+        None => str::from_utf8(response.body()).ok()?.split_once("<Region>")?.1.split_once('<')?.0,
+    };
+    is_region(region).then_some(region)
+}

@@ -1,0 +1,183 @@
+//! Tests of the settings and the credentials, without a network.
+
+use std::fs;
+use std::time::{Duration, SystemTime};
+
+use tempfile::TempDir;
+use tokio::time::sleep;
+
+use super::credentials::Cache;
+use super::source::Source;
+use super::*;
+
+const KEYS: &str = "aws_access_key_id = id\naws_secret_access_key = secret\n";
+
+/// A home directory whose config file has the default profile.
+struct Home(TempDir);
+
+impl Home {
+    fn new(profile: &str) -> Home {
+        let home = Home(TempDir::new().unwrap());
+        fs::create_dir(home.0.path().join(".aws")).unwrap();
+        home.write("config", profile);
+        home
+    }
+
+    fn write(&self, file: &str, profile: &str) {
+        fs::write(self.0.path().join(".aws").join(file), format!("[default]\n{profile}")).unwrap();
+    }
+
+    /// Parses assignments that are separated by commas.
+    fn variables(&self, assignments: &str) -> Variables {
+        let all = format!("HOME={},{assignments}", self.0.path().display());
+        let pairs = all.split(',').filter_map(|pair| pair.split_once('='));
+        Variables(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+    }
+
+    fn open(&self, assignments: &str) -> Result<S3, SettingError> {
+        S3::with_variables("bkt/prefix", &self.variables(assignments))
+    }
+}
+
+async fn key_id(s3: &S3) -> io::Result<String> {
+    Ok(s3.session.lock().await.refresh(&s3.endpoints).await?.access_key_id().to_owned())
+}
+
+#[test]
+fn a_bucket_has_one_normalized_url() {
+    let hosted = "s3 =\n  addressing_style = virtual";
+    let services = "endpoint_url = http://a\nservices = own\n\
+                    [services own]\ns3 =\n  endpoint_url = http://b";
+    for (variables, profile, expected) in [
+        ("AWS_ENDPOINT_URL=", "", "https://bkt.s3.us-east-1.amazonaws.com"),
+        ("", "  region = cn-north-1", "https://bkt.s3.cn-north-1.amazonaws.com.cn"),
+        ("AWS_REGION=a,AWS_DEFAULT_REGION=b", "region = c", "https://bkt.s3.a.amazonaws.com"),
+        ("AWS_ENDPOINT_URL=HTTPS://Store.Test:443/", "", "https://store.test/bkt"),
+        ("AWS_ENDPOINT_URL=http://store:9000/base/", hosted, "http://bkt.store:9000/base"),
+        ("AWS_ENDPOINT_URL=http://[0::1]:80", hosted, "http://[::1]/bkt"),
+        ("", services, "http://b/bkt"),
+        ("AWS_ENDPOINT_URL=http://c", services, "http://c/bkt"),
+        ("AWS_ENDPOINT_URL=http://c,AWS_ENDPOINT_URL_S3=http://d", "", "http://d/bkt"),
+    ] {
+        let endpoints = Home::new(profile).open(variables).unwrap().endpoints;
+        assert_eq!(endpoints.bucket_url("bkt", &endpoints.region).unwrap(), expected);
+    }
+}
+
+#[test]
+fn a_malformed_variable_is_refused_by_its_name() {
+    for (name, value) in [
+        ("AWS_ENDPOINT_URL", "ftp://store.test"),
+        ("AWS_ENDPOINT_URL_S3", "https://store.test/?query"),
+        ("AWS_ENDPOINT_URL_STS", "https://user:password@store.test"),
+        ("AWS_ENDPOINT", "https://store.test"),
+        ("AWS_REGION", "eu+central"),
+        ("AWS_ACCESS_KEY_ID", "two words"),
+        ("AWS_PROFILE", "missing"),
+        ("AWS_USE_FIPS_ENDPOINT", "perhaps"),
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", "/token"),
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "ftp://agent.test"),
+        ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "ftp://agent.test"),
+        ("AWS_SSE_KMS_KEY_ID", "two words"),
+        ("HTTPS_PROXY", "socks5://user:password@proxy.test"),
+    ] {
+        let variables = format!("AWS_SECRET_ACCESS_KEY=secret,{name}={value}");
+        let error = Home::new("").open(&variables).expect_err(name).to_string();
+        assert!(error.starts_with(name) && !error.contains(value), "{error}");
+    }
+}
+
+#[test]
+fn a_profile_that_cannot_work_is_refused_by_its_key() {
+    for (profile, name) in [
+        ("no assignment", "AWS_CONFIG_FILE"),
+        ("aws_access_key_id = id", "aws_access_key_id of the profile default"),
+        ("ca_bundle = ~/missing", "ca_bundle"),
+        ("s3 =\n  addressing_style = host", "s3.addressing_style"),
+        ("role_arn = role", "role_arn"),
+        ("role_arn = role\nsource_profile = missing", "source_profile"),
+        ("role_arn = role\nsource_profile = default", "source_profile"),
+        ("role_arn = role\ncredential_source = Vault", "credential_source"),
+        ("role_arn = role\nmfa_serial = device", "mfa_serial"),
+        ("sso_role_name = role", "sso_role_name"),
+        ("credential_process = 'open", "credential_process"),
+    ] {
+        let error = Home::new(profile).open("").expect_err(profile).to_string();
+        assert!(error.starts_with(name), "{error}");
+    }
+}
+
+#[test]
+fn sources_of_credentials_have_the_precedence_of_the_aws_cli() {
+    let web = "AWS_WEB_IDENTITY_TOKEN_FILE=/token,AWS_ROLE_ARN=role";
+    let container = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI=/id";
+    let role = format!("{KEYS}role_arn = role\nsource_profile = default");
+    for (variables, profile, expected) in [
+        ("AWS_ACCESS_KEY_ID=id,AWS_SECRET_ACCESS_KEY=secret", role.as_str(), "AWS_ACCESS_KEY_ID"),
+        (web, &role, "role_arn of the profile default"),
+        (web, KEYS, "AWS_WEB_IDENTITY_TOKEN_FILE"),
+        (container, KEYS, "aws_access_key_id of the profile default"),
+        (container, "", "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"),
+    ] {
+        let home = Home::new(profile);
+        let variables = home.variables(variables);
+        let files = Files::read(&variables).unwrap();
+        let source = Source::select(&Config::new(variables, files).unwrap()).unwrap();
+        assert_eq!(source.origin, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rewritten_credentials_file_is_used_once_it_is_complete() {
+    let home = Home::new("");
+    home.write("credentials", KEYS);
+    let s3 = home.open("").unwrap();
+    for (rest, expected) in [("", "id"), ("aws_secret_access_key = secret", "new")] {
+        home.write("credentials", &format!("aws_access_key_id = new\n{rest}"));
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(key_id(&s3).await.unwrap(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_credential_process_runs_without_a_shell_and_its_output_is_validated() {
+    let run = async |id: &str| {
+        let output = format!(r#"'{{"Version":1,"SecretAccessKey":"s","AccessKeyId":"'{id}'"}}'"#);
+        let home = Home::new(&format!("credential_process = echo {output}"));
+        key_id(&home.open("").unwrap()).await
+    };
+    assert_eq!(run("$HOME").await.unwrap(), "$HOME");
+    let error = run("two words").await.unwrap_err().to_string();
+    assert!(error.contains("credential_process") && error.contains("one word"), "{error}");
+}
+
+/// Returns the key id that `cache` gives, if a fetch would return `issued`: an id, and its lifetime
+/// in minutes.
+async fn cached_id(cache: &mut Cache, issued: Option<(&str, u64)>) -> Option<String> {
+    let fetch = Box::pin(async move {
+        let (id, minutes) = issued.ok_or(io::ErrorKind::ConnectionRefused)?;
+        let expiry = SystemTime::now() + Duration::from_mins(minutes);
+        Ok(Credentials::new(id, "secret", None, Some(expiry), "test"))
+    });
+    Some(cache.get(fetch).await.ok()?.access_key_id().to_owned())
+}
+
+#[tokio::test(start_paused = true)]
+async fn credentials_are_renewed_early_and_outlast_an_outage_of_their_source() {
+    let mut cache = Cache::default();
+    for (wait_minutes, is_refused, issued, expected) in [
+        (0, false, Some(("a", 60)), Some("a")),
+        (29, false, Some(("b", 60)), Some("a")),
+        (2, false, Some(("b", 60)), Some("b")),
+        (31, false, None, Some("b")),
+        (0, true, Some(("c", 0)), Some("b")),
+        (1, true, Some(("c", 0)), Some("c")),
+        (0, false, None, None),
+    ] {
+        sleep(Duration::from_mins(wait_minutes)).await;
+        if is_refused {
+            cache.on_refused();
+        }
+        assert_eq!(cached_id(&mut cache, issued).await.as_deref(), expected);
+    }
+}
