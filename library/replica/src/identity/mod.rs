@@ -9,6 +9,7 @@
 //! that is derived from their record, and pass the peer's hello to [`judge`]. A member that detects
 //! an [`IdentityFault`] of its own stores the fault in its record, and never starts again.
 
+mod claim;
 mod record;
 mod verdict;
 
@@ -16,6 +17,7 @@ use std::num::NonZeroU64;
 
 use tenure_raft::{EntryId, Index, NodeId, Term};
 
+pub use self::claim::{GrantedClaim, Witness};
 pub use self::record::{BootstrapFlags, IdentityError, MemberRecord};
 pub use self::verdict::{IdentityFault, Mismatch, OwnData, Verdict, judge, owner_named_by};
 
@@ -152,7 +154,7 @@ impl HistoryId {
 pub struct Pin {
     /// The id of the peer's data directory.
     pub directory_id: u64,
-    /// The peer's latest process start (incarnation) that this member has connected to. `None` if
+    /// The peer's latest process start (incarnation) that this member has sent to. `None` if
     /// the peer is known only from the log.
     pub incarnation: Option<Incarnation>,
     /// The latest term in which the peer is known to have acknowledged entries, and the last index

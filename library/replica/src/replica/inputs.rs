@@ -7,7 +7,7 @@ use super::shared::Shared;
 use super::{Halt, Replica};
 use crate::apply::{ApplyDone, ApplyError};
 use crate::checkpoint::job::{CheckpointDone, CheckpointOutcome};
-use crate::identity::{Hello, IdentityFault, Verdict};
+use crate::identity::{GrantedClaim, Hello, IdentityFault, Verdict};
 use crate::log::job::LogDone;
 use crate::machine::StateMachine;
 use crate::message::{Acknowledged, PeerMessage, TakeoverMessage};
@@ -81,11 +81,18 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Records a peer's data directory and current start in this member's `MemberRecord`. Call it
-    /// after this member has connected to the peer's address, and both sides have accepted the
-    /// handshake. Nothing may be sent on the connection until that record [is
-    /// durable](Self::is_pinned).
+    /// after both sides have accepted the handshake, and only for a process that runs at the peer's
+    /// address or [claims](GrantedClaim) its id. Nothing may be sent on the connection until that
+    /// record [is durable](Self::is_pinned).
     pub fn on_connected(&mut self, peer: &Hello) {
         self.peers.on_connected(&self.shared.node, peer);
+    }
+
+    /// Reports that all other voters have accepted this process in place of the member's former
+    /// one. A process that is not at the member's listed address must get no messages before.
+    pub fn on_claim_granted(&mut self, claim: GrantedClaim) {
+        self.requests.assume_vote(claim.term);
+        self.peers.on_claim_granted(claim);
     }
 
     /// Handles a message from the peer `from`.

@@ -2,10 +2,8 @@
 //! [record](MemberRecord), whose messages are accepted, and whether the leader is suspected.
 //!
 //! To *pin* a peer is to store its data directory id and its current incarnation. A peer is pinned
-//! when this member connects *to* it, not when the peer connects here. Messages flow only from the
-//! side that opened a connection, so a process can vote or acknowledge only after it was pinned. A
-//! copy of a member that runs at another address is never pinned, so it cannot displace the
-//! original.
+//! before this member sends to it, so a process can vote or acknowledge only after it was pinned.
+//! A process is not pinned merely because it connects here: it may be a copy of a running member.
 
 mod acknowledged;
 mod record;
@@ -19,7 +17,9 @@ use self::start::{StartState, is_new, starts_as_new};
 use super::Halt;
 use super::shared::Shared;
 use crate::failure_detector::FailureDetector;
-use crate::identity::{Hello, HistoryId, IdentityFault, Mismatch, OwnData, Pin, Verdict, judge};
+use crate::identity::{
+    GrantedClaim, Hello, HistoryId, IdentityFault, Mismatch, OwnData, Pin, Verdict, judge,
+};
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterState;
 use crate::message::{BackupProgress, PeerMessage};
@@ -31,6 +31,8 @@ use crate::{MemberInfo, MemberRecord, Options};
 pub(super) struct Peers {
     keeper: RecordKeeper,
     start: StartState,
+    /// The claim by which this process has replaced a former one, if it needed one.
+    claim: Option<GrantedClaim>,
     acknowledgements: Acknowledgements,
     failure_detector: Option<FailureDetector>,
     /// The number of times that the failure detector has suspected a leader.
@@ -47,6 +49,7 @@ impl Peers {
     ) -> Peers {
         Peers {
             start: StartState::new(record.identity.member_id, restored, seed, options, now),
+            claim: None,
             keeper: RecordKeeper::new(record),
             acknowledgements: Acknowledgements::default(),
             failure_detector: options
@@ -143,6 +146,10 @@ impl Peers {
 
     pub(super) fn on_connected(&mut self, node: &Node, peer: &Hello) {
         self.keeper.pin(node, peer);
+    }
+
+    pub(super) fn on_claim_granted(&mut self, claim: GrantedClaim) {
+        self.claim = Some(claim);
     }
 
     pub(super) fn is_pinned(&self, peer: NodeId) -> bool {
@@ -290,6 +297,11 @@ impl Peers {
         let has_history = self.record().history_id.is_some();
         if self.is_bootstrapping()
             || self.start.is_unsafe_election(node, options, has_history, message)
+        {
+            return false;
+        }
+        if let (Some(claim), PeerMessage::Raft(envelope)) = (self.claim, message)
+            && !claim.permits(node.log().last(), envelope)
         {
             return false;
         }

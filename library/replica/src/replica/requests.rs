@@ -324,6 +324,11 @@ impl Requests {
         self.extensions.on_extension_reply(shared, from, reply);
     }
 
+    /// Records that a former process of this member may have voted in `term`.
+    pub(super) fn assume_vote(&mut self, term: Term) {
+        self.extensions.assume_vote(term);
+    }
+
     pub(super) fn expire_extension<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
         self.extensions.expire(shared);
     }

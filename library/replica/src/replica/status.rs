@@ -3,7 +3,7 @@
 use tenure_raft::{ClusterTime, Configuration, EntryId, Index, Node, NodeId, Status, Time};
 
 use super::Replica;
-use crate::identity::{Hello, HistoryId};
+use crate::identity::{Hello, HistoryId, Incarnation};
 use crate::machine::StateMachine;
 use crate::message::{BackupProgress, PeerMessage};
 use crate::state::Position;
@@ -234,6 +234,11 @@ impl<M: StateMachine> Replica<M> {
     /// Returns this member's handshake message for a connection with `to`, in either direction.
     pub fn hello(&self, to: NodeId) -> Hello {
         self.peers.hello(&self.shared, self.slot.cluster(), to)
+    }
+
+    /// The latest process start of `peer` that this member [has recorded](Self::on_connected).
+    pub fn pinned_incarnation(&self, peer: NodeId) -> Option<Incarnation> {
+        self.record().pins.get(&peer)?.incarnation
     }
 
     /// Whether messages may be sent to `peer`. They must wait while the data directory id and

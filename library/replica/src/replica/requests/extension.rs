@@ -55,6 +55,10 @@ impl Extensions {
         }
     }
 
+    pub(super) fn assume_vote(&mut self, term: Term) {
+        self.voted_term = self.voted_term.max(term);
+    }
+
     pub(super) fn on_elected(&mut self, term: Term) {
         (self.voted_term, self.led_term) = (self.voted_term.max(term), term);
     }
