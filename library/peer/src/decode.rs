@@ -17,7 +17,7 @@ use tenure_replica::{
     ForwardProbe, ForwardRefusal, ForwardRefused, LogHash, PeerMessage, Repair, RequestId,
 };
 
-use self::handshake::{parse_handshake, parse_handshake_reply};
+use self::handshake::{parse_handshake, parse_handshake_reply, parse_request, parse_response};
 use self::members::{parse_change_members, parse_members, parse_members_changed};
 use crate::{Frame, MAX_ITEMS, Versions, pb};
 
@@ -86,6 +86,9 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         pb::frame::Body::HandshakeReply(reply) => {
             Frame::HandshakeReply(parse_handshake_reply(reply)?)
         }
+        pb::frame::Body::Keepalive(_) => Frame::Keepalive,
+        pb::frame::Body::Request(request) => Frame::Request(parse_request(request)?),
+        pb::frame::Body::Response(response) => Frame::Response(parse_response(response)?),
         pb::frame::Body::Raft(raft) => Frame::Message(PeerMessage::Raft(parse_raft(raft)?)),
         pb::frame::Body::Forward(forward) => {
             Frame::Message(PeerMessage::Forward(parse_forward(forward)?))

@@ -15,7 +15,9 @@ use tenure_replica::{
     PeerMessage, Repair, record,
 };
 
-pub use self::handshake::{encode_handshake, encode_handshake_reply};
+pub use self::handshake::{
+    encode_handshake, encode_handshake_reply, encode_keepalive, encode_request, encode_response,
+};
 use self::members::{change_members, members, members_changed};
 use crate::frame::LENGTH_BYTES;
 use crate::{FrameTooLarge, MAX_FRAME_BYTES, MAX_HANDSHAKE_BYTES, MAX_ITEMS, Members, pb};

@@ -11,18 +11,22 @@ mod pb;
 
 pub use decode::{DecodeError, decode_frame};
 pub use encode::{
-    encode_frame, encode_handshake, encode_handshake_reply, encode_members, encode_members_request,
+    encode_frame, encode_handshake, encode_handshake_reply, encode_keepalive, encode_members,
+    encode_members_request, encode_request, encode_response,
 };
 pub use frame::{FrameDecoder, FrameTooLarge};
 
 use tenure_raft::NodeId;
 use tenure_replica::PeerMessage;
-use tenure_replica::identity::{Hello, HistoryId, InitialState};
+use tenure_replica::identity::{Hello, HistoryId, InitialState, Witness};
 
 /// The range of protocol versions that this release supports. A release that adds a version still
 /// supports the newest version of the previous release, so that the members of a cluster can be
 /// upgraded one at a time.
-pub const VERSIONS: Versions = Versions { oldest: 2, newest: 2 };
+pub const VERSIONS: Versions = Versions { oldest: 2, newest: 3 };
+
+/// The first protocol version with [keepalives](Frame::Keepalive) and [requests](Request).
+pub const REQUESTS_VERSION: u32 = 3;
 
 /// The maximum size of a frame, in bytes. The configured maximum size of a command must leave room
 /// for the rest of its frame.
@@ -71,7 +75,7 @@ pub enum Frame {
     Handshake(Handshake),
     /// The response to a handshake.
     HandshakeReply(HandshakeReply),
-    /// A message between members. All frames after the handshake are of this kind.
+    /// A message between members.
     Message(PeerMessage),
     /// A request for the member list, which a server that is about to join sends instead of a
     /// handshake.
@@ -81,6 +85,24 @@ pub enum Frame {
     },
     /// The response to a request for the member list.
     Members(Members),
+    /// A sign of life, which both ends of a connection for messages send periodically.
+    Keepalive,
+    /// A request, which follows a handshake with [`Handshake::is_request`].
+    Request(Request),
+    /// The state of the member that has granted a request, or its reason for refusing.
+    Response(Result<Witness, String>),
+}
+
+/// A request from a process that the receiver may be unable to connect to. By sending it, the
+/// process confirms that it has accepted the receiver's hello.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// Asks whether a claim would be granted, and changes nothing.
+    Inquire = 1,
+    /// Asks the receiver to record this process in place of the member's former process.
+    Claim = 2,
+    /// Asks the receiver to send its messages on this connection.
+    Reverse = 3,
 }
 
 /// The member list of a cluster, sent to a server that is about to join it.
@@ -121,6 +143,8 @@ pub struct Handshake {
     pub lane: Lane,
     /// The peer URLs of the sender, in case the receiver does not know them.
     pub peer_urls: Vec<String>,
+    /// Whether a [`Request`] may follow, instead of messages.
+    pub is_request: bool,
 }
 
 /// The class of messages that a connection carries. Each lane has its own connection to a peer, so

@@ -362,3 +362,19 @@ fn a_heartbeat_is_small() {
     };
     assert!(encoded(&envelope(message)).len() <= 48);
 }
+
+#[test]
+fn requests_and_responses_round_trip() {
+    for request in [Request::Inquire, Request::Claim, Request::Reverse] {
+        let mut out = BytesMut::new();
+        encode_request(request, &mut out);
+        assert_eq!(decode_frame(only_frame(&out)), Ok(Frame::Request(request)));
+    }
+    let voters = (1..4).filter_map(NodeId::new).collect();
+    let witness = Witness { term: Term(7), last: EntryId::new(Index(9), Term(5)), voters };
+    for response in [Ok(witness), Err("no".to_owned())] {
+        let mut out = BytesMut::new();
+        encode_response(&response, &mut out);
+        assert_eq!(decode_frame(only_frame(&out)), Ok(Frame::Response(response)));
+    }
+}

@@ -4,11 +4,13 @@
 use std::sync::Arc;
 
 use tenure_net::Url;
-use tenure_peer::HandshakeReply;
+use tenure_peer::{HandshakeReply, Lane, Request, Versions};
 use tenure_raft::NodeId;
-use tenure_replica::identity::{Hello, IdentityFault};
+use tenure_replica::identity::{GrantedClaim, Hello, IdentityFault, Pin, Witness};
 use tenure_replica::{FileId, LogDone, PeerMessage};
 use tokio::sync::oneshot;
+
+use crate::connections::{Offer, PeerConnection, Role};
 
 /// The capacity of the event loop's input queue, and also of its queue of client requests.
 pub(crate) const MAX_WAITING: usize = 8192;
@@ -19,9 +21,18 @@ pub(crate) enum Input {
     Handshake(Box<HandshakeStep>),
     /// A peer has reported its URLs in a handshake.
     Advertised { peer: NodeId, urls: Arc<[Url]> },
+    /// A peer's member list has a member, or URLs of a member, that this member does not know.
+    Discovered { peer: NodeId, urls: Vec<Url> },
+    /// A peer has opened a connection for this member's messages.
+    Offer(Box<Offer>),
     /// Messages from a peer, with the URLs that the peer reported and the encoded size of the
     /// messages.
-    Peer { from: NodeId, urls: Arc<[Url]>, messages: Vec<PeerMessage>, bytes: usize },
+    Peer {
+        connection: Arc<PeerConnection>,
+        urls: Arc<[Url]>,
+        messages: Vec<PeerMessage>,
+        bytes: usize,
+    },
     /// A connection to or from a peer has broken.
     Unreachable { peer: NodeId },
     /// An outgoing message was discarded without being sent.
@@ -46,10 +57,33 @@ pub(crate) enum HandshakeStep {
     /// that begins the handshake.
     Greet { to: NodeId, done: oneshot::Sender<Hello> },
     /// A peer has connected to this member and sent its hello, which needs a reply.
-    Greeted { hello: Hello, done: oneshot::Sender<HandshakeReply> },
-    /// The server at the address of `peer` has replied to this member's hello. The result is `Ok`
-    /// once the connection may be used, or else the reason why it must be closed.
-    Replied { peer: NodeId, reply: HandshakeReply, done: oneshot::Sender<Result<(), String>> },
+    Greeted {
+        hello: Hello,
+        versions: Versions,
+        lane: Lane,
+        role: Role,
+        done: oneshot::Sender<(HandshakeReply, Option<Arc<PeerConnection>>)>,
+    },
+    /// The server at the address of `peer` has replied to a hello that had the pin `shown`. The
+    /// result is `Ok` once the connection may be used, or else the reason why it must be closed.
+    Replied {
+        peer: NodeId,
+        shown: Option<Pin>,
+        reply: HandshakeReply,
+        lane: Lane,
+        role: Role,
+        done: oneshot::Sender<Result<Arc<PeerConnection>, String>>,
+    },
+    /// A peer has sent a request after its handshake.
+    Requested {
+        connection: Arc<PeerConnection>,
+        request: Request,
+        done: oneshot::Sender<Result<Witness, String>>,
+    },
+    /// This process is claiming the member's id, and needs that id and its own state.
+    Claiming { done: oneshot::Sender<(NodeId, Witness)> },
+    /// All other voters have granted this process's claim.
+    Claimed { claim: GrantedClaim, done: oneshot::Sender<()> },
 }
 
 /// The reason why a member must stop.

@@ -6,6 +6,7 @@
 
 mod backup;
 mod bootstrap;
+mod connections;
 mod error;
 mod event_loop;
 mod host;

@@ -15,6 +15,8 @@ use tokio::task::{JoinError, JoinHandle, JoinSet};
 
 use crate::bootstrap::force_new_cluster::Endpoint;
 use crate::bootstrap::open::{Opened, open};
+use crate::bootstrap::rejoin::discover_members;
+use crate::connections::Connections;
 use crate::error::{StartError, StopError};
 use crate::event_loop::requests::Callers;
 use crate::event_loop::workers::{Ended, LOG_THREAD, Threads, Workers};
@@ -159,6 +161,7 @@ impl<M: StateMachine> Recovered<M> {
         } = self;
         let Started { mut replica, log, checkpoints, .. } = started;
         let identity = *replica.identity();
+        let listen_urls = options.listen_urls().expect("the listeners were bound to them");
         let Options { name, client_urls, election_timeout, host, .. } = options;
         replica.publish(MemberInfo {
             name,
@@ -181,9 +184,13 @@ impl<M: StateMachine> Recovered<M> {
             member_list,
             leadership: leadership.clone(),
             tls,
+            listen_urls,
+            connections: Connections::default(),
+            standing: Mutex::default(),
         });
         let limits = (options.max_handshakes, options.max_unknown_peers);
         let mut tasks = accept_peers(listeners, limits, http.as_ref(), &transport, &runtime)?;
+        tasks.spawn_on(discover_members(transport.clone()), &runtime.handle());
         let (requests, callers) = Callers::start(&mut tasks);
         let (publish_members, members) =
             watch::channel(ClusterMember::all(replica.applied_configuration()));

@@ -36,7 +36,10 @@ pub(crate) fn handshake(header: &ResponseHeader, from: NodeId, lane: Lane) -> Ha
         is_removed: false,
     };
     // Nothing listens at this peer URL: no member should connect to it.
-    Handshake { versions: VERSIONS, hello, lane, peer_urls: vec!["http://127.0.0.1:1".to_owned()] }
+    let peer_urls = vec!["http://127.0.0.1:1".to_owned()];
+    // The oldest version has no keepalives, which the tests would have to send and to skip.
+    let versions = tenure_peer::Versions { newest: VERSIONS.oldest, ..VERSIONS };
+    Handshake { versions, hello, lane, peer_urls, is_request: false }
 }
 
 /// Connects to a member's peer port under the node id `from`, which is not in the cluster. Returns

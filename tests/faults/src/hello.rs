@@ -18,13 +18,15 @@ struct Frame {
     handshake: Option<Handshake>,
 }
 
-/// The first message that a member sends on a connection, reduced to the field that identifies the
-/// member.
+/// The first message that a member sends on a connection, reduced to the fields that a proxy
+/// needs.
 #[derive(Clone, PartialEq, Message)]
 struct Handshake {
     /// The sender's peer URLs.
     #[prost(string, repeated, tag = "7")]
     peer_urls: Vec<String>,
+    #[prost(bool, tag = "15")]
+    is_request: bool,
 }
 
 /// Returns the length of the first frame, including its length prefix. Returns `None` if the prefix
@@ -41,8 +43,16 @@ pub(crate) fn is_cut_off(received: &[u8]) -> bool {
 
 /// Returns the sender's peer URLs, if `received` begins with a complete handshake.
 pub(crate) fn peer_urls(received: &[u8]) -> Option<Vec<String>> {
-    let frame = received.get(LENGTH_BYTES..len_bytes(received)?)?;
-    Some(Frame::decode(frame).ok()?.handshake?.peer_urls)
+    Some(parse(received)?.peer_urls)
+}
+
+/// Whether `received` begins with the handshake of a member that asks to receive messages.
+pub(crate) fn is_request(received: &[u8]) -> bool {
+    parse(received).is_some_and(|handshake| handshake.is_request)
+}
+
+fn parse(received: &[u8]) -> Option<Handshake> {
+    Frame::decode(received.get(LENGTH_BYTES..len_bytes(received)?)?).ok()?.handshake
 }
 
 #[cfg(test)]
@@ -52,7 +62,7 @@ pub(crate) mod tests {
     /// Returns the handshake frame of a member with this peer URL.
     pub(crate) fn hello(peer_url: String) -> Vec<u8> {
         let frame =
-            Frame { handshake: Some(Handshake { peer_urls: vec![peer_url] }) }.encode_to_vec();
+            Frame { handshake: Some(Handshake { peer_urls: vec![peer_url], is_request: false }) }.encode_to_vec();
         [&(frame.len() as u32).to_be_bytes()[..], &frame].concat()
     }
 

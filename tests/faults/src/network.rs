@@ -1,10 +1,10 @@
 //! The network between the members. Each member has a proxy in front of its peer port, and the
 //! other members know only the proxy's address.
 //!
-//! A member sends only on connections that it opened itself, and first sends its identity and its
-//! address (docs/internals/protocol.md, "Connections"). So the proxy knows the sender, and can
-//! treat the messages from n1 to n2 differently from those from n2 to n1: a link is one direction
-//! between two members.
+//! A connection carries messages in one direction, and its handshake has that direction and the
+//! dialing member's address (docs/internals/protocol.md, "Connections"). So the proxy knows the
+//! sender, and can treat the messages from n1 to n2 differently from those from n2 to n1: a link is
+//! one direction between two members.
 //!
 //! Not simulated: reordering and loss within a connection, which TCP hides from both sides as well.
 
@@ -102,9 +102,9 @@ impl Network {
             let listener = listen(proxy_port)?;
             let links = links.clone();
             let proxy_ports = proxy_ports.clone();
-            proxies.spawn(accept(listener, member_port, move |from: &[u8]| {
-                let from = sender(from, &proxy_ports)?;
-                let (link, wire) = &links[from][to];
+            proxies.spawn(accept(listener, member_port, move |first: &[u8]| {
+                let from = sender(first, &proxy_ports)?;
+                let (link, wire) = if hello::is_request(first) { &links[to][from] } else { &links[from][to] };
                 Some((link.subscribe(), wire.clone()))
             }));
         }
@@ -165,6 +165,7 @@ async fn relay(
     let open = || (watch::channel(Link::Open).1, Arc::new(Wire::new()));
     let (mut link, wire) = link_of(&hello).unwrap_or_else(open);
     let back = Arc::new(Wire::new());
+    let (wire, back) = if hello::is_request(&hello) { (back, wire) } else { (wire, back) };
     let passes = |link: &Link| !matches!(link, Link::Stalled | Link::Swallowing);
     let is_cut = link.wait_for(passes).await.is_ok_and(|link| *link == Link::Cut);
     if is_cut {
@@ -176,8 +177,6 @@ async fn relay(
     let (from_reader, from_writer) = from.into_split();
     let (to_reader, to_writer) = to.into_split();
     tokio::select! {
-        // The accepting member sends one response to the handshake, and after that only closes the
-        // connection.
         () = pump(from_reader, to_writer, link.clone(), wire) => {}
         () = pump(to_reader, from_writer, link.clone(), back) => {}
         () = cut(link) => {}

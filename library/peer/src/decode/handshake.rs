@@ -1,10 +1,10 @@
 //! Decodes the handshake and its reply, the first frames of a connection.
 
 use tenure_raft::EntryId;
-use tenure_replica::identity::{Hello, HistoryId, Incarnation, InitialState, Pin};
+use tenure_replica::identity::{Hello, HistoryId, Incarnation, InitialState, Pin, Witness};
 
-use crate::decode::{index, node_id, term};
-use crate::{DecodeError, Handshake, HandshakeReply, Lane, Versions, pb};
+use crate::decode::{entry_id, index, node_id, term};
+use crate::{DecodeError, Handshake, HandshakeReply, Lane, MAX_ITEMS, Request, Versions, pb};
 
 pub(super) fn parse_handshake(handshake: pb::Handshake) -> Result<Handshake, DecodeError> {
     Ok(Handshake {
@@ -16,6 +16,7 @@ pub(super) fn parse_handshake(handshake: pb::Handshake) -> Result<Handshake, Dec
         },
         hello: parse_hello(handshake.hello.ok_or(DecodeError::Missing("the hello"))?)?,
         peer_urls: handshake.peer_urls,
+        is_request: handshake.is_request,
     })
 }
 
@@ -28,6 +29,27 @@ pub(super) fn parse_handshake_reply(
         hello: reply.hello.map(parse_hello).transpose()?,
         refusal: reply.refusal,
     })
+}
+
+pub(super) fn parse_request(request: pb::Request) -> Result<Request, DecodeError> {
+    [Request::Inquire, Request::Claim, Request::Reverse]
+        .into_iter()
+        .find(|&kind| kind as u32 == request.kind)
+        .ok_or(DecodeError::Missing("the kind of request"))
+}
+
+pub(super) fn parse_response(
+    response: pb::Response,
+) -> Result<Result<Witness, String>, DecodeError> {
+    if response.voters.len() > MAX_ITEMS {
+        return Err(DecodeError::TooMany("voters"));
+    }
+    let witness = Witness {
+        term: term(response.term)?,
+        last: entry_id(response.last)?,
+        voters: response.voters.into_iter().map(node_id).collect::<Result<_, _>>()?,
+    };
+    Ok(response.refusal.map_or(Ok(witness), Err))
 }
 
 fn parse_hello(hello: pb::Hello) -> Result<Hello, DecodeError> {

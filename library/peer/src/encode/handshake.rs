@@ -1,10 +1,10 @@
 //! Encodes the handshake and its reply, the first frames of a connection.
 
 use bytes::BytesMut;
-use tenure_replica::identity::{Hello, HistoryId, Incarnation, InitialState, Pin};
+use tenure_replica::identity::{Hello, HistoryId, Incarnation, InitialState, Pin, Witness};
 
-use super::put_frame;
-use crate::{Handshake, HandshakeReply, Lane, MAX_HANDSHAKE_BYTES, pb};
+use super::{entry_id, put_frame};
+use crate::{Handshake, HandshakeReply, Lane, MAX_HANDSHAKE_BYTES, Request, pb};
 
 /// The maximum size of the peer URLs in a handshake, and of the rejection reason in its reply.
 const MAX_TEXT_BYTES: usize = MAX_HANDSHAKE_BYTES / 2;
@@ -22,6 +22,7 @@ pub fn encode_handshake(handshake: &Handshake, out: &mut BytesMut) {
         lane: lane.into(),
         peer_urls: short_addresses(&handshake.peer_urls),
         hello: Some(hello(&handshake.hello)),
+        is_request: handshake.is_request,
     };
     let result = put_frame(pb::frame::Body::Handshake(handshake), MAX_HANDSHAKE_BYTES, out);
     assert!(result.is_ok(), "the addresses were cut to fit");
@@ -39,6 +40,35 @@ pub fn encode_handshake_reply(reply: &HandshakeReply, out: &mut BytesMut) {
     };
     let result = put_frame(pb::frame::Body::HandshakeReply(reply), MAX_HANDSHAKE_BYTES, out);
     assert!(result.is_ok(), "the reason was cut to fit");
+}
+
+/// Appends a keepalive to `out`.
+pub fn encode_keepalive(out: &mut BytesMut) {
+    let body = pb::frame::Body::Keepalive(pb::Keepalive {});
+    put_frame(body, MAX_HANDSHAKE_BYTES, out).expect("it is short");
+}
+
+/// Appends a request to `out`.
+pub fn encode_request(request: Request, out: &mut BytesMut) {
+    let body = pb::frame::Body::Request(pb::Request { kind: request as u32 });
+    put_frame(body, MAX_HANDSHAKE_BYTES, out).expect("it is short");
+}
+
+/// Appends the response to a request to `out`. A response that would exceed
+/// [`MAX_HANDSHAKE_BYTES`] is replaced by a refusal.
+pub fn encode_response(response: &Result<Witness, String>, out: &mut BytesMut) {
+    let response = match response {
+        Ok(Witness { term, last, voters }) => pb::Response {
+            refusal: None,
+            term: term.0,
+            last: entry_id(*last),
+            voters: voters.iter().map(|id| id.as_u64()).collect(),
+        },
+        Err(why) => pb::Response { refusal: Some(why.clone()), ..pb::Response::default() },
+    };
+    if let Err(error) = put_frame(pb::frame::Body::Response(response), MAX_HANDSHAKE_BYTES, out) {
+        encode_response(&Err(error.to_string()), out);
+    }
 }
 
 fn hello(hello: &Hello) -> pb::Hello {

@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -14,7 +14,7 @@ pub mod frame {
         /// The first frame on a connection between members.
         #[prost(message, tag = "1")]
         Handshake(super::Handshake),
-        /// The response to the handshake, and the only frame in the opposite direction.
+        /// The response to the handshake.
         #[prost(message, tag = "2")]
         HandshakeReply(super::HandshakeReply),
         /// A Raft message. Like the other peer messages, it is sent after the handshake.
@@ -56,6 +56,13 @@ pub mod frame {
         StateQuery(super::StateQuery),
         #[prost(message, tag = "20")]
         LogHash(super::LogHash),
+        /// The following frames exist since version 3.
+        #[prost(message, tag = "21")]
+        Keepalive(super::Keepalive),
+        #[prost(message, tag = "22")]
+        Request(super::Request),
+        #[prost(message, tag = "23")]
+        Response(super::Response),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -71,6 +78,9 @@ pub struct Handshake {
     pub hello: ::core::option::Option<Hello>,
     #[prost(uint32, tag = "14")]
     pub oldest_version: u32,
+    /// Whether a Request may follow, instead of messages.
+    #[prost(bool, tag = "15")]
+    pub is_request: bool,
 }
 /// The identity of one end of a connection, and its record of the other end.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -146,6 +156,28 @@ pub struct HandshakeReply {
     pub newest_version: u32,
     #[prost(uint32, tag = "6")]
     pub oldest_version: u32,
+}
+/// A sign of life, which both ends of a connection for messages send once a second.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Keepalive {}
+/// A request of the connecting side, which it sends once it has accepted the handshake reply.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Request {
+    /// 1: inquire. 2: claim. 3: reverse.
+    #[prost(uint32, tag = "1")]
+    pub kind: u32,
+}
+/// The refusal of a Request, or else the state of the member that has granted it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Response {
+    #[prost(string, optional, tag = "1")]
+    pub refusal: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(message, optional, tag = "3")]
+    pub last: ::core::option::Option<EntryId>,
+    #[prost(fixed64, repeated, tag = "4")]
+    pub voters: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersRequest {

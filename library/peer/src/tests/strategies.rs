@@ -368,8 +368,14 @@ pub(super) fn any_versions() -> impl Strategy<Value = Versions> {
 
 pub(super) fn any_handshake() -> impl Strategy<Value = Handshake> {
     let lane = prop_oneof![Just(Lane::Urgent), Just(Lane::Bulk)];
-    (any_versions(), any_hello(), lane, any_urls()).prop_map(
-        |(versions, hello, lane, peer_urls)| Handshake { versions, hello, lane, peer_urls },
+    (any_versions(), any_hello(), lane, any_urls(), any::<bool>()).prop_map(
+        |(versions, hello, lane, peer_urls, is_request)| Handshake {
+            versions,
+            hello,
+            lane,
+            peer_urls,
+            is_request,
+        },
     )
 }
 

@@ -188,8 +188,13 @@ async fn identify(stream: Socket, tls: Option<Arc<Tls>>, cluster_id: u64) -> Opt
             (hello.cluster_id == cluster_id).then(|| format!("member {:x}", hello.from.as_u64()))
         }
         Frame::MembersRequest { .. } => {
-            Some("a server that has this flag too, or wants to join".to_owned())
+            Some("a server that has this flag too, or is looking for its cluster".to_owned())
         }
-        Frame::HandshakeReply(_) | Frame::Message(_) | Frame::Members(_) => None,
+        Frame::HandshakeReply(_)
+        | Frame::Message(_)
+        | Frame::Members(_)
+        | Frame::Keepalive
+        | Frame::Request(_)
+        | Frame::Response(_) => None,
     }
 }

@@ -85,7 +85,7 @@ fn has_started(list: &Members, id: NodeId) -> bool {
 }
 
 /// Connects to `url`, and requests the member list.
-async fn ask(url: &Url, host: &Host, tls: &Tls) -> io::Result<Members> {
+pub(super) async fn ask(url: &Url, host: &Host, tls: &Tls) -> io::Result<Members> {
     let stream = host.connect(url).await?;
     request_members_on(tls::connect(url, stream, tls).await?).await
 }
@@ -104,6 +104,9 @@ pub(crate) async fn request_members_on(mut stream: tls::Stream) -> io::Result<Me
         Frame::Handshake(_)
         | Frame::HandshakeReply(_)
         | Frame::Message(_)
+        | Frame::Keepalive
+        | Frame::Request(_)
+        | Frame::Response(_)
         | Frame::MembersRequest { .. } => Err(invalid("expected a member list")),
     }
 }

@@ -6,3 +6,4 @@ pub mod inherit;
 mod join;
 mod log_owner;
 pub(crate) mod open;
+pub(crate) mod rejoin;

@@ -1,18 +1,28 @@
 //! The event loop's part in peer handshakes: the replica creates this member's hellos, and
 //! validates the hellos of peers.
 
-use tenure_peer::HandshakeReply;
+use std::sync::Arc;
+
+use tenure_peer::{HandshakeReply, Request};
 use tenure_raft::NodeId;
-use tenure_replica::identity::{Hello, Mismatch, Verdict};
+use tenure_replica::identity::{Hello, Mismatch, Pin, Verdict, Witness};
 use tenure_replica::{OptionNames, Replica, StateMachine};
 use tokio::sync::oneshot;
 
+use crate::connections::{Connections, PeerConnection};
 use crate::input::HandshakeStep;
+use crate::transport::peers::Peers;
 
-/// The outbound connections that have passed their handshake, but must wait until this member has
-/// durably recorded the peer's data directory id and start count.
+/// The results of handshake steps, each for one peer, with the channels on which they are awaited.
+type Waiting<T> = Vec<(NodeId, T, oneshot::Sender<Result<T, String>>)>;
+
+/// The connections and requests that were accepted, but must wait until this member has durably
+/// recorded the peer's data directory id and start count.
 #[derive(Default)]
-pub(super) struct Handshakes(Vec<(NodeId, oneshot::Sender<Result<(), String>>)>);
+pub(super) struct Handshakes {
+    dialed: Waiting<Arc<PeerConnection>>,
+    granted: Waiting<Witness>,
+}
 
 impl Handshakes {
     /// Executes one step of a peer handshake on behalf of a connection's task. That task may have
@@ -20,42 +30,107 @@ impl Handshakes {
     pub(super) fn on_step<M: StateMachine>(
         &mut self,
         replica: &mut Replica<M>,
+        peers: &Peers,
         step: HandshakeStep,
         names: &OptionNames,
     ) {
+        let connections = peers.connections();
         match step {
             HandshakeStep::Greet { to, done } => drop(done.send(replica.hello(to))),
-            HandshakeStep::Greeted { hello, done } => {
+            HandshakeStep::Greeted { hello, versions, lane, role, done } => {
                 let verdict = replica.on_hello(&hello);
                 let is_foreign = matches!(verdict, Verdict::Refuse(Mismatch::Cluster { .. }));
-                let own = (!is_foreign).then(|| replica.hello(hello.from));
-                let _ = done.send(HandshakeReply {
+                let reply = HandshakeReply {
                     versions: tenure_peer::VERSIONS,
-                    hello: own,
+                    hello: (!is_foreign).then(|| replica.hello(hello.from)),
                     refusal: refusal(verdict, own_id(replica), names),
-                });
+                };
+                let connection = reply
+                    .refusal
+                    .is_none()
+                    .then(|| connections.insert(hello, versions, lane, role));
+                let _ = done.send((reply, connection));
             }
-            HandshakeStep::Replied { peer, reply, done } => {
-                match on_reply(replica, peer, reply, names) {
+            HandshakeStep::Replied { peer, shown, reply, lane, role, done } => {
+                let versions = reply.versions;
+                match on_reply(replica, peer, shown, reply, names) {
                     Ok(hello) => {
-                        replica.on_connected(&hello);
-                        self.0.push((peer, done));
+                        pin_process(replica, connections, &hello);
+                        let connection = connections.insert(hello, versions, lane, role);
+                        self.dialed.push((peer, connection, done));
                     }
                     Err(why) => drop(done.send(Err(why))),
                 }
             }
+            HandshakeStep::Requested { connection, request, done } => {
+                match grant(replica, peers, &connection, request) {
+                    Ok(witness) => self.granted.push((connection.hello.from, witness, done)),
+                    Err(why) => drop(done.send(Err(why.to_owned()))),
+                }
+            }
+            HandshakeStep::Claiming { done } => {
+                let _ = done.send((own_id(replica), Witness::from_node(replica.node())));
+            }
+            HandshakeStep::Claimed { claim, done } => {
+                replica.on_claim_granted(claim);
+                let _ = done.send(());
+            }
         }
     }
 
-    /// Resumes each waiting outbound connection once the identity that its peer presented is
-    /// durably recorded, and forgets the connections that have timed out.
+    /// Resumes each waiting connection once the identity that its peer presented is durably
+    /// recorded, and forgets the connections that have timed out.
     pub(super) fn release<M: StateMachine>(&mut self, replica: &Replica<M>) {
-        for (_, done) in
-            self.0.extract_if(.., |(peer, done)| done.is_closed() || replica.is_pinned(*peer))
-        {
-            let _ = done.send(Ok(()));
-        }
+        release_pinned(&mut self.dialed, replica);
+        release_pinned(&mut self.granted, replica);
     }
+}
+
+fn release_pinned<T, M: StateMachine>(waiting: &mut Waiting<T>, replica: &Replica<M>) {
+    for (_, result, done) in
+        waiting.extract_if(.., |(peer, _, done)| done.is_closed() || replica.is_pinned(*peer))
+    {
+        let _ = done.send(Ok(result));
+    }
+}
+
+/// Pins the process that has sent `hello`, and disconnects all other processes of its member. They
+/// see the new pin in their next handshake.
+fn pin_process<M: StateMachine>(
+    replica: &mut Replica<M>,
+    connections: &Connections,
+    hello: &Hello,
+) {
+    replica.on_connected(hello);
+    connections.rivals_of(hello).for_each(|rival| rival.superseded.cancel());
+}
+
+/// Decides on a peer's request. Unless it is only an inquiry, granting it pins the peer.
+fn grant<M: StateMachine>(
+    replica: &mut Replica<M>,
+    peers: &Peers,
+    connection: &PeerConnection,
+    request: Request,
+) -> Result<Witness, &'static str> {
+    let hello = &connection.hello;
+    if !peers.has_queues(hello.from) {
+        return Err("the peer does not know this member yet");
+    }
+    let pinned = replica.pinned_incarnation(hello.from);
+    // A claimant yields to any rival. A process that is sure of its id yields only to the pinned
+    // one, so that a copy cannot lock it out.
+    let is_contested = pinned != Some(hello.incarnation)
+        && peers
+            .connections()
+            .rivals_of(hello)
+            .any(|rival| request != Request::Reverse || pinned == Some(rival.hello.incarnation));
+    if is_contested || connection.superseded.is_cancelled() {
+        return Err("another process runs as this member: stop the one whose data is a copy");
+    }
+    if request != Request::Inquire {
+        pin_process(replica, peers.connections(), hello);
+    }
+    Ok(Witness::from_node(replica.node()))
 }
 
 /// Validates the handshake reply of `peer`. Returns the peer's hello if both sides accept the
@@ -63,6 +138,7 @@ impl Handshakes {
 fn on_reply<M: StateMachine>(
     replica: &mut Replica<M>,
     peer: NodeId,
+    shown: Option<Pin>,
     reply: HandshakeReply,
     names: &OptionNames,
 ) -> Result<Hello, String> {
@@ -73,7 +149,16 @@ fn on_reply<M: StateMachine>(
         .as_ref()
         .and_then(|hello| refusal(replica.on_hello(hello), own_id(replica), names));
     match (reply.refusal.or(own), reply.hello) {
-        (None, Some(hello)) if hello.from == peer => Ok(hello),
+        (None, Some(hello)) if hello.from == peer => {
+            // A pin may be replaced only by a process that has compared its data with that pin.
+            let current = replica.hello(peer).pin.and_then(|pin| pin.incarnation);
+            let checked = [shown.and_then(|pin| pin.incarnation), Some(hello.incarnation)];
+            if checked.contains(&current) {
+                Ok(hello)
+            } else {
+                Err("another process of the peer has connected during the handshake".to_owned())
+            }
+        }
         (why, _) => Err(why.unwrap_or_else(|| "unexpected member responded".to_owned())),
     }
 }

@@ -437,10 +437,10 @@ impl<M: StateMachine> EventLoop<M> {
     /// so that they are handled before all other inputs. The other messages stay in `input`. Also
     /// counts all the messages in the metrics.
     fn take_responses(&mut self, now: Time, input: &mut Input) {
-        let Input::Peer { from, messages, bytes, .. } = input else { return };
-        let from = *from;
+        let Input::Peer { connection, messages, bytes, .. } = input else { return };
+        let from = connection.hello.from;
         self.context.peers.count_received(now, from, messages, *bytes);
-        if self.context.peers.has_queues(from) {
+        if self.context.peers.has_queues(from) && !connection.superseded.is_cancelled() {
             for message in messages.extract_if(.., |message| message.is_response()) {
                 self.replica.on_peer(now, from, message);
             }
@@ -450,11 +450,16 @@ impl<M: StateMachine> EventLoop<M> {
     fn on_input(&mut self, now: Time, input: Input) {
         match input {
             Input::Handshake(step) => {
-                self.handshakes.on_step(&mut self.replica, *step, self.context.option_names);
+                let Context { peers, option_names, .. } = &self.context;
+                self.handshakes.on_step(&mut self.replica, peers, *step, option_names);
             }
             Input::RecordSaved => self.replica.on_record_saved(),
             Input::Advertised { peer, urls } => self.context.peers.on_advertised(peer, &urls),
-            Input::Peer { from, urls, messages, .. } => {
+            Input::Discovered { peer, urls } => self.context.peers.add_unknown(peer, &urls),
+            Input::Offer(offer) => self.context.peers.on_offer(*offer),
+            Input::Peer { connection, .. } if connection.superseded.is_cancelled() => {}
+            Input::Peer { connection, urls, messages, .. } => {
+                let from = connection.hello.from;
                 for message in messages {
                     // If the replica accepts a message from a peer that is not a member in its
                     // configuration, it needs a connection for the responses.

@@ -8,7 +8,7 @@ mod transport;
 use std::any::Any;
 use std::future::poll_fn;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::pin::Pin;
@@ -19,7 +19,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use tenure_disk::{AnyDisk, DiskError, RealDisk};
 use tenure_net::socket::{self, Socket, SocketListener};
 use tenure_net::tls::Tls;
-use tenure_net::{Listener, Url};
+use tenure_net::{Listener, Url, dns, tcp};
 
 use self::ports::Ports;
 use self::threads::Pools;
@@ -143,6 +143,25 @@ impl Host {
         if self.has_real_network() {
             socket::prefetch(urls).await;
         }
+    }
+
+    /// Whether a listener that is bound to `bound` occupies the address of `listed`, so that no
+    /// other process can. The schemes may differ.
+    pub(crate) async fn occupies(&self, bound: &Url, listed: &Url) -> bool {
+        let Some(port) = listed.port().filter(|_| self.has_real_network()) else {
+            return bound.address() == listed.address();
+        };
+        let Ok(own) = bound.resolve().await else { return false };
+        // Many systems resolve their own name to a loopback address, and so would a clone.
+        let may_be_loopback =
+            listed.host() == "localhost" || listed.host().parse::<IpAddr>().is_ok();
+        let addresses = dns::resolve(listed.host(), port).await.unwrap_or_default();
+        own.port() == port
+            && addresses.iter().map(SocketAddr::ip).any(|ip| {
+                (own.ip() == ip || own.ip().is_unspecified())
+                    && (may_be_loopback || !ip.is_loopback())
+                    && tcp::is_local(ip)
+            })
     }
 
     pub(crate) fn group(&self) -> Option<&str> {

@@ -63,7 +63,7 @@ impl PeerMetrics {
         [vec![("To", hex(peer))], vec![("From", hex(peer))], both]
     }
 
-    /// Whether this member has an outbound connection to `peer`.
+    /// Whether this member has a connection on which it can send to `peer`.
     pub fn has_connection(&self, peer: NodeId) -> bool {
         let [_, _, both] = self.labels(peer);
         self.is_connected.get(&both).is_some_and(|gauge| gauge.get() > 0)

@@ -1,4 +1,4 @@
-//! The peer port: runs the handshake on new connections, and reads the peers' messages.
+//! The peer port: runs the handshake on new connections, and starts their receivers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -9,21 +9,18 @@ use std::time::Duration;
 use tenure_net::socket::{RemoteAddr, Socket};
 use tenure_net::tls::{Stream, Tls};
 use tenure_net::{ConnectionLimiter, ConnectionSlot, Listener, LogThrottle, ReasonThrottle};
-use tenure_peer::{Frame, FrameDecoder, decode_frame};
+use tenure_peer::FrameDecoder;
 use tokio::io::AsyncReadExt;
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::connection::{invalid, prepare};
-use super::handshake::{HANDSHAKE_TIMEOUT, RemotePeer, respond};
+use super::connection::{is_end, prepare};
+use super::handshake::{HANDSHAKE_TIMEOUT, respond, serve_request};
 use super::member_list::TransportContext;
-use crate::input::Input;
+use super::receiver::Receiver;
+use crate::connections::Role;
 use crate::predecessor::HttpHandler;
 
-/// The minimum free space in the read buffer before each read from the socket.
-const READ_BYTES: usize = 64 << 10;
-/// The maximum frame size from a peer that this member knows neither as a member nor as its leader.
-const MAX_UNKNOWN_PEER_FRAME_BYTES: usize = 2 << 20;
 /// The pause before `accept` is retried after an error.
 const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 
@@ -90,19 +87,18 @@ pub(crate) async fn accept(
                     }
                     Ok(Ok(None)) | Err(_) => continue,
                 };
-                let connection = match accepted {
-                    Accepted::Peer(connection) => connection,
+                let (remote, stream, receiver) = match accepted {
+                    Accepted::Peer(remote, stream, receiver) => (remote, stream, receiver),
                     Accepted::Http(remote, serving) => {
                         let (slot, evicted, _) = http_clients.admit(remote.host(), max_handshakes);
                         connections.spawn(until_evicted(serving, slot, evicted));
                         continue;
                     }
                 };
-                let RemotePeer { from, lane, .. } = &connection.peer;
-                let host = connection.remote.host();
-                let from = *from;
-                let lane = *lane;
-                let receive = connection.receive(transport.clone());
+                let host = remote.host();
+                let from = receiver.connection.hello.from;
+                let lane = receiver.connection.lane;
+                let receive = receiver.receive(stream, transport.clone());
                 if transport.is_member(from) {
                     members.retain(|_, open| {
                         open.iter().any(|connection| !connection.is_finished())
@@ -146,12 +142,12 @@ async fn until_evicted(
 /// An inbound connection after its handshake: either a peer, or an HTTP client with the future that
 /// serves it.
 enum Accepted {
-    Peer(Connection),
+    Peer(RemoteAddr, Stream, Receiver),
     Http(RemoteAddr, Pin<Box<dyn Future<Output = ()> + Send>>),
 }
 
-/// Runs the handshake on an inbound connection. Returns `None` if the client only requested the
-/// member list or sent nothing, and an error for any failure that deserves a warning.
+/// Runs the handshake on an inbound connection. Returns `None` if the client only had a
+/// request or sent nothing, and an error for any failure that deserves a warning.
 async fn handshake(
     stream: Socket,
     remote: RemoteAddr,
@@ -181,15 +177,17 @@ async fn handshake(
                 http(decoder.buffer().split().freeze(), stream),
             )));
         }
-        let peer = respond(&mut stream, &mut decoder, &transport).await?;
-        Ok(peer.map(|peer| {
-            Accepted::Peer(Connection {
-                stream,
-                decoder: std::mem::take(&mut decoder),
-                remote,
-                peer,
-            })
-        }))
+        let Some((connection, urls)) = respond(&mut stream, &mut decoder, &transport).await? else {
+            return Ok(None);
+        };
+        if connection.role == Role::Request {
+            return serve_request(stream, &mut decoder, connection, &transport)
+                .await
+                .map(|()| None);
+        }
+        let decoder = std::mem::take(&mut decoder);
+        let receiver = Receiver { decoder, connection, urls, address: remote.to_string() };
+        Ok(Some(Accepted::Peer(remote, stream, receiver)))
     };
     let error = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
         Ok(Ok(accepted)) => return Ok(accepted),
@@ -202,79 +200,4 @@ async fn handshake(
         return Ok(None);
     }
     Err((remote, error))
-}
-
-/// Whether an error means that the connection was closed or timed out.
-fn is_end(error: &io::Error) -> bool {
-    use io::ErrorKind::{ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof};
-    matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | TimedOut)
-}
-
-/// An inbound peer connection that has completed its handshake.
-struct Connection {
-    stream: Stream,
-    decoder: FrameDecoder,
-    remote: RemoteAddr,
-    peer: RemotePeer,
-}
-
-impl Connection {
-    /// Forwards the peer's messages to the event loop, and then reports the peer as unreachable.
-    /// Forwarding stops when the connection ends, when the peer is removed from the cluster, or
-    /// when the member list shows another data directory id for the peer than its handshake did.
-    async fn receive(mut self, transport: Arc<TransportContext>) {
-        let RemotePeer { from, directory_id, .. } = self.peer;
-        let messages = read_messages(&mut self.stream, &mut self.decoder, &self.peer, &transport);
-        tokio::select! {
-            // A closed connection is not logged: a peer that stops just closes its socket, without
-            // TLS's close_notify.
-            result = messages => if let Some(error) = result.err().filter(|error| !is_end(error)) {
-                tracing::warn!(address = %self.remote, %error, "closed a peer connection");
-            },
-            () = transport.outdated(from, directory_id) => {}
-        }
-        // Sending fails only if this member is stopping.
-        let _ = transport.inputs.send(Input::Unreachable { peer: from }).await;
-    }
-}
-
-async fn read_messages(
-    stream: &mut Stream,
-    decoder: &mut FrameDecoder,
-    peer: &RemotePeer,
-    transport: &TransportContext,
-) -> io::Result<()> {
-    let mut is_trusted = false;
-    decoder.accept_up_to(MAX_UNKNOWN_PEER_FRAME_BYTES);
-    loop {
-        // Check on every read: this member may have been behind, and may learn of the peer only
-        // now, or from the entries that the peer is about to send.
-        if !is_trusted && (transport.is_member(peer.from) || transport.is_leader(peer.from)) {
-            is_trusted = true;
-            decoder.accept_messages();
-        }
-        let mut messages = Vec::new();
-        let read_bytes = decoder.buffer().len();
-        while let Some(frame) = decoder.next_frame().map_err(invalid)? {
-            match decode_frame(frame).map_err(invalid)? {
-                Frame::Message(message) => messages.push(message),
-                Frame::Handshake(_)
-                | Frame::HandshakeReply(_)
-                | Frame::MembersRequest { .. }
-                | Frame::Members(_) => return Err(invalid("unexpected handshake")),
-            }
-        }
-        if !messages.is_empty() {
-            let from = peer.from;
-            let urls = peer.urls.clone();
-            let bytes = read_bytes - decoder.buffer().len();
-            if transport.inputs.send(Input::Peer { from, urls, messages, bytes }).await.is_err() {
-                return Ok(());
-            }
-        }
-        decoder.buffer().reserve(READ_BYTES);
-        if stream.read_buf(decoder.buffer()).await? == 0 {
-            return Ok(());
-        }
-    }
 }

@@ -1,4 +1,4 @@
-//! The peer handshake: each end of a new connection sends a [`Hello`], and has its replica validate
+//! The peer handshake: each end of a new connection sends a hello, and has its replica validate
 //! the hello of the other end.
 
 use std::io;
@@ -9,16 +9,19 @@ use bytes::BytesMut;
 use tenure_net::Url;
 use tenure_net::tls::{self, Stream};
 use tenure_peer::{
-    Frame, FrameDecoder, Handshake, HandshakeReply, Lane, VERSIONS, Versions, decode_frame,
-    encode_handshake, encode_handshake_reply, encode_members,
+    Frame, FrameDecoder, Handshake, HandshakeReply, Lane, Request, VERSIONS, Versions,
+    decode_frame, encode_handshake, encode_handshake_reply, encode_members, encode_request,
+    encode_response,
 };
 use tenure_raft::NodeId;
-use tenure_replica::identity::Hello;
+use tenure_replica::identity::{Pin, Witness};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use super::connection::{invalid, prepare, read_frame};
 use super::member_list::TransportContext;
+use crate::connections::{Offer, PeerConnection, Role};
 use crate::input::{HandshakeStep, Input};
 
 /// The timeout of a handshake, for both inbound and outbound connections.
@@ -29,7 +32,7 @@ fn refused(why: String) -> io::Error {
 }
 
 /// Sends a handshake step to the event loop, and waits for its result.
-async fn ask<T>(
+pub(super) async fn ask<T>(
     transport: &TransportContext,
     step: impl FnOnce(oneshot::Sender<T>) -> HandshakeStep,
 ) -> io::Result<T> {
@@ -40,62 +43,123 @@ async fn ask<T>(
     response.await.map_err(|_| io::Error::other("this member is stopping"))
 }
 
+/// A connection whose handshake has succeeded.
+pub(super) struct Established {
+    pub(super) stream: Stream,
+    /// The decoder, with any bytes that have followed the handshake.
+    pub(super) decoder: FrameDecoder,
+    pub(super) connection: Arc<PeerConnection>,
+}
+
 /// Connects to a peer, and runs the handshake. On success, both sides have accepted the connection,
 /// and this member has durably recorded the identity that the peer presented.
-pub(crate) async fn connect(
+pub(super) async fn connect(
     peer: NodeId,
     lane: Lane,
+    role: Role,
     url: &Url,
     transport: &TransportContext,
-) -> io::Result<Stream> {
+) -> io::Result<Established> {
     let connect = async {
-        let (stream, reply) = exchange(peer, lane, url, transport).await?;
+        let (stream, decoder, shown, reply) = exchange(peer, lane, &role, url, transport).await?;
         let found = reply.hello.as_ref().map(|hello| (hello.from, hello.to));
-        let result = ask(transport, |done| HandshakeStep::Replied { peer, reply, done }).await?;
+        let step = |done| HandshakeStep::Replied { peer, shown, reply, lane, role, done };
+        let result = ask(transport, step).await?;
         if let Some((other, _)) = found.filter(|&(other, own)| other != peer && other != own) {
             // Another member has responded. It may be a wiped member that was replaced, and that
             // knows no address of this cluster. Send it a hello with what this member knows about
             // it, so that it can learn that it must stop.
-            exchange(other, lane, url, transport).await?;
+            exchange(other, lane, &Role::Request, url, transport).await?;
         }
-        result.map(|()| stream).map_err(refused)
+        result.map(|connection| Established { stream, decoder, connection }).map_err(refused)
     };
-    tokio::time::timeout(HANDSHAKE_TIMEOUT, connect)
-        .await
-        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    timeout(HANDSHAKE_TIMEOUT, connect).await?
 }
 
-/// Opens a connection to `url`, sends the hello for the member `to`, and reads the reply.
+/// Opens a connection to `url`, sends the hello for the member `to`, and reads the reply. Also
+/// returns the pin that the hello had.
 async fn exchange(
     to: NodeId,
     lane: Lane,
+    role: &Role,
     url: &Url,
     transport: &TransportContext,
-) -> io::Result<(Stream, HandshakeReply)> {
+) -> io::Result<(Stream, FrameDecoder, Option<Pin>, HandshakeReply)> {
     let stream = transport.host.connect(url).await?;
     prepare(&stream)?;
     let mut stream = tls::connect(url, stream, &transport.tls).await?;
     let hello = ask(transport, |done| HandshakeStep::Greet { to, done }).await?;
     let peer_urls = transport.member_list.borrow().own_urls.clone();
+    let is_request = !matches!(role, Role::Sending(_));
+    let handshake = Handshake { versions: VERSIONS, hello, lane, peer_urls, is_request };
     let mut out = BytesMut::new();
-    encode_handshake(&Handshake { versions: VERSIONS, hello, lane, peer_urls }, &mut out);
+    encode_handshake(&handshake, &mut out);
     stream.write_all(&out).await?;
-    match decode_frame(read_frame(&mut stream, &mut FrameDecoder::new()).await?).map_err(invalid)? {
-        Frame::HandshakeReply(reply) => Ok((stream, reply)),
-        Frame::Handshake(_)
-        | Frame::Message(_)
-        | Frame::MembersRequest { .. }
-        | Frame::Members(_) => Err(invalid("no response to the handshake")),
+    let mut decoder = FrameDecoder::new();
+    let Frame::HandshakeReply(reply) = next_frame(&mut stream, &mut decoder).await? else {
+        return Err(invalid("no response to the handshake"));
+    };
+    Ok((stream, decoder, handshake.hello.pin, reply))
+}
+
+async fn next_frame(stream: &mut Stream, decoder: &mut FrameDecoder) -> io::Result<Frame> {
+    decode_frame(read_frame(stream, decoder).await?).map_err(invalid)
+}
+
+/// Sends a request to a peer on a new connection. Fails with `PermissionDenied` if it is refused.
+pub(super) async fn send_request(
+    peer: NodeId,
+    lane: Lane,
+    request: Request,
+    url: &Url,
+    transport: &TransportContext,
+) -> io::Result<(Established, Witness)> {
+    let role = if request == Request::Reverse { Role::Reversed } else { Role::Request };
+    let mut established = connect(peer, lane, role, url, transport).await?;
+    let Established { stream, decoder, .. } = &mut established;
+    let mut out = BytesMut::new();
+    encode_request(request, &mut out);
+    stream.write_all(&out).await?;
+    let frame = timeout(HANDSHAKE_TIMEOUT, next_frame(stream, decoder)).await??;
+    let Frame::Response(response) = frame else { return Err(invalid("expected a response")) };
+    Ok((established, response.map_err(refused)?))
+}
+
+/// Reads the request that follows an inbound handshake, and responds to it. A reverse connection is
+/// passed on to the sender task, which responds if it needs the connection.
+pub(super) async fn serve_request(
+    mut stream: Stream,
+    decoder: &mut FrameDecoder,
+    connection: Arc<PeerConnection>,
+    transport: &TransportContext,
+) -> io::Result<()> {
+    let Frame::Request(request) = next_frame(&mut stream, decoder).await? else {
+        return Err(invalid("expected a request"));
+    };
+    let step = |done| HandshakeStep::Requested { connection: connection.clone(), request, done };
+    match ask(transport, step).await? {
+        Ok(witness) if request == Request::Reverse => {
+            let offer = Box::new(Offer { stream, connection, witness });
+            // Sending fails only if this member is stopping.
+            let _ = transport.inputs.send(Input::Offer(offer)).await;
+            Ok(())
+        }
+        response => write_response(&mut stream, &response).await,
     }
 }
 
-/// The data that a connecting peer has reported in its handshake: its identity, its URLs, and
-/// whether the connection is for urgent or bulk messages.
-pub(crate) struct RemotePeer {
-    pub(crate) from: NodeId,
-    pub(crate) directory_id: u64,
-    pub(crate) lane: Lane,
-    pub(crate) urls: Arc<[Url]>,
+/// Grants a peer's request for a reverse connection.
+pub(super) async fn accept_offer(offer: Offer) -> io::Result<Established> {
+    let Offer { mut stream, connection, witness } = offer;
+    write_response(&mut stream, &Ok(witness)).await?;
+    Ok(Established { stream, decoder: FrameDecoder::new(), connection })
+}
+
+async fn write_response(stream: &mut Stream, response: &Result<Witness, String>) -> io::Result<()> {
+    let mut out = BytesMut::new();
+    encode_response(response, &mut out);
+    stream.write_all(&out).await?;
+    stream.flush().await
 }
 
 fn check_versions(theirs: Versions) -> Result<(), String> {
@@ -108,16 +172,16 @@ fn check_versions(theirs: Versions) -> Result<(), String> {
     VERSIONS.common(theirs).map(drop).ok_or_else(why)
 }
 
-/// Reads the handshake of an inbound connection, and responds to it. Returns `None` if the client
-/// only requested the member list.
+/// Reads the handshake of an inbound connection, and responds to it. Returns the connection with
+/// the URLs that the peer has reported, or `None` if the client only requested the member list.
 pub(crate) async fn respond(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,
     transport: &TransportContext,
-) -> io::Result<Option<RemotePeer>> {
+) -> io::Result<Option<(Arc<PeerConnection>, Arc<[Url]>)>> {
     let mut out = BytesMut::new();
-    let Handshake { versions, hello, lane, peer_urls } =
-        match decode_frame(read_frame(stream, decoder).await?).map_err(invalid)? {
+    let Handshake { versions, hello, lane, peer_urls, is_request } =
+        match next_frame(stream, decoder).await? {
             Frame::Handshake(handshake) => handshake,
             Frame::MembersRequest { versions } => {
                 check_versions(versions).map_err(invalid)?;
@@ -125,20 +189,25 @@ pub(crate) async fn respond(
                     .map_err(invalid)?;
                 return stream.write_all(&out).await.map(|()| None);
             }
-            Frame::HandshakeReply(_) | Frame::Message(_) | Frame::Members(_) => {
+            Frame::HandshakeReply(_)
+            | Frame::Message(_)
+            | Frame::Members(_)
+            | Frame::Keepalive
+            | Frame::Request(_)
+            | Frame::Response(_) => {
                 return Err(invalid("no handshake"));
             }
         };
-    let Hello { from, directory_id, .. } = hello;
-    let reply = match check_versions(versions) {
-        Ok(()) => ask(transport, |done| HandshakeStep::Greeted { hello, done }).await?,
-        Err(why) => HandshakeReply { versions: VERSIONS, hello: None, refusal: Some(why) },
+    let from = hello.from;
+    let role = if is_request { Role::Request } else { Role::Receiving };
+    let step = |done| HandshakeStep::Greeted { hello, versions, lane, role, done };
+    let (reply, connection) = match check_versions(versions) {
+        Ok(()) => ask(transport, step).await?,
+        Err(why) => (HandshakeReply { versions: VERSIONS, hello: None, refusal: Some(why) }, None),
     };
     encode_handshake_reply(&reply, &mut out);
     stream.write_all(&out).await?;
-    if let Some(why) = reply.refusal {
-        return Err(refused(why));
-    }
+    let connection = connection.ok_or_else(|| refused(reply.refusal.unwrap_or_default()))?;
     let urls = peer_urls.iter().filter_map(|url| url.parse().ok());
     // Anybody can report any URL. Ignore Unix sockets, which could point to another service on this
     // machine.
@@ -147,5 +216,5 @@ pub(crate) async fn respond(
         // Sending fails only if this member is stopping.
         let _ = transport.inputs.send(Input::Advertised { peer: from, urls: urls.clone() }).await;
     }
-    Ok(Some(RemotePeer { from, directory_id, lane, urls }))
+    Ok(Some((connection, urls)))
 }

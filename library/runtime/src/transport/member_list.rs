@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_net::Url;
 use tenure_net::tls::Tls;
+use tenure_net::{ReasonThrottle, Url};
 use tenure_peer::{MemberAddress, Members};
 use tenure_raft::NodeId;
 use tenure_replica::{MemberInfo, Replica, StateMachine};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 
+use crate::connections::Connections;
 use crate::host::Host;
 use crate::input::Input;
 use crate::view::Leadership;
@@ -24,6 +25,7 @@ pub(crate) const REMOVAL_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// last applied configuration, because entries must reach the members of both.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct MemberList {
+    pub(crate) own_id: NodeId,
     pub(crate) members: BTreeMap<NodeId, MemberInfo>,
     /// The members whose removal this member has applied.
     pub(crate) removed: BTreeSet<NodeId>,
@@ -68,6 +70,7 @@ impl MemberList {
             peer_urls: member.peer_urls.clone(),
         };
         MemberList {
+            own_id,
             removed: replica.removed_members().iter().copied().collect(),
             own_urls: own.map(|own| own.peer_urls.clone()).unwrap_or_default(),
             for_joiners: Members {
@@ -89,6 +92,17 @@ pub(crate) struct TransportContext {
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// The TLS configuration for outbound connections to encrypted peer URLs.
     pub(crate) tls: Arc<Tls>,
+    pub(crate) listen_urls: Vec<Url>,
+    pub(crate) connections: Connections,
+    /// The lock is held for a whole attempt to claim the member's id.
+    pub(crate) standing: Mutex<Standing>,
+}
+
+/// The progress of this process in showing that it is the member, and not a copy.
+#[derive(Default)]
+pub(crate) struct Standing {
+    pub(super) is_confirmed: bool,
+    pub(super) failures: ReasonThrottle,
 }
 
 impl TransportContext {

@@ -1,17 +1,22 @@
 //! The connections between members: one TCP connection per direction, peer and lane.
 //!
-//! For each outbound connection, a sender task takes the queued messages, encodes them into one
-//! buffer and writes it. For each inbound connection, a receiver task turns each read into one
-//! input for the event loop. The event loop never waits for either task: a full queue rejects the
-//! message. A broken connection is reported to the event loop, since it is the first sign of a
-//! failed leader.
+//! At one end of a connection, a sender task takes the queued messages, encodes them into one
+//! buffer and writes it. At the other end, a receiver task turns each read into one input for the
+//! event loop. The event loop never waits for either task: a full queue rejects the message. A
+//! broken connection is reported to the event loop, since it is the first sign of a failed leader.
+//!
+//! The sender dials. If it does not get through, the receiver dials instead: see [`reverse`].
 //!
 //! The handshake identifies the sender before anything else is read; see [`handshake`].
 
 pub(crate) mod acceptor;
+mod claim;
 pub(crate) mod connection;
 pub(crate) mod handshake;
+mod keepalive;
 pub(crate) mod member_list;
 pub(crate) mod peers;
 mod queue;
+mod receiver;
+mod reverse;
 mod sender;

@@ -8,11 +8,13 @@ use tenure_peer::Lane;
 use tenure_raft::{NodeId, Time};
 use tenure_replica::{LaneBounds, PeerMessage};
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::queue::{QueueSender, queue};
+use super::reverse::dial_for_peer;
 use super::sender::Sender;
+use crate::connections::{Connections, Offer};
 use crate::metrics::{Link, PeerMetrics, RoundTrips};
 use crate::transport::member_list::{MemberList, TransportContext};
 
@@ -32,8 +34,8 @@ pub(crate) struct Peers {
     /// The URLs that members have reported in their handshakes, which may be newer than the member
     /// list.
     reported: BTreeMap<NodeId, Vec<Url>>,
-    /// The non-member peers whose messages the replica accepts, with their reported URLs, oldest
-    /// first.
+    /// The non-member peers whose messages the replica accepts or that other members list, with
+    /// their URLs, oldest first.
     unknown: VecDeque<(NodeId, Vec<Url>)>,
     /// The sender tasks, which are aborted when this value is dropped.
     tasks: JoinSet<()>,
@@ -46,11 +48,26 @@ pub(crate) struct Peers {
 
 /// The queues, URLs and metrics of one peer.
 struct Peer {
-    urgent: QueueSender,
-    bulk: QueueSender,
+    urgent: SenderHandle,
+    bulk: SenderHandle,
     urls: watch::Sender<Vec<Url>>,
     link: Link,
     round_trips: RoundTrips,
+}
+
+/// The channels to one sender task.
+struct SenderHandle {
+    queue: QueueSender,
+    offers: mpsc::Sender<Offer>,
+}
+
+impl Peer {
+    fn sender(&self, lane: Lane) -> &SenderHandle {
+        match lane {
+            Lane::Urgent => &self.urgent,
+            Lane::Bulk => &self.bulk,
+        }
+    }
 }
 
 impl Peers {
@@ -82,11 +99,7 @@ impl Peers {
         let lane = Lane::from_message(&message);
         let Some(peer) = self.known.get_mut(&to) else { return Some(message) };
         peer.round_trips.on_sent(now, &message, peer.link.is_connected.get() == 1);
-        let queue = match lane {
-            Lane::Urgent => &peer.urgent,
-            Lane::Bulk => &peer.bulk,
-        };
-        let refused = queue.push(now, message)?;
+        let refused = peer.sender(lane).queue.push(now, message)?;
         tracing::debug!(
             peer = %format_args!("{:x}", to.as_u64()),
             ?lane,
@@ -94,6 +107,17 @@ impl Peers {
         );
         peer.link.not_sent.inc();
         Some(refused)
+    }
+
+    pub(crate) fn connections(&self) -> &Connections {
+        &self.transport.connections
+    }
+
+    /// Passes a reverse connection to its sender task, or else closes it.
+    pub(crate) fn on_offer(&self, offer: Offer) {
+        if let Some(peer) = self.known.get(&offer.connection.hello.from) {
+            let _ = peer.sender(offer.connection.lane).offers.try_send(offer);
+        }
     }
 
     /// Updates a peer's metrics for received `messages`, whose encoded size is `bytes`.
@@ -207,12 +231,14 @@ impl Peers {
             let transport = self.transport.clone();
             let urls = known_urls.clone();
             let link = link.clone();
-            let sending = Sender { peer, lane, urls, transport, messages, link }.run();
+            let (offers, offered) = mpsc::channel(1);
+            self.tasks.spawn(dial_for_peer(peer, lane, urls.clone(), transport.clone()));
+            let sending = Sender { peer, lane, urls, transport, messages, link }.run(offered);
             match lane {
                 Lane::Urgent => self.tasks.spawn(sending),
                 Lane::Bulk => self.tasks.spawn_on(sending, &self.bulk_executor),
             };
-            queue
+            SenderHandle { queue, offers }
         };
         Peer { urgent: lane(Lane::Urgent), bulk: lane(Lane::Bulk), urls, link, round_trips }
     }

@@ -1,5 +1,5 @@
 //! The sender task of one lane to one peer, which connects, sends the queued messages, and
-//! reconnects after a failure.
+//! reconnects after a failure. While it has no connection, it also takes one that the peer offers.
 
 use std::io;
 use std::sync::Arc;
@@ -8,16 +8,19 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tenure_net::Url;
 use tenure_net::tls::Stream;
-use tenure_peer::{Lane, encode_frame};
+use tenure_peer::{Frame, FrameDecoder, Lane, decode_frame, encode_frame};
 use tenure_raft::{Message, NodeId};
 use tenure_replica::PeerMessage;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::watch;
+use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf, split};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
 
 use super::connection::invalid;
-use super::handshake;
+use super::handshake::{self, Established};
+use super::keepalive::{Keepalive, write_keepalive};
 use super::member_list::TransportContext;
 use super::queue::QueueReceiver;
+use crate::connections::{Offer, PeerConnection, Role};
 use crate::input::Input;
 use crate::metrics::Link;
 
@@ -47,16 +50,17 @@ pub(crate) struct Sender {
 
 impl Sender {
     /// Connects, sends and reconnects, until the queue is closed or the event loop has ended.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(mut self, mut offers: mpsc::Receiver<Offer>) {
         let peer = format!("{:x}", self.peer.as_u64());
         let mut retry = MIN_BACKOFF;
         let mut logged_errors = Vec::new();
+        let mut offer = None;
         for attempt in 0.. {
             let url = {
                 let urls = self.urls.borrow();
                 urls[attempt % urls.len()].clone()
             };
-            let Some(connected) = self.connect(&url).await else { return };
+            let Some(connected) = self.connect(&url, offer, &mut offers).await else { return };
             if connected
                 .as_ref()
                 .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
@@ -64,7 +68,7 @@ impl Sender {
                 retry = retry.min(MAX_BACKOFF_IF_DOWN);
             }
             match connected {
-                Ok(stream) => {
+                Ok(established) => {
                     tracing::debug!(%peer, lane = ?self.lane, %url, "connected");
                     if self.lane == Lane::Urgent {
                         // This is etcd's wording, because scripts wait for this line.
@@ -75,7 +79,7 @@ impl Sender {
                     }
                     (retry, logged_errors) = (MIN_BACKOFF, Vec::new());
                     self.set_connected(true);
-                    let error = self.pump(stream).await;
+                    let error = self.pump(established, &mut offers).await;
                     self.set_connected(false);
                     let Some(error) = error else { return };
                     tracing::debug!(%peer, lane = ?self.lane, %error, "peer connection lost");
@@ -99,9 +103,14 @@ impl Sender {
                     }
                 }
             }
-            if !self.discard_for(retry).await {
-                return;
-            }
+            let backoff = async {
+                tokio::select! {
+                    () = sleep(retry) => None,
+                    Some(offer) = offers.recv() => Some(offer),
+                }
+            };
+            let Some(offered) = self.discard_during(backoff).await else { return };
+            offer = offered;
             retry = (retry * 2).min(MAX_BACKOFF);
         }
     }
@@ -114,62 +123,80 @@ impl Sender {
         }
     }
 
-    /// Connects to `url`. If that takes longer than `CONNECT_WAIT`, queued messages are discarded
-    /// as stale and reported as not sent. Returns `None` if the queue is closed or the event loop
-    /// has ended.
-    async fn connect(&mut self, url: &Url) -> Option<io::Result<Stream>> {
+    /// Connects to `url`, unless the peer offers a connection first. If that takes longer than
+    /// `CONNECT_WAIT`, queued messages are discarded. Returns `None` if the queue is closed or the
+    /// event loop has ended.
+    async fn connect(
+        &mut self,
+        url: &Url,
+        offer: Option<Offer>,
+        offers: &mut mpsc::Receiver<Offer>,
+    ) -> Option<io::Result<Established>> {
+        if let Some(offer) = offer {
+            return Some(handshake::accept_offer(offer).await);
+        }
         let transport = self.transport.clone();
-        let connecting = handshake::connect(self.peer, self.lane, url, &transport);
-        tokio::pin!(connecting);
-        if let Ok(connected) = tokio::time::timeout(CONNECT_WAIT, &mut connecting).await {
+        let role = Role::Sending(url.clone());
+        let dialing = handshake::connect(self.peer, self.lane, role, url, &transport);
+        let mut connecting = Box::pin(async {
+            tokio::select! {
+                biased;
+                dialed = dialing => dialed,
+                Some(offer) = offers.recv() => handshake::accept_offer(offer).await,
+            }
+        });
+        if let Ok(connected) = timeout(CONNECT_WAIT, &mut connecting).await {
             return Some(connected);
         }
-        let mut messages = Vec::new();
-        loop {
-            tokio::select! {
-                connected = &mut connecting => return Some(connected),
-                is_more = self.messages.take(&mut messages) => {
-                    if !is_more || !self.report_not_sent(&mut messages).await {
-                        return None;
-                    }
-                }
-            }
-        }
+        self.discard_during(connecting).await
     }
 
     /// Sends queued messages until the connection breaks, and returns the error. Returns `None` if
     /// the queue is closed.
-    async fn pump(&mut self, mut stream: Stream) -> Option<io::Error> {
-        let mut messages = Vec::new();
-        let mut out = BytesMut::new();
-        loop {
-            let error = tokio::select! {
-                is_more = self.messages.take(&mut messages) => {
-                    if !is_more {
-                        return None;
+    async fn pump(
+        &mut self,
+        Established { stream, decoder, connection }: Established,
+        offers: &mut mpsc::Receiver<Offer>,
+    ) -> Option<io::Error> {
+        let (reader, mut writer) = split(stream);
+        let sending = async {
+            let mut messages = Vec::new();
+            let mut out = BytesMut::new();
+            let mut keepalive = Keepalive::new(&connection);
+            loop {
+                tokio::select! {
+                    biased;
+                    is_more = self.messages.take(&mut messages) => {
+                        if !is_more {
+                            return Ok(());
+                        }
+                        write_messages(&mut writer, &mut messages, &mut out, &self.link).await?;
                     }
-                    write_messages(&mut stream, &mut messages, &mut out, &self.link).await.err()
+                    () = keepalive.due() => write_keepalive(&mut writer).await?,
+                    // If this connection is dead, the peer repeats its offer until that shows.
+                    Some(_) = offers.recv() => {}
                 }
-                error = closed(&mut stream) => Some(error),
-            };
-            if error.is_some() {
-                return error;
             }
+        };
+        tokio::select! {
+            biased;
+            () = connection.superseded.cancelled() => Some(invalid("the peer has a new process")),
+            result = read_keepalives(reader, decoder, &connection) => result.err(),
+            result = sending => result.err(),
         }
     }
 
-    /// Waits for `time`, and discards the messages that are queued meanwhile, since they would be
-    /// stale. Returns false if the queue is closed or the event loop has ended.
-    async fn discard_for(&mut self, time: Duration) -> bool {
-        let until = tokio::time::Instant::now() + time;
+    /// Waits for `future`, and discards the messages that are queued meanwhile, since they would be
+    /// stale. Returns `None` if the queue is closed or the event loop has ended.
+    async fn discard_during<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
+        tokio::pin!(future);
         let mut messages = Vec::new();
         loop {
-            match tokio::time::timeout_at(until, self.messages.take(&mut messages)).await {
-                Err(_) => return true,
-                Ok(false) => return false,
-                Ok(true) => {
-                    if !self.report_not_sent(&mut messages).await {
-                        return false;
+            tokio::select! {
+                output = &mut future => return Some(output),
+                is_more = self.messages.take(&mut messages) => {
+                    if !is_more || !self.report_not_sent(&mut messages).await {
+                        return None;
                     }
                 }
             }
@@ -214,7 +241,7 @@ fn needs_report(message: &PeerMessage) -> bool {
 }
 
 async fn write_messages(
-    stream: &mut Stream,
+    stream: &mut WriteHalf<Stream>,
     messages: &mut Vec<PeerMessage>,
     out: &mut BytesMut,
     link: &Link,
@@ -238,13 +265,19 @@ async fn write_messages(
     Ok(())
 }
 
-/// Resolves with an error when the peer closes the connection, or sends data, which it never
-/// should.
-async fn closed(stream: &mut Stream) -> io::Error {
-    let mut byte = [0];
-    match stream.read(&mut byte).await {
-        Ok(0) => io::ErrorKind::ConnectionReset.into(),
-        Ok(_) => invalid("unexpected data on a send-only connection"),
-        Err(error) => error,
+/// Reads the receiver's keepalives. Fails when they end, or if anything else arrives.
+async fn read_keepalives(
+    mut reader: ReadHalf<Stream>,
+    mut decoder: FrameDecoder,
+    connection: &PeerConnection,
+) -> io::Result<()> {
+    let mut keepalive = Keepalive::new(connection);
+    loop {
+        keepalive.fill(&mut reader, decoder.buffer()).await?;
+        while let Some(frame) = decoder.next_frame().map_err(invalid)? {
+            if !matches!(decode_frame(frame), Ok(Frame::Keepalive)) {
+                return Err(invalid("unexpected data on a send-only connection"));
+            }
+        }
     }
 }

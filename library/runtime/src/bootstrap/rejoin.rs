@@ -1,0 +1,57 @@
+//! Finds the members that were added or have moved while this member was away.
+//!
+//! Normally the leader connects, and sends the missing entries. But if only this member can dial,
+//! and its log lacks the leader's address, it must get that address from another member.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_net::Url;
+use tenure_peer::{MemberAddress, Members};
+use tokio::time::{sleep, timeout};
+
+use super::join::ask;
+use crate::input::Input;
+use crate::transport::member_list::{MemberList, TransportContext};
+
+/// The time without a leader before each round of requests, and the timeout of a request.
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// Polls the peers' member lists while this member has no leader, and has the event loop dial the
+/// members that are new to it. Ends with the event loop.
+pub(crate) async fn discover_members(transport: Arc<TransportContext>) {
+    let mut leadership = transport.leadership.clone();
+    while leadership.wait_for(|it| it.leader_id.is_none()).await.is_ok() {
+        sleep(INTERVAL).await;
+        let own = transport.member_list.borrow().clone();
+        let listed = own.members.values().flat_map(|member| &member.peer_urls);
+        let others = listed.filter(|url| !own.own_urls.contains(url));
+        let urls: BTreeSet<Url> = others.filter_map(|url| url.parse().ok()).collect();
+        for url in urls {
+            if leadership.borrow().leader_id.is_some() {
+                break;
+            }
+            let response = timeout(INTERVAL, ask(&url, &transport.host, &transport.tls)).await;
+            let Ok(Ok(theirs)) = response else { continue };
+            for member in news(&own, theirs) {
+                let urls = member.peer_urls.iter().filter_map(|url| url.parse().ok()).collect();
+                let _ = transport.inputs.send(Input::Discovered { peer: member.id, urls }).await;
+            }
+        }
+    }
+}
+
+/// Returns the other members in `theirs` that `own` lacks, or lists with other URLs.
+fn news(own: &MemberList, mut theirs: Members) -> Vec<MemberAddress> {
+    let is_same_cluster = theirs.cluster_id == own.for_joiners.cluster_id
+        && theirs.history_id == own.for_joiners.history_id;
+    theirs.members.retain(|MemberAddress { id, peer_urls, .. }| {
+        is_same_cluster
+            && *id != own.own_id
+            && !own.removed.contains(id)
+            && !peer_urls.iter().any(|url| own.own_urls.contains(url))
+            && own.members.get(id).is_none_or(|known| known.peer_urls != *peer_urls)
+    });
+    theirs.members
+}
