@@ -10,7 +10,7 @@ use std::time::Duration;
 use tenure_disk::{Crash, MemoryDisk};
 
 use super::process::Process;
-use super::world::{MachineState, World, sorted};
+use super::world::{Filter, MachineState, World, sorted};
 
 /// A simulated network of machines. Clones refer to the same network.
 #[derive(Clone)]
@@ -44,6 +44,17 @@ impl SimulatedWorld {
     /// connections break if the partition lasts for 3 s.
     pub fn cut(&self, first: &Machine, second: &Machine) {
         self.0.change(|state| state.cuts.insert(sorted([first.address, second.address])));
+    }
+
+    /// Keeps `from` from opening connections to `to`, or allows it again if `filter` is `None`.
+    /// Open connections and the opposite direction are not affected, and [`Self::heal`] keeps the
+    /// rule.
+    pub fn set_firewall(&self, from: &Machine, to: &Machine, filter: Option<Filter>) {
+        let ends = [from.address, to.address];
+        self.0.change(|state| match filter {
+            Some(filter) => state.firewall.insert(ends, filter),
+            None => state.firewall.remove(&ends),
+        });
     }
 
     /// Heals all network partitions.

@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, 
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::world::{State, World};
+use super::world::{Filter, State, World};
 
 /// The wall-clock time at which a simulation begins, as a duration since the Unix epoch.
 const EPOCH: Duration = Duration::from_hours(500_000);
@@ -139,7 +139,8 @@ impl Process {
     pub(crate) async fn connect(&self, url: &Url) -> io::Result<Socket> {
         let target = self.resolve(url)?;
         let ends = [self.address, target.ip()];
-        self.world.until(|state| state.is_linked(ends)).await;
+        let is_dropped = |state: &State| state.firewall.get(&ends) == Some(&Filter::Drop);
+        self.world.until(|state| state.is_linked(ends) && !is_dropped(state)).await;
         let latency = self.world.lock().latency(ends);
         sleep(latency).await;
 
@@ -148,6 +149,7 @@ impl Process {
         let from = SocketAddr::new(self.address, state.random.u16(32_768..));
         let listener = state.machine(target.ip()).ports.get(&target.port()).cloned();
         if self.has_crashed(&mut state)
+            || state.firewall.contains_key(&ends)
             || listener.is_none_or(|it| {
                 it.send((socket::other(server), RemoteAddr::Address(from))).is_err()
             })

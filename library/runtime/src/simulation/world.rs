@@ -24,7 +24,18 @@ pub(super) struct State {
     /// The pairs of machines that are partitioned from each other, each with the lower address
     /// first.
     pub(super) cuts: BTreeSet<[IpAddr; 2]>,
+    /// The pairs of machines of which the first cannot open a connection to the second.
+    pub(super) firewall: BTreeMap<[IpAddr; 2], Filter>,
     trace: DefaultHasher,
+}
+
+/// The way in which a firewall blocks new connections.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Filter {
+    /// An attempt to connect gets no response.
+    Drop,
+    /// An attempt to connect is refused.
+    Reject,
 }
 
 #[derive(Default)]
@@ -49,6 +60,7 @@ impl World {
             random: fastrand::Rng::with_seed(seed),
             machines: BTreeMap::new(),
             cuts: BTreeSet::new(),
+            firewall: BTreeMap::new(),
             trace: DefaultHasher::new(),
         };
         World { started: Instant::now(), state: Mutex::new(state), changed: Notify::new() }

@@ -7,6 +7,7 @@ mod examples;
 mod faulty_machines;
 mod groups;
 mod membership;
+mod one_way;
 mod opaque_types;
 mod proposals;
 mod serde_types;
