@@ -133,9 +133,11 @@ impl Driver {
 
 impl Shared {
     fn send(&self, message: &raftpb::Message) -> bool {
-        let streams = lock(&self.streams);
-        let stream = NodeId::new(message.to).and_then(|to| streams.get(&to));
-        stream.is_some_and(|stream| stream.try_send(streams::frame(message)).is_ok())
+        let Some(to) = NodeId::new(message.to) else { return false };
+        match self.stream_to(to) {
+            Some(stream) => stream.try_send(streams::frame(message)).is_ok(),
+            None => lock(&self.pipelines).get(&to).is_some_and(|pipeline| pipeline.push(message)),
+        }
     }
 }
 

@@ -10,6 +10,7 @@ mod driver;
 mod handler;
 pub(crate) mod join;
 mod leader;
+mod pipeline;
 mod settlement_log;
 pub(crate) mod streams;
 mod tokens;
@@ -34,6 +35,7 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 
 use self::client::Client;
 use self::driver::Driver;
+use self::pipeline::Pipeline;
 use self::tokens::Tokens;
 use self::verify::Verifier;
 use crate::bridge::Presence;
@@ -101,6 +103,8 @@ struct Shared {
     view: watch::Sender<View>,
     /// The queues of the outgoing message streams that etcd members have requested, by member.
     streams: Mutex<BTreeMap<NodeId, mpsc::Sender<Bytes>>>,
+    /// The queues for the etcd members that this member has reached, in case they have no stream.
+    pipelines: Mutex<BTreeMap<NodeId, Pipeline>>,
     /// The body of the latest response from an etcd member's `/version`.
     version: Mutex<Option<Bytes>>,
     tokens: Tokens,
@@ -129,6 +133,11 @@ struct Shared {
 impl Shared {
     fn is_following(&self) -> bool {
         self.view.borrow().is_following
+    }
+
+    /// Returns the queue of the stream that the etcd member `peer` has requested, while it is open.
+    fn stream_to(&self, peer: NodeId) -> Option<mpsc::Sender<Bytes>> {
+        lock(&self.streams).get(&peer).filter(|stream| !stream.is_closed()).cloned()
     }
 }
 
@@ -174,6 +183,7 @@ impl Migration {
             events,
             view: watch::Sender::new(View { is_following, ..View::default() }),
             streams: Mutex::default(),
+            pipelines: Mutex::default(),
             version: Mutex::default(),
             tokens: Tokens::new(settings.auth_token_ttl),
             receiving: Arc::new(Semaphore::new(1)),

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::client::{self, CLUSTER_ID, SERVER_VERSION, TENURE, text};
-use super::{Event, Shared, lock};
+use super::{Event, Shared, lock, pipeline};
 use crate::bridge::Presence;
 use crate::format::members::hex;
 use crate::format::raftpb::{self, kind};
@@ -141,8 +141,14 @@ pub(super) async fn dial(shared: Arc<Shared>, peer: NodeId, urls: Vec<Url>) {
                     peer = hex(peer),
                     "established TCP streaming connection with remote peer"
                 );
-                let (error, ()) =
-                    tokio::join!(receive(&shared, peer, reader), learn_version(&shared, url));
+                let exchange = async {
+                    tokio::select! {
+                        biased;
+                        () = pipeline::run(&shared, peer, url) => io::ErrorKind::BrokenPipe.into(),
+                        error = receive(&shared, peer, reader) => error,
+                    }
+                };
+                let (error, ()) = tokio::join!(exchange, learn_version(&shared, url));
                 tracing::info!(
                     peer = hex(peer),
                     %error,
@@ -163,7 +169,8 @@ pub(super) async fn dial(shared: Arc<Shared>, peer: NodeId, urls: Vec<Url>) {
                     );
                     logged.push(text);
                 }
-                Presence::Down
+                // An etcd member that cannot be dialed posts its messages instead.
+                if shared.stream_to(peer).is_some() { Presence::Etcd } else { Presence::Down }
             }
         };
         let _ = shared.events.send(Event::Presence(peer, presence)).await;

@@ -45,6 +45,7 @@ const HASH_TIMEOUT: Duration = Duration::from_mins(5);
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
 /// Minimum interval between two warnings that this member's keys cannot be verified against etcd's.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
+const NO_RESPONSE: &str = "no etcd leader responds";
 
 /// The result of comparing another member's keys with this member's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -75,6 +76,8 @@ enum Verdict {
     /// This member's keys match another etcd member's up to this revision, and the leader's keys
     /// are the ones that differ.
     LeaderDiffers(i64),
+    /// This member cannot connect to the leader, and its keys match another etcd member's.
+    MatchesFollower,
     /// This member's keys are wrong, and it must install the leader's snapshot.
     Differs,
     Unknown(&'static str),
@@ -151,7 +154,7 @@ impl Verifier {
                     tracing::warn!(leader, reason, "cannot verify this member's keys");
                     warned_at = Instant::now();
                 }
-                Verdict::Unknown(_) => {}
+                Verdict::MatchesFollower | Verdict::Unknown(_) => {}
             }
             let _ = self.shared.events.send(Event::Suspect(self.suspect)).await;
             if let Verdict::Unknown(_) = verdict
@@ -177,6 +180,15 @@ impl Verifier {
         };
         match self.compare(url, None).await {
             Comparison::Equal(revision) => return Verdict::Matches(revision),
+            Comparison::Impossible(NO_RESPONSE) if !*self.shared.is_verified.borrow() => {
+                let others = join_all(view.others.iter().map(|url| self.compare(url, None))).await;
+                let has_match = others.iter().any(|it| matches!(it, Comparison::Equal(_)));
+                return if has_match {
+                    Verdict::MatchesFollower
+                } else {
+                    Verdict::Unknown(NO_RESPONSE)
+                };
+            }
             Comparison::Impossible(reason) => return Verdict::Unknown(reason),
             Comparison::Vouches(_) => return Verdict::Unknown("no etcd member is the leader"),
             Comparison::Different => *lock(&self.shared.vouched) = None,
@@ -223,9 +235,7 @@ impl Verifier {
     /// Compares this member's keys with those of the member at `url`, up to the revision `up_to` or
     /// else the current revision.
     async fn compare(&self, url: &Url, up_to: Option<i64>) -> Comparison {
-        self.try_compare(url, up_to)
-            .await
-            .unwrap_or(Comparison::Impossible("no etcd leader responds"))
+        self.try_compare(url, up_to).await.unwrap_or(Comparison::Impossible(NO_RESPONSE))
     }
 
     async fn try_compare(&self, url: &Url, up_to: Option<i64>) -> Option<Comparison> {
