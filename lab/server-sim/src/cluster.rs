@@ -19,6 +19,7 @@ use tonic::Status;
 
 use crate::bucket::FaultyBucket;
 use crate::coverage::Event;
+use crate::firewall::Firewall;
 use crate::plan::{Feature, Plan};
 use crate::platform::ControlPlane;
 use crate::report::Report;
@@ -36,6 +37,7 @@ pub(crate) struct Cluster {
     pub(crate) plan: Rc<Plan>,
     pub(crate) simulation: SimulatedWorld,
     pub(crate) servers: Vec<Rc<Server>>,
+    pub(crate) firewall: Firewall,
     /// A spare machine that is not a member of the cluster.
     pub(crate) spare: Rc<Server>,
     /// The only member of a second, unrelated cluster, which in some runs uploads to the same
@@ -153,12 +155,13 @@ impl Cluster {
         let control_plane = Rc::default();
         let mut server =
             |index| Server::new(index, &simulation, &plan, &control_plane, random.split(), &report);
-        let servers = (0..plan.members).map(&mut server).collect();
+        let servers: Vec<_> = (0..plan.members).map(&mut server).collect();
         let spare = server(plan.members);
         let neighbour = server(plan.members + 1);
         let client_machine = simulation.machine([10, 0, 1, 1]);
         let dialer = Dialer::new(&client_machine, &plan);
         Cluster {
+            firewall: Firewall::new(&simulation, &servers, &plan),
             plan,
             simulation,
             servers,

@@ -74,11 +74,11 @@ fn reason(pair: (Event, Event)) -> Option<&'static str> {
     }
     let is_manual = match pair.0 {
         Event::Bootstrap(_) | Event::Mistake(_) | Event::Disaster(_) => true,
-        Event::Feature(feature) => feature.needs_manual_membership(),
+        Event::Feature(feature) => feature.excludes_declaration(),
         Event::SingleMember | Event::Declared(_) | Event::Fault(_) => false,
     };
     if is_manual && matches!(pair.1, Event::Declared(_)) {
-        return Some("the members of a declared cluster are not managed by hand");
+        return Some("a declared cluster is not managed by hand, and needs two-way links");
     }
     matches!(pair, (Event::Bootstrap(_), Event::Bootstrap(_)))
         .then_some("a cluster begins only once")

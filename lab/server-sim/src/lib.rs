@@ -21,6 +21,7 @@ mod clients;
 mod cluster;
 mod coverage;
 mod faults;
+mod firewall;
 mod operator;
 mod plan;
 mod platform;

@@ -91,6 +91,8 @@ kinds! {
         RootPassword,
         /// The members' memory limits are raised and lowered while they run.
         Resizes,
+        /// Between some members, only one of the two can open connections.
+        OneWayLinks,
         Backup,
         /// Members keep only a little of the Raft log while it waits to be uploaded to the backup,
         /// so an outage of the bucket leaves a gap in the backup.
@@ -149,7 +151,7 @@ kinds! {
         RollBackHot,
         /// Starts a member on a copy of another member's directory.
         CopyToMember,
-        /// Starts a copy of a member on a spare machine.
+        /// Starts a copy of a member on a spare machine, beside the original or in its place.
         CopyToSpare,
         /// Swaps the directories of two members.
         Swap,
@@ -239,6 +241,7 @@ impl Feature {
             | Self::FaultyRecoveries => 50,
             Self::Auth | Self::Leases | Self::ZooKeeper | Self::LinearizableZnodeReads => 35,
             Self::WrongClocks
+            | Self::OneWayLinks
             | Self::BucketFlaky
             | Self::BucketDenying
             | Self::BucketSlow
@@ -260,8 +263,8 @@ impl Feature {
     }
 
     /// Whether the feature does not work in a declared cluster.
-    pub(crate) fn needs_manual_membership(self) -> bool {
-        self == Self::Learner
+    pub(crate) fn excludes_declaration(self) -> bool {
+        matches!(self, Self::Learner | Self::OneWayLinks)
     }
 
     fn prerequisite(self) -> Option<Feature> {
@@ -278,6 +281,7 @@ impl Feature {
     pub(crate) fn fits(self, members: usize) -> bool {
         let needs_peers = [
             Self::Learner,
+            Self::OneWayLinks,
             Self::DifferingSnapshots,
             Self::DifferingKey,
             Self::DifferingRetention,
@@ -344,19 +348,20 @@ impl Plan {
         let certain = random.pick(&[Fault::Crash, Fault::Isolate, Fault::Delay]);
         faults.push(if certain.fits(members) { certain } else { Fault::Crash });
 
-        let mut for_declaration = Random::new(!seed).split();
-        let is_declared = for_declaration.percent(20);
-        if is_declared {
-            bootstrap = Bootstrap::Together;
-            features.retain(|feature| !feature.needs_manual_membership());
-            replace_with_operations(&mut steps, members, &mut for_declaration);
-        }
-
         let paces_ms = if steps.is_empty() { [50, 150, 300] } else { [200, 400, 800] };
         // Values are moved to files only by checkpoints, so damaging them requires frequent
         // checkpoints.
         let max_snapshot_count =
             if features.contains(&Feature::DamagedValues) { 30 } else { 10_000 };
+        draw_addressing(seed, members, &mut features, &mut steps);
+        let mut for_declaration = Random::new(seed.rotate_left(32)).split();
+        let is_declared = for_declaration.percent(20);
+        if is_declared {
+            bootstrap = Bootstrap::Together;
+            features.retain(|feature| !feature.excludes_declaration());
+            replace_with_operations(&mut steps, members, &mut for_declaration);
+        }
+
         Plan {
             seed,
             members,
@@ -383,7 +388,7 @@ impl Plan {
 
 fn draw_features(seed: u64, members: usize, random: &mut Random) -> Vec<Feature> {
     let mut features = Vec::new();
-    for &feature in Feature::ALL {
+    for &feature in Feature::ALL.iter().filter(|&&feature| feature != Feature::OneWayLinks) {
         let is_possible = feature.prerequisite().is_none_or(|needed| features.contains(&needed));
         let mut own = feature.own_stream().map(|number| Random::new(seed ^ (number << 56)).split());
         let random = own.as_mut().unwrap_or(random);
@@ -392,6 +397,17 @@ fn draw_features(seed: u64, members: usize, random: &mut Random) -> Vec<Feature>
         }
     }
     features
+}
+
+/// Adds one-way links and further copies of members, from a random stream of their own.
+fn draw_addressing(seed: u64, members: usize, features: &mut Vec<Feature>, steps: &mut Vec<Step>) {
+    let mut random = Random::new(!seed).split();
+    if Feature::OneWayLinks.fits(members) && random.percent(Feature::OneWayLinks.percent()) {
+        features.push(Feature::OneWayLinks);
+    }
+    if members > 1 && random.percent(12) {
+        steps.push(Step::Mistake(Mistake::CopyToSpare));
+    }
 }
 
 fn draw_steps(members: usize, features: &[Feature], random: &mut Random) -> Vec<Step> {

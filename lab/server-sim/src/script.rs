@@ -106,6 +106,9 @@ async fn bootstrap(
     if plan.has(Feature::DifferingSnapshots) {
         cluster.note(Event::Feature(Feature::DifferingSnapshots));
     }
+    if plan.has(Feature::OneWayLinks) {
+        cluster.note(Event::Feature(Feature::OneWayLinks));
+    }
     if plan.bootstrap == Bootstrap::WithSecondCluster {
         during_disaster(cluster, recovery.bootstrap_two_clusters()).await;
         return Epoch::after_disaster(cluster).await;

@@ -73,6 +73,8 @@ pub(crate) struct Server {
     pub(crate) join_existing: Cell<bool>,
     /// Whether the next process starts with `--force-new-cluster`.
     pub(crate) force_new_cluster: Cell<bool>,
+    /// The `--name` of the next process, if it is not that of the server.
+    pub(crate) member_name: RefCell<Option<String>>,
     /// Whether the next process starts with `--keep-leases`.
     pub(crate) keep_leases: Cell<bool>,
     /// Whether the server's next start simulates the older release, in a run that tests an upgrade.
@@ -117,6 +119,7 @@ impl Server {
             machine: simulation.machine(address(index)),
             join_existing: false.into(),
             force_new_cluster: false.into(),
+            member_name: None.into(),
             keep_leases: false.into(),
             has_old_release: plan.has(Feature::Upgrade).into(),
             backup: None.into(),
@@ -349,6 +352,7 @@ impl Server {
             format!("{}:{ZOOKEEPER_PORT}", address(self.index)).parse().expect("an address");
         let memory_bytes = self.memory_bytes.clone();
         let probe = move || Some(memory_bytes.load(Ordering::Relaxed));
+        let name = self.member_name.borrow().clone().unwrap_or_else(|| self.name());
         Config {
             listen_client_urls: own(CLIENT_PORT),
             listen_peer_urls: own(PEER_PORT),
@@ -379,7 +383,7 @@ impl Server {
                 linearizable_reads: self.plan.has(Feature::LinearizableZnodeReads),
                 ..tenure_zookeeper::Options::default()
             },
-            ..base_config(&self.machine, self.name())
+            ..base_config(&self.machine, name)
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use super::copies::run_copy;
 use super::{add_all, await_rejection, force, let_members_meet, replace, start, stop, wipe};
 use crate::cluster::Cluster;
 use crate::coverage::Event;
@@ -111,17 +112,7 @@ pub(crate) async fn make(cluster: &Cluster, mistake: Mistake) {
                 server.start();
             }
         }
-        Mistake::CopyToSpare => {
-            if cluster.percent(50) {
-                first.stop().await;
-            }
-            cluster.spare.replace_data(Some(&first.copy_data()));
-            cluster.spare.is_healthy.set(false);
-            cluster.spare.start();
-            cluster.pause(4000).await;
-            start_during_faults(cluster, from_ref(first)).await;
-            cluster.spare.stop().await;
-        }
+        Mistake::CopyToSpare => run_copy(cluster, &servers).await,
         Mistake::ForceAmongOthers => {
             first.stop().await;
             for is_forced in [true, false] {

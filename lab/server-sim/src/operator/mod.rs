@@ -6,6 +6,7 @@
 //! that a mistake cannot be detected, the operator either first lets the other members see the
 //! server, or the mistake counts as a disaster, in which acknowledged writes may be lost.
 
+mod copies;
 mod declared;
 mod disasters;
 mod learner;
@@ -18,7 +19,7 @@ use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::MemberListRequest;
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 use tenure_workload::Client;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 pub(crate) use self::declared::DeclaredOperator;
 pub(crate) use self::disasters::Recovery;
@@ -64,6 +65,9 @@ async fn stop(servers: &[Rc<Server>]) {
 /// Starts servers at slightly different times.
 async fn start(cluster: &Cluster, servers: &[Rc<Server>]) {
     for server in servers {
+        if server.join_existing.get() {
+            cluster.firewall.let_dial(server);
+        }
         server.start();
         if cluster.percent(50) {
             cluster.pause(300).await;
@@ -89,6 +93,17 @@ async fn await_rejection(cluster: &Cluster, servers: &[Rc<Server>]) {
         let rejected = async {
             while !server.was_rejected.get() {
                 sleep(RETRY_DELAY).await;
+            }
+        };
+        // After a disaster, only one of two servers may know the other's address or id, so the
+        // direction matters.
+        let rejected = async {
+            tokio::pin!(rejected);
+            if timeout(LIVENESS_BOUND / 3, &mut rejected).await.is_err() {
+                if cluster.recovered_at.get().is_none() {
+                    cluster.firewall.reverse_all();
+                }
+                rejected.await;
             }
         };
         let what = format!("{} is rejected", server.name());
@@ -133,6 +148,7 @@ async fn add(cluster: &Cluster, server: &Rc<Server>) {
     server.stop().await;
     server.replace_data(None);
     announce(cluster, server).await;
+    cluster.firewall.let_dial(server);
     server.join_existing.set(true);
     server.force_new_cluster.set(false);
     server.is_healthy.set(true);
