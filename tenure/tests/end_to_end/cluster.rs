@@ -391,15 +391,18 @@ impl Member {
         Client::new(self.client_port)
     }
 
-    /// Waits until the member is ready: it knows a leader and can serve a linearizable read.
+    /// Waits until the member is ready: it is a voter, and can serve a linearizable read.
     pub(crate) async fn healthy(&mut self) {
         unless_exited(std::slice::from_ref(self), self.serves()).await;
     }
 
     async fn serves(&self) {
         let client = self.client();
-        eventually(&format!("{} serves", self.name), async || client.get("health").await.ok())
-            .await;
+        let is_ready = async || {
+            client.get("health").await.ok()?;
+            client.status().await.ok().filter(|status| !status.is_learner)
+        };
+        eventually(&format!("{} serves", self.name), is_ready).await;
     }
 
     /// Kills the member, as `kill -9` does.
