@@ -51,6 +51,12 @@ impl Firewall {
         self.reverse(|from| from == server.index);
     }
 
+    /// Whether each of two servers can dial the other.
+    pub(crate) fn is_open(&self, first: &Server, second: &Server) -> bool {
+        let directions = [(first.index, second.index), (second.index, first.index)];
+        !directions.iter().any(|direction| self.rules.borrow().contains_key(direction))
+    }
+
     /// Reverses all rules.
     pub(crate) fn reverse_all(&self) {
         self.reverse(|_| true);

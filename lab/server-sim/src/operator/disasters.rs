@@ -406,11 +406,15 @@ impl Recovery {
         sleep(2 * BOOTSTRAP_TIME).await;
         let mut serving = Vec::new();
         for server in servers {
-            serving.extend(cluster.serves(server).await.then(|| server.name()));
+            serving.extend(cluster.serves(server).await.then_some(server));
         }
-        cluster
-            .report
-            .require(serving.len() <= 1, "one-cluster", || format!("{serving:?} each go on alone"));
+        // A forced member dials no former member, so one that cannot dial it may be forced too.
+        for (at, first) in serving.iter().enumerate() {
+            for second in serving[..at].iter().filter(|it| cluster.firewall.is_open(first, it)) {
+                let what = format!("{} and {} each go on alone", first.name(), second.name());
+                cluster.report.fail("one-cluster", what);
+            }
+        }
 
         // Follow the advice: "Start this member without it, and then with it."
         stop(servers).await;

@@ -60,7 +60,7 @@ async fn start_on_spare(cluster: &Cluster, copy: &DirectoryCopy) -> Member<Count
     let mut options = cluster.options(SPARE).join_existing(false);
     options.listen_peer_urls = Some(vec![cluster.url(SPARE).parse().unwrap()]);
     options.initial_advertise_peer_urls = options.listen_peer_urls.clone();
-    options.name = "m0".to_owned();
+    "m0".clone_into(&mut options.name);
     Member::start(options, Counter::default()).await.unwrap()
 }
 
