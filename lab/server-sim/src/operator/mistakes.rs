@@ -34,6 +34,9 @@ pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
             {
                 servers.swap(0, 2);
             }
+            // The empty founder will not vote, so the leader must reach it before stepping down. A
+            // reverse connection would take too long.
+            cluster.firewall.let_dial(&servers[0]);
             servers[2].stop().await;
             cluster.simulation.heal();
         }
