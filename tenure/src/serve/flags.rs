@@ -320,14 +320,6 @@ impl ServeArguments {
         let initial_cluster = if is_discovered { None } else { self.initial_cluster.clone() };
         let client_urls =
             |urls: &Option<Urls>| urls.as_ref().map_or_else(Vec::new, |urls| urls.0.clone());
-        // An empty value keeps the default.
-        let or_url = |urls: Vec<Url>, default: &str| {
-            if urls.is_empty() {
-                vec![default.parse().expect("the default is a URL")]
-            } else {
-                urls
-            }
-        };
         // In etcd zero means the default, as in an empty configuration.
         let or_default = |entries, default| if entries == 0 { default } else { entries };
         Ok(Config {
@@ -418,6 +410,11 @@ impl ServeArguments {
             backup: self.backup.config().map_err(ConfigError::Backup)?,
         })
     }
+}
+
+/// Returns `urls`, or `default` if the flag's value was empty.
+fn or_url(urls: Vec<Url>, default: &str) -> Vec<Url> {
+    if urls.is_empty() { vec![default.parse().expect("the default is a URL")] } else { urls }
 }
 
 /// A comma-separated list of URLs, sorted and without duplicates. An empty list means the flag's
