@@ -89,6 +89,14 @@ impl Connections {
         self.in_use().filter(|other| other.hello.from == hello.from && !other.leads_to(hello))
     }
 
+    /// Whether a reverse connection takes the place of `inbound`, which the peer has dialed.
+    pub(crate) fn is_reversed(&self, inbound: &PeerConnection) -> bool {
+        inbound.role == Role::Receiving
+            && self.in_use().any(|it| {
+                it.role == Role::Reversed && it.lane == inbound.lane && it.leads_to(&inbound.hello)
+            })
+    }
+
     /// Returns the peers that this member has dialed for `lane` and that accept requests, each with
     /// the URL that has worked.
     pub(crate) fn dialed(&self, lane: Lane) -> Vec<(Hello, Url)> {

@@ -13,7 +13,9 @@ use tokio::time::{sleep, timeout};
 
 use super::join::ask;
 use crate::input::Input;
+use crate::transport::handshake::parse_reported_urls;
 use crate::transport::member_list::{MemberList, TransportContext};
+use crate::transport::peers::MAX_UNKNOWN_PEERS;
 
 /// The time without a leader before each round of requests, and the timeout of a request.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -34,11 +36,29 @@ pub(crate) async fn discover_members(transport: Arc<TransportContext>) {
             }
             let response = timeout(INTERVAL, ask(&url, &transport.host, &transport.tls)).await;
             let Ok(Ok(theirs)) = response else { continue };
-            for member in news(&own, theirs) {
-                let urls = member.peer_urls.iter().filter_map(|url| url.parse().ok()).collect();
-                let _ = transport.inputs.send(Input::Discovered { peer: member.id, urls }).await;
-            }
+            dial_members(news(&own, theirs), &transport).await;
         }
+    }
+}
+
+/// Has the event loop dial `members`. If they are too many, it dials a random part of them, so that
+/// some round finds the leader.
+async fn dial_members(mut members: Vec<MemberAddress>, transport: &TransportContext) {
+    let is_partial = members.len() > MAX_UNKNOWN_PEERS;
+    if is_partial {
+        let first = transport.host.random() % members.len() as u64;
+        members.rotate_left(first as usize);
+        members.truncate(MAX_UNKNOWN_PEERS);
+    }
+    for member in members {
+        let urls = parse_reported_urls(&member.peer_urls);
+        if !urls.is_empty() {
+            let _ = transport.inputs.send(Input::Discovered { peer: member.id, urls }).await;
+        }
+    }
+    if is_partial {
+        // Let them connect before the next part evicts them.
+        sleep(INTERVAL).await;
     }
 }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use tenure_peer::{HandshakeReply, Request};
-use tenure_raft::NodeId;
+use tenure_raft::{EntryId, NodeId};
 use tenure_replica::identity::{Hello, Mismatch, Pin, Verdict, Witness};
 use tenure_replica::{OptionNames, Replica, StateMachine};
 use tokio::sync::oneshot;
@@ -22,6 +22,11 @@ type Waiting<T> = Vec<(NodeId, T, oneshot::Sender<Result<T, String>>)>;
 pub(super) struct Handshakes {
     dialed: Waiting<Arc<PeerConnection>>,
     granted: Waiting<Witness>,
+    /// The inquiries and claims, which first wait until the witness's last entry is durable. The
+    /// claimant votes for no log without that entry, so its loss could block all elections.
+    /// Reporting only the durable entries would be unsafe: a leader may have counted the former
+    /// process's acknowledgement of a later one.
+    witnessed: Waiting<Witness>,
 }
 
 impl Handshakes {
@@ -63,8 +68,12 @@ impl Handshakes {
                 }
             }
             HandshakeStep::Requested { connection, request, done } => {
+                let waiting = match request {
+                    Request::Reverse => &mut self.granted,
+                    Request::Inquire | Request::Claim => &mut self.witnessed,
+                };
                 match grant(replica, peers, &connection, request) {
-                    Ok(witness) => self.granted.push((connection.hello.from, witness, done)),
+                    Ok(witness) => waiting.push((connection.hello.from, witness, done)),
                     Err(why) => drop(done.send(Err(why.to_owned()))),
                 }
             }
@@ -81,6 +90,12 @@ impl Handshakes {
     /// Resumes each waiting connection once the identity that its peer presented is durably
     /// recorded, and forgets the connections that have timed out.
     pub(super) fn release<M: StateMachine>(&mut self, replica: &Replica<M>) {
+        let log = replica.node().log();
+        let index = log.persisted_index();
+        self.granted.extend(self.witnessed.extract_if(.., |(_, witness, done)| {
+            let durable = log.term_at(index).map(|term| EntryId::new(index, term));
+            done.is_closed() || durable >= Some(witness.last)
+        }));
         release_pinned(&mut self.dialed, replica);
         release_pinned(&mut self.granted, replica);
     }

@@ -455,6 +455,8 @@ impl<M: StateMachine> EventLoop<M> {
             }
             Input::RecordSaved => self.replica.on_record_saved(),
             Input::Advertised { peer, urls } => self.context.peers.on_advertised(peer, &urls),
+            // The leader may be an unknown peer itself, which a late response must not evict.
+            Input::Discovered { .. } if self.replica.node().leader_id().is_some() => {}
             Input::Discovered { peer, urls } => self.context.peers.add_unknown(peer, &urls),
             Input::Offer(offer) => self.context.peers.on_offer(*offer),
             Input::Peer { connection, .. } if connection.superseded.is_cancelled() => {}

@@ -8,7 +8,7 @@ mod transport;
 use std::any::Any;
 use std::future::poll_fn;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::pin::Pin;
@@ -19,7 +19,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use tenure_disk::{AnyDisk, DiskError, RealDisk};
 use tenure_net::socket::{self, Socket, SocketListener};
 use tenure_net::tls::Tls;
-use tenure_net::{Listener, Url, dns, tcp};
+use tenure_net::{Listener, Url, tcp};
 
 use self::ports::Ports;
 use self::threads::Pools;
@@ -147,21 +147,22 @@ impl Host {
 
     /// Whether a listener that is bound to `bound` occupies the address of `listed`, so that no
     /// other process can. The schemes may differ.
+    ///
+    /// Only an IP address that other machines can dial counts. A clone of this machine has the same
+    /// loopback addresses and socket paths, and may resolve the same name to itself. The meaning of
+    /// a [`Transport`]'s addresses is unknown.
     pub(crate) async fn occupies(&self, bound: &Url, listed: &Url) -> bool {
-        let Some(port) = listed.port().filter(|_| self.has_real_network()) else {
-            return bound.address() == listed.address();
+        let (Ok(ip), Some(port)) = (listed.host().parse::<IpAddr>(), listed.port()) else {
+            return false;
         };
+        if ip.to_canonical().is_loopback() || ip.is_unspecified() {
+            return false;
+        }
+        if !self.has_real_network() {
+            return self.is_simulated() && bound.address() == listed.address();
+        }
         let Ok(own) = bound.resolve().await else { return false };
-        // Many systems resolve their own name to a loopback address, and so would a clone.
-        let may_be_loopback =
-            listed.host() == "localhost" || listed.host().parse::<IpAddr>().is_ok();
-        let addresses = dns::resolve(listed.host(), port).await.unwrap_or_default();
-        own.port() == port
-            && addresses.iter().map(SocketAddr::ip).any(|ip| {
-                (own.ip() == ip || own.ip().is_unspecified())
-                    && (may_be_loopback || !ip.is_loopback())
-                    && tcp::is_local(ip)
-            })
+        own.port() == port && (own.ip() == ip || own.ip().is_unspecified()) && tcp::is_local(ip)
     }
 
     pub(crate) fn group(&self) -> Option<&str> {
@@ -406,6 +407,14 @@ mod tests {
             .spawn_thread("own", work, Box::new(|result| drop(end.send(result))))
             .expect("a thread");
         ended.await.expect("a report")
+    }
+
+    #[tokio::test]
+    async fn an_address_that_every_clone_has_is_not_occupied() {
+        for url in ["http://localhost:2380", "http://127.0.0.1:2380", "unix://peer:2380"] {
+            let url: Url = url.parse().expect("a URL");
+            assert!(!Host::default().occupies(&url, &url).await, "{url}");
+        }
     }
 
     #[tokio::test]

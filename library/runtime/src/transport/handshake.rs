@@ -172,6 +172,13 @@ fn check_versions(theirs: Versions) -> Result<(), String> {
     VERSIONS.common(theirs).map(drop).ok_or_else(why)
 }
 
+/// Parses the URLs that a peer has reported. Anybody can report any URL, so this skips Unix
+/// sockets, which could point to another service on this machine.
+pub(crate) fn parse_reported_urls(urls: &[String]) -> Vec<Url> {
+    let urls = urls.iter().filter_map(|url| url.parse().ok());
+    urls.filter(|url: &Url| url.socket().is_none()).collect()
+}
+
 /// Reads the handshake of an inbound connection, and responds to it. Returns the connection with
 /// the URLs that the peer has reported, or `None` if the client only requested the member list.
 pub(crate) async fn respond(
@@ -208,10 +215,7 @@ pub(crate) async fn respond(
     encode_handshake_reply(&reply, &mut out);
     stream.write_all(&out).await?;
     let connection = connection.ok_or_else(|| refused(reply.refusal.unwrap_or_default()))?;
-    let urls = peer_urls.iter().filter_map(|url| url.parse().ok());
-    // Anybody can report any URL. Ignore Unix sockets, which could point to another service on this
-    // machine.
-    let urls: Arc<[Url]> = urls.filter(|url: &Url| url.socket().is_none()).collect();
+    let urls: Arc<[Url]> = parse_reported_urls(&peer_urls).into();
     if transport.is_member(from) {
         // Sending fails only if this member is stopping.
         let _ = transport.inputs.send(Input::Advertised { peer: from, urls: urls.clone() }).await;

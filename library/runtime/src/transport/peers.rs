@@ -20,7 +20,7 @@ use crate::transport::member_list::{MemberList, TransportContext};
 
 /// Maximum number of non-member peers to which this member sends replies, at the URLs that they
 /// report.
-const MAX_UNKNOWN_PEERS: usize = 4;
+pub(crate) const MAX_UNKNOWN_PEERS: usize = 4;
 /// Maximum number of a peer's self-reported URLs that are used.
 const MAX_REPORTED_URLS: usize = 8;
 

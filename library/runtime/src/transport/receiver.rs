@@ -45,19 +45,24 @@ impl Receiver {
                 let _ = write_keepalive(&mut writer).await;
             }
         };
+        let mut was_used = false;
         tokio::select! {
             biased;
             // The member is not unreachable: another of its processes has just connected.
             () = connection.superseded.cancelled() => return,
             () = transport.outdated(peer, connection.hello.directory_id) => {}
             () = keepalives => {}
-            result = self.read_messages(reader, &transport) => {
+            result = self.read_messages(reader, &mut was_used, &transport) => {
                 // A closed connection is not logged: a peer that stops just closes its socket,
                 // without TLS's close_notify.
                 if let Some(error) = result.err().filter(|error| !is_end(error)) {
                     tracing::warn!(address = %self.address, %error, "closed a peer connection");
                 }
             }
+        }
+        // A peer abandons its own dial when it grants a reverse connection, which is no failure.
+        if !was_used && transport.connections.is_reversed(&connection) {
+            return;
         }
         // Sending fails only if this member is stopping.
         let _ = transport.inputs.send(Input::Unreachable { peer }).await;
@@ -66,6 +71,7 @@ impl Receiver {
     async fn read_messages(
         &mut self,
         mut reader: ReadHalf<Stream>,
+        was_used: &mut bool,
         transport: &TransportContext,
     ) -> io::Result<()> {
         let Receiver { decoder, connection, urls, .. } = self;
@@ -95,6 +101,7 @@ impl Receiver {
                 }
             }
             if !messages.is_empty() {
+                *was_used = true;
                 let input = Input::Peer {
                     connection: connection.clone(),
                     urls: urls.clone(),

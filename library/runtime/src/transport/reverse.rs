@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::claim::confirm_identity;
 use super::handshake::{Established, send_request};
-use super::member_list::TransportContext;
+use super::member_list::{REMOVAL_GRACE_PERIOD, TransportContext};
 use super::receiver::Receiver;
 
 /// The time that a peer gets to dial by itself, which is its longest backoff.
@@ -23,6 +23,25 @@ const MIN_BACKOFF: Duration = Duration::from_millis(10);
 /// Receives the messages of `peer` on a reverse connection whenever one is needed, until `urls` is
 /// closed because the peer is no longer known.
 pub(super) async fn dial_for_peer(
+    peer: NodeId,
+    lane: Lane,
+    urls: watch::Receiver<Vec<Url>>,
+    transport: Arc<TransportContext>,
+) {
+    let mut changes = urls.clone();
+    let forgotten = async {
+        while changes.changed().await.is_ok() {}
+        // The receiver of a removed member ends first, and reports that member as unreachable.
+        sleep(2 * REMOVAL_GRACE_PERIOD).await;
+    };
+    tokio::select! {
+        biased;
+        () = dial_and_receive(peer, lane, urls, transport) => {}
+        () = forgotten => {}
+    }
+}
+
+async fn dial_and_receive(
     peer: NodeId,
     lane: Lane,
     urls: watch::Receiver<Vec<Url>>,

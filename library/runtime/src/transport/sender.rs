@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use super::connection::invalid;
 use super::handshake::{self, Established};
 use super::keepalive::{Keepalive, write_keepalive};
-use super::member_list::TransportContext;
+use super::member_list::{REMOVAL_GRACE_PERIOD, TransportContext};
 use super::queue::QueueReceiver;
 use crate::connections::{Offer, PeerConnection, Role};
 use crate::input::Input;
@@ -178,12 +178,24 @@ impl Sender {
                 }
             }
         };
-        tokio::select! {
+        let reading = read_keepalives(reader, decoder, &connection);
+        tokio::pin!(reading);
+        let error = tokio::select! {
             biased;
             () = connection.superseded.cancelled() => Some(invalid("the peer has a new process")),
-            result = read_keepalives(reader, decoder, &connection) => result.err(),
+            result = &mut reading => return result.err(),
             result = sending => result.err(),
+        };
+        if error.is_none() {
+            // Let the peer close first. A keepalive that reached a closed socket would reset the
+            // connection, and discard the messages that are not yet delivered.
+            let closing = async {
+                writer.shutdown().await?;
+                reading.await
+            };
+            let _ = timeout(REMOVAL_GRACE_PERIOD, closing).await;
         }
+        error
     }
 
     /// Waits for `future`, and discards the messages that are queued meanwhile, since they would be

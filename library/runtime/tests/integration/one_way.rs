@@ -200,3 +200,19 @@ async fn a_copy_that_lacks_an_acknowledged_write_elects_no_leader_without_it() {
     cluster.simulation().set_firewall(&cluster.machine(SPARE), &cluster.machine(1), None);
     assert_eq!(read(&copy, |counter| counter.0).await, 7);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_grants_no_claim_while_it_can_lose_its_last_entry() {
+    let cluster = Cluster::new(7, 2);
+    let members = start_all(&cluster, 2).await;
+    cluster.machine(1).set_disk_stalled(true);
+    cluster.crash(0);
+    timeout(Duration::from_millis(100), propose(&members[1], 1)).await.unwrap_err();
+    let moved = start_on_spare(&cluster, &copy_first(&cluster)).await;
+    sleep(LONG).await;
+    let id = moved.id();
+    let pinned = members[1].inspect(move |it| it.pinned_incarnation(id)).await.unwrap();
+    assert_eq!(pinned.unwrap().number, 1);
+    cluster.machine(1).set_disk_stalled(false);
+    assert!(serves(&moved).await);
+}
