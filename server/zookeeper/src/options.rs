@@ -158,7 +158,8 @@ impl fmt::Debug for Options {
 /// # Errors
 ///
 /// Fails unless `id` has the form `USER:BASE64(HASH(USER:PASSWORD))`. A plaintext password in place
-/// of the hash would match no client.
+/// of the hash would match no client. Also fails if it
+/// contains U+FFFD, with which it would match several subjects.
 pub fn super_digest(id: &str) -> Result<String, &'static str> {
     hash_len(id.as_bytes())
         .filter(|&len| !DigestAlgorithm::names_for(len).is_empty())
@@ -171,9 +172,14 @@ pub fn super_digest(id: &str) -> Result<String, &'static str> {
 /// # Errors
 ///
 /// Fails unless `subject` has the form in which Java writes it. Subjects are compared as text, so
-/// the forms that keytool and OpenSSL print by default would match no client.
+/// the forms that keytool and OpenSSL print by default would match no client. Also fails if it
+/// contains U+FFFD, with which it would match several subjects.
 pub fn x509_subject(subject: &str) -> Result<String, &'static str> {
     const TYPES: [&str; 9] = ["CN", "C", "L", "ST", "STREET", "O", "OU", "UID", "DC"];
+    if subject.contains(char::REPLACEMENT_CHARACTER) {
+        return Err("a subject with U+FFFD has lost characters, and would match other subjects \
+                    too; write the certificate's own characters");
+    }
     let is_attribute = |text: &str| {
         text.split_once('=').is_some_and(|(name, value)| {
             let is_oid = name.split('.').all(|number| number.parse::<u128>().is_ok());
@@ -272,6 +278,12 @@ mod tests {
         for bad in ["", "admin", "cn=a", "/CN=a", "CN = a", "CN=a, O=b", "emailAddress=a@b,CN=a"] {
             assert!(x509_subject(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_subject_that_has_lost_characters_is_rejected() {
+        assert!(x509_subject("CN=J\u{f6}rg").is_ok());
+        assert!(x509_subject("CN=J\u{fffd}rg").is_err());
     }
 
     #[test]
