@@ -1,12 +1,14 @@
 //! The paths of znodes, and their order in the tree.
 
+/// The path of the znode that holds ZooKeeper's own data.
+pub(super) const SYSTEM_PATH: &[u8] = b"/zookeeper";
 /// The path of the znode that lists the servers.
 pub const CONFIG_PATH: &[u8] = b"/zookeeper/config";
 /// The path of the znode below which ZooKeeper keeps quotas.
 pub const QUOTA_PATH: &[u8] = b"/zookeeper/quota";
 
 /// The paths of the built-in znodes, which every tree has and which cannot be deleted.
-pub(super) const BUILT_IN: [&[u8]; 4] = [b"/", b"/zookeeper", CONFIG_PATH, QUOTA_PATH];
+pub(super) const BUILT_IN: [&[u8]; 4] = [b"/", SYSTEM_PATH, CONFIG_PATH, QUOTA_PATH];
 
 /// The size of the depth field that precedes the path in a sort key, in bytes.
 pub(super) const DEPTH_BYTES: usize = 4;

@@ -23,6 +23,10 @@ const STATS: &[u8] = b"/zookeeper_stats";
 /// most 125 bytes.
 const MAX_LIMITS_BYTES: usize = 1 << 10;
 
+/// The maximum number of components in a path that has a quota. It bounds the lookups that find a
+/// znode's quota, which would otherwise take quadratic time in the length of the znode's path.
+const MAX_DEPTH: usize = 64;
+
 /// The treatment of quotas in a batch. The proposing member chooses it, so that all members apply
 /// the batch alike, whatever their flags and releases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -245,13 +249,31 @@ pub(super) fn defined_by(path: &[u8]) -> Option<&[u8]> {
     subject_of(path, LIMITS).or_else(|| subject_of(path, STATS))
 }
 
+/// Whether a znode at `path` is meant to define a quota on a path that is too deep to have one.
+pub(super) fn is_too_deep(path: &[u8]) -> bool {
+    let subject = [LIMITS, STATS].into_iter().find_map(|name| named_subject(path, name));
+    subject.is_some_and(|subject| truncate(subject) != subject)
+}
+
+/// Returns the [`named_subject`] unless it is too deep, which is possible after an import.
+fn subject_of<'a>(path: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
+    named_subject(path, name).filter(|&subject| truncate(subject) == subject)
+}
+
 /// Returns the part of `path` between `/zookeeper/quota` and `name`. As in ZooKeeper, the root
 /// cannot have a quota.
-fn subject_of<'a>(path: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
+fn named_subject<'a>(path: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     path.strip_prefix(QUOTA_PATH)?.strip_suffix(name).filter(|subject| subject.starts_with(b"/"))
 }
 
-/// Returns `path` and its ancestors, without the root.
+/// Returns the first [`MAX_DEPTH`] components of `path`.
+fn truncate(path: &[u8]) -> &[u8] {
+    let mut slashes = path.iter().enumerate().filter(|&(_, &byte)| byte == b'/');
+    slashes.nth(MAX_DEPTH).map_or(path, |(at, _)| &path[..at])
+}
+
+/// Returns those of `path` and its ancestors that can have a quota, innermost first.
 fn upwards(path: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::successors(Some(path), |path| parent_path(path)).take_while(|path| path.len() > 1)
+    std::iter::successors(Some(truncate(path)), |path| parent_path(path))
+        .take_while(|path| path.len() > 1)
 }

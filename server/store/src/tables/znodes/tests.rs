@@ -7,6 +7,8 @@ use super::*;
 use crate::checkpoint::{Reader, Writer};
 use crate::{ClusterCommand, Command, Store};
 
+mod quotas;
+
 /// A test fixture: a store with one session.
 struct Client {
     store: Store,

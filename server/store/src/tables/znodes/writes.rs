@@ -8,8 +8,8 @@ use super::acl::perms;
 use super::command::Op;
 use super::node::{Fields, Kind, MAX_TTL_MS, Meta, Node};
 use super::outcome::{Change, Code, Effect, EventType};
-use super::path::{BUILT_IN, QUOTA_PATH, is_valid_path, parent_path};
-use super::quota::{Excess, Quota, QuotaMode, Usage};
+use super::path::{BUILT_IN, QUOTA_PATH, SYSTEM_PATH, is_valid_path, parent_path};
+use super::quota::{self, Excess, Quota, QuotaMode, Usage};
 use super::tree::Tree;
 
 /// The time for which a container stays after its last child is deleted, in microseconds. ZooKeeper
@@ -185,7 +185,19 @@ impl Execution<'_> {
     pub(super) fn permitted(&mut self, path: &[u8], wanted: i32) -> Result<Node, Code> {
         let node = self.tree.get(path).ok_or(Code::NoNode)?;
         require(self.access.permits(node, wanted), Code::NoAuth)?;
-        Ok(node.clone())
+        let node = node.clone();
+        if wanted != perms::READ && self.is_guarded_by_system_acl(path) {
+            self.permitted(SYSTEM_PATH, wanted)?;
+        }
+        Ok(node)
+    }
+
+    /// Whether a write at `path` also needs its permission on `/zookeeper`. This keeps the open ACL
+    /// of `/zookeeper/quota` from letting anybody into a tree that is otherwise protected.
+    fn is_guarded_by_system_acl(&self, path: &[u8]) -> bool {
+        self.quota_mode != QuotaMode::Unsupported
+            && matches!(path.strip_prefix(QUOTA_PATH), Some([] | [b'/', ..]))
+            && self.tree.get(QUOTA_PATH).is_some_and(|node| node.encoded_acl().is_empty())
     }
 
     fn create(
@@ -208,6 +220,7 @@ impl Execution<'_> {
         require(!matches!(parent.kind(), Kind::Ephemeral(_)), Code::NoChildrenForEphemerals)?;
         let supports_quotas = self.quota_mode != QuotaMode::Unsupported;
         require(supports_quotas || parent.path() != QUOTA_PATH, Code::Unimplemented)?;
+        require(!supports_quotas || !quota::is_too_deep(&path), Code::BadArguments)?;
         self.check_quota(&path, Usage::of(data))?;
 
         let zxid = self.tree.zxid;
