@@ -15,7 +15,7 @@ use aws_smithy_runtime_api::client::http::{
 use aws_smithy_runtime_api::client::orchestrator::{HttpRequest, HttpResponse};
 use aws_smithy_runtime_api::client::result::ConnectorError;
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{Method, Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use reqwest::redirect::Policy;
 use reqwest::{NoProxy, Proxy};
@@ -31,13 +31,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(50);
 const MAX_IDLE_CONNECTIONS: usize = 8;
 /// The amount of an upload that counts as progress. hyper queues 16 of these chunks.
 const CHUNK_BYTES: usize = 8 << 10;
-/// The length to which an error response is cut, since it ends up in the log.
+/// The length to which an error response is cut.
 const MAX_ERROR_BYTES: usize = 8 << 10;
 /// The maximum size of a message with credentials.
 pub(super) const MAX_MESSAGE_BYTES: u64 = 1 << 20;
 
 /// The file with the trusted CAs, at one moment.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct CaBundle {
     setting: Setting,
     path: PathBuf,
@@ -132,6 +132,7 @@ impl Client {
             request.map(|rest| reqwest::Body::wrap(Upload { rest, activity: activity.clone() }));
         let request = reqwest::Request::try_from(request).map_err(explain)?;
         let client = if self.is_exempt(request.url()) { &self.direct } else { &self.proxied };
+        let is_download = request.method() == Method::GET;
         let mut incoming = client.execute(request).await.map_err(explain)?;
         activity.record();
         let is_success = incoming.status().is_success();
@@ -141,7 +142,10 @@ impl Client {
                 return Err(io::ErrorKind::FileTooLarge.into());
             }
             body.extend_from_slice(&chunk);
-            activity.record();
+            // Any other response is short, and must not defer the timeout by arriving slowly.
+            if is_download && is_success {
+                activity.record();
+            }
             if !is_success && body.len() > MAX_ERROR_BYTES {
                 body.truncate(MAX_ERROR_BYTES);
                 break;

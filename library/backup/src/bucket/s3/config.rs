@@ -9,6 +9,7 @@ use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use aws_config::profile::ProfileSet;
 use aws_runtime::env_config::file::{EnvConfigFileKind, EnvConfigFiles};
@@ -16,6 +17,7 @@ use aws_runtime::env_config::property::PropertiesKey;
 use aws_types::os_shim_internal::{Env, Fs};
 use futures_util::FutureExt;
 use reqwest::Url;
+use tokio::sync::Mutex;
 
 use crate::point::SettingError;
 
@@ -114,6 +116,26 @@ pub(super) fn read_file(path: &Path) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
+/// A runner of file reads on a blocking thread, so that a timeout can fire while a mount hangs. It
+/// runs one at a time, so abandoned reads do not use up the threads.
+#[derive(Default)]
+pub(super) struct FileReader(Arc<Mutex<()>>);
+
+impl FileReader {
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let busy = |_| io::Error::other("an earlier read has not returned");
+        let guard = Arc::clone(&self.0).try_lock_owned().map_err(busy)?;
+        let task = tokio::task::spawn_blocking(move || {
+            let _guard = guard;
+            read()
+        });
+        Ok(task.await?)
+    }
+}
+
 /// The environment variables. An empty variable counts as unset.
 #[derive(Clone)]
 pub(super) struct Variables(pub(super) BTreeMap<String, String>);
@@ -205,6 +227,7 @@ fn dedent(text: &str) -> String {
 }
 
 /// The variables and the profiles, at one moment.
+#[derive(Clone)]
 pub(super) struct Config {
     pub(super) variables: Variables,
     pub(super) files: Files,

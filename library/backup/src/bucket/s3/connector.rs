@@ -55,10 +55,13 @@ impl HttpService for Connector {
         let (head, body) = request.into_parts();
         let request = http::Request::from_parts(head, body.collect().await?.to_bytes());
         match self.client.send(request, &self.activity).await {
-            Ok(response) => {
+            Ok(mut response) => {
                 if matches!(response.status().as_u16(), 301 | 302 | 307 | 400 | 401 | 403) {
                     let bucket_region = bucket_region(&response).map(str::to_owned);
                     self.failure.get_or_init(|| Failure::Refused { bucket_region });
+                }
+                if !response.status().is_success() {
+                    *response.body_mut() = summary(response.body()).into();
                 }
                 Ok(response.map(Into::into))
             }
@@ -76,7 +79,20 @@ impl HttpService for Connector {
 fn bucket_region(response: &Response<Bytes>) -> Option<&str> {
     let region = match response.headers().get("x-amz-bucket-region") {
         Some(header) => header.to_str().ok()?,
-        None => str::from_utf8(response.body()).ok()?.split_once("<Region>")?.1.split_once('<')?.0,
+        None => element(str::from_utf8(response.body()).ok()?, "Region")?,
     };
     is_region(region).then_some(region)
+}
+
+/// Returns the code and the message of an error response. The rest must stay out of the log,
+/// because S3 repeats the signed request and the session token there.
+fn summary(body: &[u8]) -> String {
+    let body = String::from_utf8_lossy(body);
+    let parts = ["Code", "Message"].into_iter().filter_map(|name| element(&body, name));
+    parts.collect::<Vec<_>>().join(": ")
+}
+
+/// Returns the text of the first XML element with this name.
+fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+    Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
 }

@@ -19,7 +19,7 @@ use tokio::process::Command;
 use tokio::time::Instant;
 
 use super::client::{Client, MAX_MESSAGE_BYTES};
-use super::config::{is_word, read_file, with_causes};
+use super::config::{FileReader, is_word, read_file, with_causes};
 use super::endpoint::Endpoints;
 use super::source::{Provider, Role, Source, Sso};
 use crate::bucket::{Pending, within};
@@ -87,6 +87,7 @@ fn lifetime(credentials: &Credentials) -> Duration {
 pub(super) struct Fetcher<'a> {
     pub(super) client: &'a Client,
     pub(super) endpoints: &'a Endpoints,
+    pub(super) token_reader: &'a FileReader,
 }
 
 impl Fetcher<'_> {
@@ -148,11 +149,13 @@ impl Fetcher<'_> {
     }
 
     async fn web_identity(&self, role: &Role, token_file: &Path) -> io::Result<Credentials> {
+        let token_file = token_file.to_owned();
+        let token = self.token_reader.run(move || read_file(&token_file)).await??;
         let request = aws_sdk_sts::Client::from_conf(self.sts().build())
             .assume_role_with_web_identity()
             .role_arn(&role.arn)
             .role_session_name(&role.session_name)
-            .web_identity_token(read_file(token_file)?.trim());
+            .web_identity_token(token.trim());
         from_sts(request.send().await.map_err(io::Error::other)?.credentials)
     }
 

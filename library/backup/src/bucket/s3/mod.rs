@@ -11,6 +11,7 @@ mod endpoint;
 mod session;
 mod source;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::{fmt, io};
 
@@ -92,7 +93,7 @@ impl S3 {
         let session = Session::new(config, endpoints.region.clone())?;
         let mut template = AmazonS3Builder::new()
             .with_bucket_name(bucket)
-            .with_http_connector(Connector::new(session.client.clone(), Activity::default()))
+            .with_http_connector(Connector::new(session.client(), Activity::default()))
             // With this option, the endpoint is taken as the whole URL of the bucket.
             .with_virtual_hosted_style_request(true)
             // Garage fails a bulk delete if a key is missing.
@@ -123,7 +124,7 @@ impl S3 {
         loop {
             let mut session = self.session.lock().await;
             let credentials = session.refresh(&self.endpoints).await?;
-            let connector = Connector::new(session.client.clone(), activity.clone());
+            let connector = Connector::new(session.client(), activity.clone());
             let region = session.region.clone();
             drop(session);
             activity.record();
@@ -185,6 +186,7 @@ impl S3 {
         let prefix = prefix.as_deref();
         let mut options = PaginatedListOptions::default();
         let mut objects = Vec::new();
+        let mut tokens = BTreeSet::new();
         loop {
             let max_keys = options.max_keys.unwrap_or(MAX_PAGE_KEYS);
             let list = |store: AmazonS3| {
@@ -194,10 +196,13 @@ impl S3 {
             match self.send(activity, HeaderMap::new(), list).await? {
                 Ok(page) => {
                     objects.extend(page.result.objects);
-                    if page.page_token.is_none() {
-                        return Ok(objects);
+                    let Some(token) = page.page_token else { return Ok(objects) };
+                    if !tokens.insert(token.clone()) {
+                        return Err(io::Error::other(
+                            "the store has repeated a continuation token",
+                        ));
                     }
-                    options.page_token = page.page_token;
+                    options.page_token = Some(token);
                     options.max_keys = (2 * max_keys < MAX_PAGE_KEYS).then_some(2 * max_keys);
                 }
                 Err(error) => match invalid_key(&error) {
@@ -206,6 +211,7 @@ impl S3 {
                     Some(key) if options.offset.as_deref() < Some(key) => {
                         options.offset = Some(key.to_owned());
                         options.page_token = None;
+                        tokens.clear();
                     }
                     _ => return Err(error.into()),
                 },

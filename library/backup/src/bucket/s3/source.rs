@@ -56,6 +56,11 @@ impl Source {
         first(&[&|| environment(config), &|| profile.source(), &|| container(config)])?
             .map_or_else(|| instance(config), Ok)
     }
+
+    /// Whether this source is selected only for lack of any other.
+    pub(super) fn is_fallback(&self) -> bool {
+        matches!(self.provider, Provider::Container | Provider::Instance)
+    }
 }
 
 fn first(candidates: &[&dyn Fn() -> Found]) -> Found {

@@ -1,10 +1,12 @@
-//! Tests of the settings and the credentials, without a network.
+//! Tests of the settings, the credentials, and the responses of a faulty store.
 
 use std::fs;
 use std::time::{Duration, SystemTime};
 
 use tempfile::TempDir;
-use tokio::time::sleep;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+use tokio::time::{advance, sleep};
 
 use super::credentials::Cache;
 use super::source::Source;
@@ -180,4 +182,96 @@ async fn credentials_are_renewed_early_and_outlast_an_outage_of_their_source() {
         }
         assert_eq!(cached_id(&mut cache, issued).await.as_deref(), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn credentials_outlast_an_empty_missing_or_unreadable_file() {
+    let home = Home::new("");
+    home.write("credentials", KEYS);
+    let s3 = home.open("AWS_CONTAINER_CREDENTIALS_FULL_URI=http://127.0.0.1:1").unwrap();
+    let path = home.0.path().join(".aws/credentials");
+    for damage in [|path| fs::write(path, ""), fs::remove_file, fs::create_dir] {
+        damage(&path).unwrap();
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(key_id(&s3).await.unwrap(), "id");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_file_that_hangs_does_not_hang_the_requests() {
+    let web = "role_arn = role\nweb_identity_token_file = ~/.aws/token";
+    for (profile, file, wait_s, expected) in
+        [(KEYS, "credentials", 1, Some("id")), (web, "token", 0, None)]
+    {
+        let home = Home::new(profile);
+        let s3 = home.open("AWS_ENDPOINT_URL=http://127.0.0.1:1").unwrap();
+        let path = home.0.path().join(".aws").join(file);
+        assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
+        advance(Duration::from_secs(wait_s)).await;
+        // The read lasts until the writer is dropped.
+        let (first, _writer) = tokio::join!(key_id(&s3), async {
+            let writer = fs::File::create(&path).unwrap();
+            advance(Duration::from_mins(1)).await;
+            writer
+        });
+        assert_eq!(first.ok().as_deref(), expected);
+        advance(Duration::from_secs(1)).await;
+        assert_eq!(key_id(&s3).await.ok().as_deref(), expected);
+    }
+}
+
+/// Returns a bucket whose store gives the same response to its first five requests, with a `pause`
+/// after each line of the body.
+async fn answering(home: &Home, status: u16, body: String, pause: Duration) -> S3 {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("AWS_ENDPOINT_URL=http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        let head = format!(
+            "HTTP/1.1 {status} \r\nconnection: close\r\netag: a\r\ncontent-length: {}\r\n\r\n",
+            body.len()
+        );
+        for _ in 0..5 {
+            let (reader, mut writer) = listener.accept().await?.0.into_split();
+            let mut lines = BufReader::new(reader).lines();
+            while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
+            writer.write_all(head.as_bytes()).await?;
+            for line in body.split_inclusive('\n') {
+                writer.write_all(line.as_bytes()).await?;
+                sleep(pause).await;
+            }
+        }
+        io::Result::Ok(())
+    });
+    home.open(&endpoint).unwrap()
+}
+
+#[tokio::test]
+async fn an_error_has_only_the_code_and_the_message_of_the_response() {
+    let body = "<Error><Code>ExpiredToken</Code><Message>Too old</Message>\
+                <Token-0>hidden</Token-0><Region>other</Region></Error>";
+    let home = Home::new(KEYS);
+    let s3 = answering(&home, 400, body.into(), Duration::ZERO).await;
+    let error = s3.get("a/b", &Activity::default()).await.unwrap_err().to_string();
+    assert!(error.contains("ExpiredToken: Too old") && !error.contains("hidden"), "{error}");
+    assert_eq!(s3.session.lock().await.region, "other");
+}
+
+#[tokio::test]
+async fn a_repeated_continuation_token_fails_the_listing() {
+    let body = "<ListBucketResult><NextContinuationToken>a</NextContinuationToken>\
+                </ListBucketResult>";
+    let home = Home::new(KEYS);
+    let s3 = answering(&home, 200, body.into(), Duration::ZERO).await;
+    let error = s3.list(None, &Activity::default()).await.unwrap_err().to_string();
+    assert!(error.contains("repeated a continuation token"), "{error}");
+}
+
+#[tokio::test]
+async fn a_trickled_response_to_an_upload_is_no_progress() {
+    let home = Home::new(KEYS);
+    let s3 = answering(&home, 200, "\n".repeat(300), Duration::from_millis(10)).await;
+    let activity = Activity::default();
+    let put = s3.put("a/b", Bytes::new(), &activity);
+    let error = activity.watch(Duration::from_millis(300), put).await.unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::TimedOut);
 }
