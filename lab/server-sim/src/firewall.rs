@@ -57,6 +57,14 @@ impl Firewall {
         !directions.iter().any(|direction| self.rules.borrow().contains_key(direction))
     }
 
+    /// Lets each of two servers dial the other.
+    pub(crate) fn open_link(&self, first: &Server, second: &Server) {
+        for (from, to) in [(first, second), (second, first)] {
+            self.rules.borrow_mut().remove(&(from.index, to.index));
+            self.simulation.set_firewall(&from.machine, &to.machine, None);
+        }
+    }
+
     /// Reverses all rules.
     pub(crate) fn reverse_all(&self) {
         self.reverse(|_| true);

@@ -36,7 +36,7 @@ pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
             }
             // The empty founder will not vote, so the leader must reach it before stepping down. A
             // reverse connection would take too long.
-            cluster.firewall.let_dial(&servers[0]);
+            cluster.firewall.open_link(&servers[0], &servers[1]);
             servers[2].stop().await;
             cluster.simulation.heal();
         }
