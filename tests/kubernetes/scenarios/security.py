@@ -78,11 +78,12 @@ def enable_peer_tls(db):
 def wrong_peer_certificate(db):
     """An upgrade to peer TLS with a certificate for another name is corrected in the secret."""
     db.deploy()
-    db.upgrade(tls={"peerSecret": db.secret("peer", issue(db, "peer", "DNS:wrong.example"))})
-    # The rolling update gets as far as it can.
-    time.sleep(120)
-    peer_tls(db)
-    db.check()
+    with db.available():
+        db.upgrade(tls={"peerSecret": db.secret("peer", issue(db, "peer", "DNS:wrong.example"))})
+        # The rolling update gets as far as it can.
+        time.sleep(120)
+        peer_tls(db)
+        db.check()
     check_peer_scheme(db, "https")
 
 
