@@ -24,6 +24,17 @@ pub enum SupervisorError {
         /// The error of the operating system.
         r#source: io::Error,
     },
+    /// Peers with the same TLS settings could not connect to this process.
+    #[error(
+        "peers could not connect to {url}: {why}. --peer-cert-file must be valid for that host, for \
+         server and client authentication, and under --peer-trusted-ca-file"
+    )]
+    Certificate {
+        /// The advertised peer URL.
+        url: String,
+        /// The error of the connection.
+        why: String,
+    },
     /// A part of the data directory cannot be read or changed.
     #[error("cannot use {path}: {why}")]
     Volume {

@@ -55,6 +55,29 @@ impl StatusPort {
         Ok(StatusPort { host: config.host.clone(), port, tls, published, _listeners: listeners })
     }
 
+    /// Checks that this process would accept its own certificate at its advertised URL.
+    ///
+    /// Otherwise a rolling update that enables TLS would go through: each updated member serves by
+    /// dialing one that still accepts plaintext, until the last of those stops.
+    pub(crate) async fn check_certificate(&self, config: &Config) -> Result<(), SupervisorError> {
+        let advertised = &config.advertised_peer_urls()[0];
+        let is_tls = |url: &&Url| url.is_encrypted() && url.socket().is_none();
+        let listening = config.listen_peer_urls.iter().find(is_tls);
+        let (Some(listening), true) = (listening, advertised.is_encrypted()) else { return Ok(()) };
+        // The advertised name is not looked up, because a new pod's may not resolve yet.
+        let request = async {
+            let socket = self.host.connect(&with_port(listening, self.port)).await.ok()?;
+            http::get(socket, advertised, &self.tls, STATUS_PATH, None).await.err()
+        };
+        match timeout(POLL_TIMEOUT, request).await {
+            Ok(Some(error)) => Err(SupervisorError::Certificate {
+                url: advertised.to_string(),
+                why: error.to_string(),
+            }),
+            Ok(None) | Err(_) => Ok(()),
+        }
+    }
+
     pub(crate) fn publish(&self, status: &Status) {
         self.published.send_replace(status.clone());
     }

@@ -26,9 +26,9 @@ const WAITING_INTERVAL: Duration = Duration::from_millis(500);
 /// The minimum pause after a failed attempt to create a member.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const DECLARATION_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time for which a deferred shutdown relies on a declaration that can no longer be read. After
-/// an uninstall, it never can.
-const DECLARATION_LIFETIME: Duration = Duration::from_secs(30);
+/// The time for which a stopping member waits for an unreadable declaration, which may no longer
+/// list it. After an uninstall, the declaration stays unreadable.
+const DECLARATION_PATIENCE: Duration = Duration::from_secs(15);
 /// The time without a member after which a process may [report that it is
 /// ready](decision::yields_to_update).
 const YIELD_DELAY: Duration = Duration::from_secs(20);
@@ -120,6 +120,7 @@ impl Supervisor {
         let status =
             Status { process, declaration: None, data, witnessed, view: None, shutdown: None };
         let status_port = StatusPort::open(config, options.status_port, status.clone()).await?;
+        status_port.check_certificate(config).await?;
         Ok(Supervisor {
             options,
             volume,
@@ -259,9 +260,11 @@ impl Supervisor {
         if !self.member.as_ref().is_some_and(RunningMember::had_quorum_recently) {
             return false;
         }
-        let recent = self.latest.as_ref().filter(|(_, at)| at.elapsed() < DECLARATION_LIFETIME);
-        let declared = recent.map(|(declaration, _)| declaration);
-        let Some(reason) = decision::reason_to_stay(seen, declared) else { return false };
+        let is_recent = |(_, at): &(_, Instant)| at.elapsed() < DECLARATION_PATIENCE;
+        if seen.own.declaration.is_none() && self.latest.as_ref().is_some_and(is_recent) {
+            return true;
+        }
+        let Some(reason) = decision::reason_to_stay(seen) else { return false };
         self.warn(&format!("deferring the shutdown: {reason}. A second signal ends the process"));
         self.status.shutdown = Some(Shutdown::Deferred);
         true

@@ -110,8 +110,10 @@ impl DeclaredOperator {
         }
         if cluster.percent(50) {
             cluster.control_plane.is_flaky.set(cluster.percent(30));
-            terminate(leaving).await;
-            cluster.control_plane.is_flaky.set(false);
+            tokio::join!(terminate(leaving), async {
+                sleep(TEMPTATION).await;
+                cluster.control_plane.is_flaky.set(false);
+            });
             self.converge(leaving).await;
         } else {
             // A leaving member that crashes is not restarted, which may cost the quorum until the

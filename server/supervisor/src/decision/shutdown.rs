@@ -5,22 +5,16 @@
 //! can be killed at any time without losing data.
 
 use super::observation::Observation;
-use crate::declaration::Declaration;
 use crate::status::{Poll, Shutdown, Status};
 
-/// Returns the reason why the member must not stop yet, or `None` if it may stop. `declared` is
-/// the latest declaration that could be read, unless that was long ago.
-pub(crate) fn reason_to_stay(
-    seen: &Observation,
-    declared: Option<&Declaration>,
-) -> Option<&'static str> {
+/// Returns the reason why the member must not stop yet, or `None` if it may stop.
+pub(crate) fn reason_to_stay(seen: &Observation) -> Option<&'static str> {
     let own = &seen.own;
     let view = own.view.as_ref()?;
     if !view.find(&own.process)?.is_voter {
         return None;
     }
-    if let Some(declaration) = declared
-        && !declaration.members.is_empty()
+    if let Some(declaration) = seen.declaration()
         && view.voters().any(|voter| !voter.is_declared_in(declaration))
     {
         return Some("the members that are no longer declared must be removed first");

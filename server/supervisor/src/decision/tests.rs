@@ -102,9 +102,9 @@ fn a_member_that_has_enabled_tls_updates_its_url_and_counts_as_up() {
 
     let mut seen = seen_by(1, &statuses);
     seen.peers[1].1 = Poll::Unreadable(String::new());
-    assert_eq!(reason_to_stay(&seen, None), None);
+    assert_eq!(reason_to_stay(&seen), None);
     seen.peers[1].1 = Poll::Silent(String::new());
-    assert!(reason_to_stay(&seen, None).is_some());
+    assert!(reason_to_stay(&seen).is_some());
 }
 
 #[test]
@@ -131,14 +131,6 @@ fn a_pause_outlasts_a_scale_down_that_hides_a_possible_survivor() {
     assert_eq!(next_action(&seen_by(0, &statuses)), Action::Resume);
     data(&mut statuses[0]).state.paused_for.insert("n4".to_owned());
     assert_waits(&seen_by(0, &statuses), "n4 may have completed it");
-}
-
-#[test]
-fn a_leaving_voter_stays_although_one_read_of_the_declaration_fails() {
-    let mut seen = seen_by(1, &healthy()[..2]);
-    let mut declared = seen.own.declaration.take().unwrap();
-    declared.members.truncate(1);
-    assert!(reason_to_stay(&seen, Some(&declared)).is_some());
 }
 
 #[test]
