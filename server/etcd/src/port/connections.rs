@@ -26,6 +26,7 @@ use crate::grpc::write_coalescing::Coalescing;
 use crate::handle::Handle;
 use crate::metrics::Metrics;
 use crate::options::Options;
+use crate::port::preface::WholePreface;
 use crate::port::router::{ConnectionServices, Scope, Services};
 
 /// The length of the HTTP/2 preface, which is enough to identify a connection's protocol.
@@ -105,8 +106,8 @@ impl ClientPort {
     ) {
         let service = ConnectionServices::new(&self.services, &stream, self.scope, slot, client);
         let upgrade = service.upgrade();
-        let stream =
-            TokioIo::new(Coalescing::new(MaskedAuthority::new(FirstBytesTimeout::new(stream))));
+        let stream = WholePreface::new(FirstBytesTimeout::new(stream));
+        let stream = TokioIo::new(Coalescing::new(MaskedAuthority::new(stream)));
         let connection = self.http.serve_connection_with_upgrades(stream, service).into_owned();
         if let Err(error) = graceful.watch(connection).await {
             tracing::debug!(%error, "client connection failed");

@@ -2,4 +2,5 @@
 
 pub(crate) mod connections;
 pub(crate) mod handlers;
+mod preface;
 pub(crate) mod router;

@@ -1,0 +1,107 @@
+//! Delivers the HTTP/2 connection preface in one piece.
+//!
+//! Since 0.1.22, hyper-util detects HTTP/2 with its HTTP/1 parser, and responds 400 if a read ends
+//! within the preface (`findings/hyper-util-split-preface.sh`). TCP and proxies may split it
+//! anywhere.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// The first bytes of an HTTP/2 client (RFC 9113 §3.4).
+const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// A connection whose first read waits while the received bytes are an incomplete preface.
+pub(super) struct WholePreface<S> {
+    stream: S,
+    /// The bytes that were read from `stream`, and are not delivered yet.
+    held: Vec<u8>,
+    /// Whether the preface is complete, or will not come.
+    is_decided: bool,
+}
+
+impl<S> WholePreface<S> {
+    pub(super) fn new(stream: S) -> WholePreface<S> {
+        WholePreface { stream, held: Vec::new(), is_decided: false }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for WholePreface<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        while !self.is_decided {
+            let mut bytes = [0; 1024];
+            let mut read = ReadBuf::new(&mut bytes);
+            ready!(Pin::new(&mut self.stream).poll_read(cx, &mut read))?;
+            self.held.extend(read.filled());
+            let is_incomplete = self.held.len() < PREFACE.len() && PREFACE.starts_with(&self.held);
+            self.is_decided = read.filled().is_empty() || !is_incomplete;
+        }
+        if self.held.is_empty() {
+            return Pin::new(&mut self.stream).poll_read(cx, buffer);
+        }
+        let count = self.held.len().min(buffer.remaining());
+        buffer.put_slice(&self.held[..count]);
+        self.held = self.held[count..].to_vec();
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for WholePreface<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, data)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, data)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    /// Returns the result of the first read, if `bytes` arrive in two parts.
+    async fn first_read(bytes: &[u8], split: usize) -> Vec<u8> {
+        let (head, tail) = bytes.split_at(split);
+        let mut read = Vec::with_capacity(100);
+        WholePreface::new(head.chain(tail)).read_buf(&mut read).await.unwrap();
+        read
+    }
+
+    #[tokio::test]
+    async fn only_an_incomplete_preface_is_held_back() {
+        for split in 1..PREFACE.len() {
+            assert_eq!(first_read(PREFACE, split).await, PREFACE);
+        }
+        assert_eq!(first_read(b"POST /", 2).await, b"PO");
+        assert_eq!(first_read(b"PRI", 2).await, b"PRI");
+    }
+}
