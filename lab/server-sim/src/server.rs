@@ -322,6 +322,10 @@ impl Server {
                     self.is_refused_permanently.set(true);
                 }
             }
+            // A recovery in the middle of an upgrade begins with one member, which raises the
+            // feature level. The advice works: this server's next start has the new release.
+            _ if self.control_plane.has_recovered.get()
+                && what().contains("start it with a newer version") => {}
             // After a split, the states may be compared before the logs are.
             _ if is_split && !self.is_healthy.get() && what().contains(SPLIT_SYMPTOM) => {}
             // The server could not reach the cluster, or reached only members that list another

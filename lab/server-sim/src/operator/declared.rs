@@ -268,6 +268,7 @@ impl DeclaredOperator {
     fn declare_recovery(&self, from: RecoverySource) -> Option<tenure_supervisor::Recovery> {
         let number = self.cluster.simulation.elapsed().as_secs();
         tracing::info!("operator: declares recovery {number} from {from:?}");
+        self.cluster.control_plane.has_recovered.set(true);
         let recovery = tenure_supervisor::Recovery { number, from, args: Vec::new() };
         self.edit(|declaration| declaration.recovery.replace(recovery))
     }
