@@ -236,7 +236,8 @@ impl DeclaredOperator {
             // Either outcome is right, but a write after the withdrawal must not be lost. The wait
             // covers the rounds that began before the withdrawal.
             sleep(TIMEOUT / 2).await;
-            recovery.name_history("withdrawn").await;
+            recovery.write_history("withdrawn").await;
+            recovery.expect(&servers, Some("withdrawn"));
             sleep(TEMPTATION).await;
         } else {
             self.empty(&servers[cluster.any_member()..]).await;

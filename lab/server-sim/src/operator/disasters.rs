@@ -203,12 +203,18 @@ impl Recovery {
             cluster.servers.iter().filter(|server| server.is_started()).cloned().collect();
         self.expect(&running, None);
         cluster.settle().await;
+        self.write_history(name).await;
+        cluster.settle().await;
+        self.expect(&running, Some(name));
+    }
+
+    /// Writes `name` to the marker key `history`, as soon as any server accepts it.
+    pub(super) async fn write_history(&self, name: &'static str) {
+        let cluster = &*self.cluster;
         let write = cluster.retry(async |client: Client| {
             client.with_timeout(client.kv().put(put(KEY, name))).await.ok()
         });
         cluster.report.within(LIVENESS_BOUND, "service-resumes", "a write", write).await;
-        cluster.settle().await;
-        self.expect(&running, Some(name));
     }
 
     /// Writes a snapshot file from a copy of a server's data directory.
