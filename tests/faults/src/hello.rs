@@ -62,7 +62,8 @@ pub(crate) mod tests {
     /// Returns the handshake frame of a member with this peer URL.
     pub(crate) fn hello(peer_url: String) -> Vec<u8> {
         let frame =
-            Frame { handshake: Some(Handshake { peer_urls: vec![peer_url], is_request: false }) }.encode_to_vec();
+            Frame { handshake: Some(Handshake { peer_urls: vec![peer_url], is_request: false }) }
+                .encode_to_vec();
         [&(frame.len() as u32).to_be_bytes()[..], &frame].concat()
     }
 

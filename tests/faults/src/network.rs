@@ -104,7 +104,8 @@ impl Network {
             let proxy_ports = proxy_ports.clone();
             proxies.spawn(accept(listener, member_port, move |first: &[u8]| {
                 let from = sender(first, &proxy_ports)?;
-                let (link, wire) = if hello::is_request(first) { &links[to][from] } else { &links[from][to] };
+                let (link, wire) =
+                    if hello::is_request(first) { &links[to][from] } else { &links[from][to] };
                 Some((link.subscribe(), wire.clone()))
             }));
         }
