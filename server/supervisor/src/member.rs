@@ -22,7 +22,7 @@ use crate::status::{ListedMember, View};
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time without a quorum after which a member no longer defers its shutdown. It is long enough
 /// for several elections.
-const QUORUM_PATIENCE: Duration = Duration::from_secs(15);
+const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A server that has been started. Dropping the handle aborts the server.
 pub(crate) struct RunningMember {
@@ -90,7 +90,7 @@ impl RunningMember {
     }
 
     pub(crate) fn had_quorum_recently(&self) -> bool {
-        self.had_quorum_at.is_some_and(|at| at.elapsed() < QUORUM_PATIENCE)
+        self.had_quorum_at.is_some_and(|at| at.elapsed() < NO_QUORUM_TIMEOUT)
     }
 
     /// Makes a membership change, and logs it. Returns the reason if it fails.

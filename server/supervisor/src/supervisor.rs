@@ -28,7 +28,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const DECLARATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time for which a stopping member waits for an unreadable declaration, which may no longer
 /// list it. After an uninstall, the declaration stays unreadable.
-const DECLARATION_PATIENCE: Duration = Duration::from_secs(15);
+const UNREADABLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time without a member after which a process may [report that it is
 /// ready](decision::yields_to_update).
 const YIELD_DELAY: Duration = Duration::from_secs(20);
@@ -260,7 +260,7 @@ impl Supervisor {
         if !self.member.as_ref().is_some_and(RunningMember::had_quorum_recently) {
             return false;
         }
-        let is_recent = |(_, at): &(_, Instant)| at.elapsed() < DECLARATION_PATIENCE;
+        let is_recent = |(_, at): &(_, Instant)| at.elapsed() < UNREADABLE_TIMEOUT;
         if seen.own.declaration.is_none() && self.latest.as_ref().is_some_and(is_recent) {
             return true;
         }

@@ -22,7 +22,7 @@ use crate::plan::Operation;
 use crate::server::{PEER_PORT, Server, Signal, url};
 
 /// A wait that gives the supervisors enough rounds to make a wrong decision.
-const TEMPTATION: Duration = Duration::from_secs(9);
+const OBSERVATION_TIME: Duration = Duration::from_secs(9);
 /// The maximum duration of a shutdown that has no reason to be deferred for long.
 const SHUTDOWN_BOUND: Duration = Duration::from_secs(25);
 
@@ -111,7 +111,7 @@ impl DeclaredOperator {
         if cluster.percent(50) {
             cluster.control_plane.is_flaky.set(cluster.percent(30));
             tokio::join!(terminate(leaving), async {
-                sleep(TEMPTATION).await;
+                sleep(OBSERVATION_TIME).await;
                 cluster.control_plane.is_flaky.set(false);
             });
             self.converge(leaving).await;
@@ -171,7 +171,7 @@ impl DeclaredOperator {
         self.kill(down).await;
         let_members_meet(cluster).await;
         let returns = async {
-            sleep(TEMPTATION).await;
+            sleep(OBSERVATION_TIME).await;
             cluster.report.require(up[0].is_terminating.get(), "quorum-kept", || {
                 format!("{} has stopped, although the quorum needs it", up[0].name())
             });
@@ -190,7 +190,7 @@ impl DeclaredOperator {
             self.edit(|declaration| declaration.recovery = previous);
         })
         .await;
-        sleep(TEMPTATION).await;
+        sleep(OBSERVATION_TIME).await;
         self.converge(&[]).await;
     }
 
@@ -209,7 +209,7 @@ impl DeclaredOperator {
         self.empty(lost).await;
         // The empty servers must not bootstrap while the survivors are down.
         start(cluster, lost).await;
-        sleep(TEMPTATION).await;
+        sleep(OBSERVATION_TIME).await;
         self.declare_recovery(RecoverySource::Survivors);
         cluster.forced_clusters.update(|count| count + 1);
         // Nor may the recovery begin without the best survivor.
@@ -238,7 +238,7 @@ impl DeclaredOperator {
             sleep(TIMEOUT / 2).await;
             recovery.write_history("withdrawn").await;
             recovery.expect(&servers, Some("withdrawn"));
-            sleep(TEMPTATION).await;
+            sleep(OBSERVATION_TIME).await;
         } else {
             self.empty(&servers[cluster.any_member()..]).await;
             despite_faults(cluster, start(cluster, &servers)).await;

@@ -16,8 +16,8 @@ use super::member_list::{REMOVAL_GRACE_PERIOD, TransportContext};
 use super::receiver::Receiver;
 
 /// The time that a peer gets to dial by itself, which is its longest backoff.
-const PATIENCE: Duration = Duration::from_millis(500);
-/// The initial backoff after the loss of a reverse connection. It doubles up to `PATIENCE`.
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
+/// The initial backoff after the loss of a reverse connection. It doubles up to `MAX_BACKOFF`.
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 
 /// Receives the messages of `peer` on a reverse connection whenever one is needed, until `urls` is
@@ -50,11 +50,11 @@ async fn dial_and_receive(
     let name = format!("{:x}", peer.as_u64());
     let one_way_url = || transport.connections.one_way_url(peer, lane);
     let mut failures = ReasonThrottle::default();
-    let mut pause = PATIENCE;
+    let mut pause = MAX_BACKOFF;
     while urls.has_changed().is_ok() {
         let was_needed = one_way_url().is_some();
         sleep(pause).await;
-        pause = PATIENCE.min(pause * 2);
+        pause = MAX_BACKOFF.min(pause * 2);
         if !was_needed || one_way_url().is_none() || !confirm_identity(&transport).await {
             continue;
         }
