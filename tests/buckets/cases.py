@@ -43,7 +43,7 @@ class Case:
     that is None is unset. `sees` must be in a DNS query or a relayed request of each program."""
 
     launcher = ""
-    patience_s = 20
+    timeout_s = 20
 
     def __init__(self, config="", files=None, bucket="backups", sees="", **variables):
         self.home = Path(tempfile.mkdtemp(dir=WORK))
@@ -80,7 +80,7 @@ class Case:
             log = (self.home / "member.log").read_text()
             assert text in log, f"the member has not logged '{text}': {log[-700:]}"
 
-        eventually(has_logged, self.patience_s)
+        eventually(has_logged, self.timeout_s)
 
     def back_up(self):
         with self.member():
@@ -106,7 +106,7 @@ class Refused(Case):
 
 
 class SilentAddress(Case):
-    patience_s = 90
+    timeout_s = 90
 
     def control(self):
         host = self.variables["AWS_ENDPOINT_URL"].removeprefix("https://")
@@ -116,7 +116,7 @@ class SilentAddress(Case):
 
 
 class SilentNameServer(Case):
-    patience_s = 60
+    timeout_s = 60
 
     def run(self):
         world.use_name_servers(SILENT, STORE)
@@ -130,7 +130,7 @@ class SlowLink(Case):
     """One object takes more than a minute in each direction, since the member reads it back."""
 
     launcher = "nsenter --net=far"
-    patience_s = 240
+    timeout_s = 240
 
     def run(self):
         values = [os.urandom(900_000) for _ in range(4)]
