@@ -159,7 +159,7 @@ fn try_parse(mut words: Vec<OsString>) -> Result<Parsed, clap::Error> {
     let mut command = cli.command;
     if let Command::Serve(serve) = &mut command {
         serve.warnings = warnings;
-        serve.log_format = serve.log_format.or(is_etcd.then_some(serve::flags::LogFormat::Json));
+        serve.log_format = serve.log_format.or(is_etcd.then_some(serve::values::LogFormat::Json));
     }
     Ok(Parsed::Command(Box::new(command)))
 }

@@ -10,16 +10,15 @@ mod config_file;
 mod declared;
 mod discovery;
 mod etcd_flags;
-pub(crate) mod flags;
+mod flags;
 mod go;
 mod local_address;
-mod log_file;
-mod log_json;
 mod log_outputs;
 mod logging;
 pub(crate) mod notify;
 mod shutdown;
 mod tls;
+pub(crate) mod values;
 mod yaml;
 mod zookeeper;
 
@@ -52,7 +51,7 @@ pub(crate) fn main(arguments: &ServeArguments) -> ExitCode {
     };
     let log = match logging::start(
         &outputs,
-        arguments.log_format.unwrap_or(flags::LogFormat::Console),
+        arguments.log_format.unwrap_or(values::LogFormat::Console),
         arguments.log_level,
     ) {
         Ok(log) => log,

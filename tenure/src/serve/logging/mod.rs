@@ -4,6 +4,9 @@
 //! dedicated thread writes the lines from a bounded queue. When the queue is full, lines are
 //! dropped, and a later warning reports how many.
 
+mod file;
+mod json;
+
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, IsTerminal, Write};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, mpsc};
@@ -18,10 +21,10 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::Registry;
 use tracing_subscriber::{fmt, reload};
 
-use super::flags::{LogFormat, LogLevel};
-use super::log_file::LogFile;
-use super::log_json::JsonLines;
+use self::file::LogFile;
+use self::json::JsonLines;
 use super::log_outputs::Output;
+use super::values::{LogFormat, LogLevel};
 
 const MAX_QUEUED_LINES: usize = 4096;
 /// Timeout for writing the queued lines at exit. An output may have no reader and block forever.

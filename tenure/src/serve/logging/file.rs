@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
-use super::log_outputs::Rotation;
+use crate::serve::log_outputs::Rotation;
 
 /// The pattern of the timestamp in the name of a rotated file. `0` stands for any digit.
 const TIME: &str = "0000-00-00T00-00-00.000000";
