@@ -71,7 +71,7 @@ struct Lookup<V> {
 impl<V: Clone> Lookup<V> {
     fn recent(&self) -> Option<V> {
         let (result, at) = self.result.as_ref()?;
-        result.clone().ok().filter(|_| at.elapsed() < MAX_RESULT_AGE)
+        if at.elapsed() < MAX_RESULT_AGE { result.clone().ok() } else { None }
     }
 }
 

@@ -31,7 +31,10 @@ pub fn available_memory_bytes() -> Option<u64> {
     let data = getrlimit(Resource::Data)
         .current
         .map(|bytes| bytes.saturating_sub(IDLE_DATA_BYTES).max(bytes / 8));
-    [machine, cgroups, data].into_iter().flatten().min().filter(|_| !is_incomplete.get())
+    if is_incomplete.get() {
+        return None;
+    }
+    [machine, cgroups, data].into_iter().flatten().min()
 }
 
 fn total_bytes(meminfo: &str) -> Option<u64> {

@@ -267,7 +267,10 @@ fn zookeeper_tls(config: &Config) -> Result<Option<Arc<Tls>>, ServeError> {
     let mut settings = client_tls_settings(config);
     settings.client_cert_auth = false;
     let options = config.zookeeper_options();
-    match options.client_auth.filter(|_| options.has_certificates) {
+    if !options.has_certificates {
+        return Ok(None);
+    }
+    match options.client_auth {
         None | Some(ClientAuth::Need) => return Ok(None),
         Some(ClientAuth::Want) => settings.client_cert_optional = true,
         Some(ClientAuth::None) => settings.trusted_ca_file = None,

@@ -63,7 +63,10 @@ impl StatusPort {
         let advertised = &config.advertised_peer_urls()[0];
         let is_tls = |url: &&Url| url.is_encrypted() && url.socket().is_none();
         let listening = config.listen_peer_urls.iter().find(is_tls);
-        let (Some(listening), true) = (listening, advertised.is_encrypted()) else { return Ok(()) };
+        let Some(listening) = listening else { return Ok(()) };
+        if !advertised.is_encrypted() {
+            return Ok(());
+        }
         // The advertised name is not looked up, because a new pod's may not resolve yet.
         let request = async {
             let socket = self.host.connect(&with_port(listening, self.port)).await.ok()?;

@@ -300,7 +300,8 @@ impl Peers {
         {
             return false;
         }
-        if let (Some(claim), PeerMessage::Raft(envelope)) = (self.claim, message)
+        if let Some(claim) = self.claim
+            && let PeerMessage::Raft(envelope) = message
             && !claim.permits(node.log().last(), envelope)
         {
             return false;

@@ -152,9 +152,8 @@ impl Host {
     /// loopback addresses and socket paths, and may resolve the same name to itself. The meaning of
     /// a [`Transport`]'s addresses is unknown.
     pub(crate) async fn occupies(&self, bound: &Url, listed: &Url) -> bool {
-        let (Ok(ip), Some(port)) = (listed.host().parse::<IpAddr>(), listed.port()) else {
-            return false;
-        };
+        let Ok(ip) = listed.host().parse::<IpAddr>() else { return false };
+        let Some(port) = listed.port() else { return false };
         if ip.to_canonical().is_loopback() || ip.is_unspecified() {
             return false;
         }

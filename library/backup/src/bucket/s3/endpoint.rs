@@ -45,7 +45,9 @@ impl Endpoints {
         let variables = &config.variables;
         let s3 = config.endpoint_url("s3")?;
         // Other programs read these two. Ignoring them would send the backup to the wrong place.
-        if let Some(other) = variables.get("AWS_ENDPOINT").filter(|_| s3.is_none()) {
+        if let Some(other) = variables.get("AWS_ENDPOINT")
+            && s3.is_none()
+        {
             return Err(other.error("is not read; set AWS_ENDPOINT_URL"));
         }
         if is_on(variables.get("AWS_VIRTUAL_HOSTED_STYLE_REQUEST"))? {

@@ -135,11 +135,13 @@ impl S3 {
                 Some(Failure::TooLarge) => return Err(io::ErrorKind::FileTooLarge.into()),
                 Some(Failure::Refused { bucket_region }) => bucket_region.as_ref(),
             };
-            let is_new = |other: &&String| {
-                **other != region && self.endpoints.bucket_url(&self.bucket, other).is_ok()
+            let is_worth_trying = |other: &&String| {
+                !is_repeated
+                    && **other != region
+                    && self.endpoints.bucket_url(&self.bucket, other).is_ok()
             };
             let mut session = self.session.lock().await;
-            let Some(other) = bucket_region.filter(is_new).filter(|_| !is_repeated) else {
+            let Some(other) = bucket_region.filter(is_worth_trying) else {
                 session.cache.on_refused();
                 return Ok(result);
             };

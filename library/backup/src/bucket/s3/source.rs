@@ -152,8 +152,10 @@ impl Profile<'_> {
     }
 
     fn assumed_role(&self) -> Found {
-        let arn = self.get("role_arn").filter(|_| self.get("web_identity_token_file").is_none());
-        let Some(arn) = arn else { return Ok(None) };
+        let Some(arn) = self.get("role_arn") else { return Ok(None) };
+        if self.get("web_identity_token_file").is_some() {
+            return Ok(None);
+        }
         self.refuse_interactive("mfa_serial")?;
         let caller = match (self.get("source_profile"), self.get("credential_source")) {
             (Some(name), None) => self.source_profile(&name)?,

@@ -88,7 +88,8 @@ impl Execution<'_> {
             let mut now = self.excesses_since(&before, &excess.path);
             Some((*at, now.find(|it| it.unit == excess.unit)?))
         });
-        let worst = remaining.min_by_key(|(_, it)| !it.limit.is_hard).filter(|_| results.is_ok());
+        let worst =
+            if results.is_ok() { remaining.min_by_key(|(_, it)| !it.limit.is_hard) } else { None };
         if let Some((at, excess)) = &worst
             && excess.limit.is_hard
         {
@@ -110,7 +111,10 @@ impl Execution<'_> {
 
     /// Checks that a single operation may change the usage at `path` by `change`.
     fn check_quota(&mut self, path: &[u8], change: Usage) -> Result<(), Code> {
-        let Some(quota) = self.enforced_quota(path).filter(|_| !self.is_in_multi) else {
+        if self.is_in_multi {
+            return Ok(());
+        }
+        let Some(quota) = self.enforced_quota(path) else {
             return Ok(());
         };
         for excess in quota.excesses(quota.usage, quota.usage.plus(change)) {
