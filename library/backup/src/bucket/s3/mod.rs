@@ -23,9 +23,7 @@ use md5::{Digest, Md5};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
-use object_store::{
-    ClientOptions, ObjectMeta, ObjectStoreExt, RetryConfig, StaticCredentialProvider,
-};
+use object_store::{ClientOptions, ObjectStoreExt, RetryConfig, StaticCredentialProvider};
 use tokio::sync::Mutex;
 
 use self::config::{Config, Files, Variables, is_name};
@@ -39,6 +37,11 @@ use crate::point::SettingError;
 const MAX_PAGE_KEYS: usize = 1000;
 /// S3's maximum length of a key.
 const MAX_KEY_BYTES: usize = 1024;
+/// Maximum memory for one listing, which is enough for about four million objects. A faulty store
+/// may never send the last page.
+const MAX_LISTING_BYTES: usize = 1 << 30;
+/// Estimated memory for an entry of a listing, apart from its text.
+const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// The variables of `object_store` for settings that the AWS CLI has only as flags. A variable
 /// comes after those that it depends on.
@@ -177,19 +180,26 @@ impl S3 {
         Ok(builder.build()?)
     }
 
-    /// Lists the objects below a path.
+    /// Lists the paths and sizes of the objects below a path, in about `max_bytes` of memory.
     ///
     /// `object_store` 0.14.2 fails a whole page if one key is valid in S3 but is not a valid
     /// [`Path`], such as a key with two consecutive slashes. Another program's object must not
     /// prevent a restore, so the page size is halved until the page has only that key, which is
     /// then skipped.
-    async fn list_all(&self, directory: &Path, activity: &Activity) -> io::Result<Vec<ObjectMeta>> {
+    async fn list_all(
+        &self,
+        directory: &Path,
+        max_bytes: usize,
+        activity: &Activity,
+    ) -> io::Result<Vec<(Path, u64)>> {
         let prefix = (!directory.is_root()).then(|| format!("{directory}/"));
         let prefix = prefix.as_deref();
         let mut options = PaginatedListOptions::default();
         let mut objects = Vec::new();
         let mut tokens = BTreeSet::new();
-        loop {
+        let mut bytes = 0;
+        let cost = |text: &str| text.len() + ENTRY_OVERHEAD_BYTES;
+        while bytes <= max_bytes {
             let max_keys = options.max_keys.unwrap_or(MAX_PAGE_KEYS);
             let list = |store: AmazonS3| {
                 let options = options.clone();
@@ -197,8 +207,12 @@ impl S3 {
             };
             match self.send(activity, HeaderMap::new(), list).await? {
                 Ok(page) => {
-                    objects.extend(page.result.objects);
+                    for object in page.result.objects {
+                        bytes += cost(object.location.as_ref());
+                        objects.push((object.location, object.size));
+                    }
                     let Some(token) = page.page_token else { return Ok(objects) };
+                    bytes += cost(&token);
                     if !tokens.insert(token.clone()) {
                         return Err(io::Error::other(
                             "the store has repeated a continuation token",
@@ -211,6 +225,7 @@ impl S3 {
                     Some(_) if max_keys > 1 => options.max_keys = Some(max_keys / 2),
                     // The comparison ends the loop if a store ignores the offset.
                     Some(key) if options.offset.as_deref() < Some(key) => {
+                        bytes += cost(key);
                         options.offset = Some(key.to_owned());
                         options.page_token = None;
                         tokens.clear();
@@ -219,6 +234,10 @@ impl S3 {
                 },
             }
         }
+        Err(io::Error::other(format!(
+            "the listing has not ended after {} objects; give the backup a prefix of its own",
+            objects.len()
+        )))
     }
 }
 
@@ -265,12 +284,13 @@ impl Bucket for S3 {
         activity: &'a Activity,
     ) -> Pending<'a, Vec<(String, u64)>> {
         Box::pin(async move {
-            let listed = self.list_all(&self.path(directory.unwrap_or("")), activity).await?;
-            let with_name = |object: &ObjectMeta| {
-                let name: Path = object.location.prefix_match(&self.prefix)?.collect();
-                Some((name.to_string(), object.size))
+            let directory = self.path(directory.unwrap_or(""));
+            let listed = self.list_all(&directory, MAX_LISTING_BYTES, activity).await?;
+            let with_name = |(path, size): (Path, u64)| {
+                let name: Path = path.prefix_match(&self.prefix)?.collect();
+                Some((name.to_string(), size))
             };
-            Ok(listed.iter().filter_map(with_name).collect())
+            Ok(listed.into_iter().filter_map(with_name).collect())
         })
     }
 

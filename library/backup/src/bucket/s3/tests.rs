@@ -267,6 +267,19 @@ async fn a_repeated_continuation_token_fails_the_listing() {
 }
 
 #[tokio::test]
+async fn a_listing_ends_at_its_memory_limit() {
+    let body = "<ListBucketResult><NextContinuationToken>a</NextContinuationToken>\
+                <Contents><Key>k</Key><Size>1</Size>\
+                <LastModified>2026-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>";
+    let home = Home::new(KEYS);
+    let s3 = answering(&home, 200, body.into(), Duration::ZERO).await;
+    // The first page exceeds this limit only if both its object and its token count.
+    let max_bytes = 2 * ENTRY_OVERHEAD_BYTES;
+    let error = s3.list_all(&Path::default(), max_bytes, &Activity::default()).await.unwrap_err();
+    assert!(error.to_string().contains("has not ended after 1 objects"), "{error}");
+}
+
+#[tokio::test]
 async fn a_trickled_response_to_an_upload_is_no_progress() {
     let home = Home::new(KEYS);
     let s3 = answering(&home, 200, "\n".repeat(300), Duration::from_millis(10)).await;
