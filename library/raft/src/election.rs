@@ -18,9 +18,7 @@ impl Node {
     /// Handles the expiry of a follower's election timeout or of a campaign's deadline. Starts a
     /// pre-vote if this server may campaign.
     pub(crate) fn on_election_timeout(&mut self) {
-        if self.is_switch_held() {
-            self.await_predecessor();
-        } else if self.may_campaign() && !self.is_disk_stalled() {
+        if !self.is_switch_held() && self.may_campaign() && !self.is_disk_stalled() {
             self.pre_campaign();
         } else {
             // This server must not campaign, or could not win. With a stalled disk, its vote
@@ -31,9 +29,9 @@ impl Node {
     }
 
     /// Abandons any campaign, and waits one more election timeout for other servers to elect a
-    /// leader.
+    /// leader. Forgets the silent leader, so that this server's clients can move to another server.
     fn await_election(&mut self) {
-        if let Role::PreCandidate(_) | Role::Candidate(_) = self.role {
+        if self.leader_id().is_some() || !matches!(self.role, Role::Follower(_)) {
             self.become_follower(self.current_term(), None);
         }
         self.reset_election_deadline();

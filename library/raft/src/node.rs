@@ -406,7 +406,9 @@ impl Node {
     pub fn next_deadline(&self) -> Time {
         match &self.role {
             Role::Leader(leader) => self.leader_deadline(leader),
-            _ if !self.may_campaign() && !self.is_switch_held() => Time::NEVER,
+            _ if self.leader_id().is_none() && !self.may_campaign() && !self.is_switch_held() => {
+                Time::NEVER
+            }
             Role::Follower(follower) => follower.election_deadline,
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => campaign.deadline,
         }

@@ -11,7 +11,6 @@
 //!
 //! This module is for the Tenure server. Semantic versioning does not cover it.
 
-use crate::role::Role;
 use crate::{Configuration, Envelope, Message, Node, Term, Time};
 
 /// The term that separates two Raft implementations in an [inherited log](inherit_log): leaders of
@@ -67,16 +66,6 @@ impl Node {
                 Message::TimeoutNow => true,
                 _ => false,
             }
-    }
-
-    /// Handles an election timeout while this server is not yet allowed to take over from the other
-    /// Raft implementation that created the cluster: forgets the leader and restarts the timer,
-    /// without campaigning.
-    pub(crate) fn await_predecessor(&mut self) {
-        if self.leader_id().is_some() || !matches!(self.role, Role::Follower(_)) {
-            self.become_follower(self.current_term(), None);
-        }
-        self.reset_election_deadline();
     }
 
     /// Returns the term of this server's next campaign.

@@ -77,6 +77,7 @@ transcripts! {
     a_leader_without_a_quorum_goes_quiet
     a_leaders_own_write_counts_when_it_is_durable
     a_learner_becomes_a_voter_when_it_has_caught_up
+    a_learner_forgets_a_silent_leader
     slow_rounds_of_reads_overlap
     a_log_that_was_compacted_meanwhile_is_not_asked_after
     a_longer_log_of_an_older_term_loses
