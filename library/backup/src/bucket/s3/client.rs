@@ -60,7 +60,7 @@ impl CaBundle {
 pub(super) struct Client {
     proxied: reqwest::Client,
     direct: reqwest::Client,
-    /// The entries of `no_proxy`. reqwest matches all but those of the form `HOST:PORT`.
+    /// The entries of `no_proxy`. reqwest matches all but the forms `HOST:PORT` and `[IPV6]`.
     no_proxy: Arc<str>,
 }
 
@@ -154,19 +154,22 @@ impl Client {
         Ok(Response::from(incoming).map(|_| body.into()))
     }
 
-    /// Whether `no_proxy` lists the URL's host, or one of its domains, together with its port.
+    /// Whether `no_proxy` lists the URL's host; or its port, with its host or one of its domains.
     fn is_exempt(&self, url: &reqwest::Url) -> bool {
         let host = url.host_str().unwrap_or_default();
         let address = format!(".{host}:{}", url.port_or_known_default().unwrap_or_default());
         let mut entries = self.no_proxy.split(',').map(|it| it.trim().trim_start_matches('.'));
-        entries.any(|entry| address.ends_with(&format!(".{entry}")))
+        entries.any(|entry| entry == host || address.ends_with(&format!(".{entry}")))
     }
 }
 
 fn explain(error: reqwest::Error) -> io::Error {
     let why = with_causes(&error.without_url());
     if why.contains("certificate") {
-        return io::Error::other(format!("{why}. To trust a private CA, set AWS_CA_BUNDLE"));
+        return io::Error::other(format!(
+            "{why}. To trust a private CA, set AWS_CA_BUNDLE. The certificate must have the \
+             endpoint's host among its subject alternative names"
+        ));
     }
     io::Error::other(why)
 }
@@ -203,7 +206,9 @@ fn proxy(variables: &Variables, scheme: &str) -> Result<Option<Proxy>, SettingEr
     };
     let invalid = || setting.error("must be a URL such as http://USER:PASSWORD@HOST:PORT");
     let default_scheme = if setting.value.contains("://") { "" } else { "http://" };
-    let url = parse_url(&format!("{default_scheme}{}", setting.value)).ok_or_else(invalid)?;
+    // The first pass escapes the special characters of a password.
+    let escaped = reqwest::Url::parse(&format!("{default_scheme}{}", setting.value));
+    let url = escaped.ok().and_then(|url| parse_url(url.as_str())).ok_or_else(invalid)?;
     let proxy = if scheme == "https" { Proxy::https(url) } else { Proxy::http(url) };
     proxy.map(Some).map_err(|_| invalid())
 }

@@ -11,14 +11,10 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use aws_config::profile::ProfileSet;
-use aws_runtime::env_config::file::{EnvConfigFileKind, EnvConfigFiles};
-use aws_runtime::env_config::property::PropertiesKey;
-use aws_types::os_shim_internal::{Env, Fs};
-use futures_util::FutureExt;
 use reqwest::Url;
 use tokio::sync::Mutex;
 
+use super::ini::{self, Section};
 use crate::point::SettingError;
 
 /// The maximum size of a file with profiles, certificates or a token.
@@ -62,7 +58,12 @@ impl Setting {
     }
 
     pub(super) fn boolean(self) -> Result<bool, SettingError> {
-        self.value.to_ascii_lowercase().parse().map_err(|_| self.error("must be true or false"))
+        // The AWS CLI takes every other value as false, even "1". That is hardly ever meant.
+        match self.value.to_ascii_lowercase().as_str() {
+            "true" => Ok(true),
+            "false" | "0" | "no" | "off" => Ok(false),
+            _ => Err(self.error("must be true or false")),
+        }
     }
 
     pub(super) fn url(&self) -> Result<Url, SettingError> {
@@ -155,8 +156,22 @@ impl Variables {
         names.iter().find_map(|name| self.get(name))
     }
 
-    /// Replaces a leading `~` by the home directory.
+    /// Replaces `$NAME` and `${NAME}` by the variable's value, if it is set.
+    fn substitute(&self, text: &str) -> String {
+        let mut parts = text.split('$');
+        let mut result = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let end = part.find(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+            let braced = part.strip_prefix('{').and_then(|rest| rest.split_once('}'));
+            let (name, rest) = braced.unwrap_or(part.split_at(end.unwrap_or(part.len())));
+            result.extend(self.0.get(name).map_or(["$", part], |value| [value, rest]));
+        }
+        result
+    }
+
+    /// Replaces the variables in a path, and a leading `~` by the home directory.
     pub(super) fn expand(&self, path: &str) -> PathBuf {
+        let path = self.substitute(path);
         let home = || self.get("HOME").map(|home| home.value.into()).or_else(std::env::home_dir);
         let expanded = path.strip_prefix("~/").and_then(|rest| Some(home()?.join(rest)));
         expanded.unwrap_or_else(|| path.into())
@@ -182,7 +197,7 @@ impl Files {
                 }
                 // Another process may write the file later, and a sandbox may hide the home
                 // directory.
-                result => Ok(Setting { origin, value: dedent(&result.unwrap_or_default()) }),
+                result => Ok(Setting { origin, value: result.unwrap_or_default() }),
             }
         };
         Ok(Files {
@@ -191,40 +206,26 @@ impl Files {
         })
     }
 
-    fn parse(&self) -> Result<ProfileSet, SettingError> {
-        let load = |credentials: &str, blamed: &Setting| {
-            let files = EnvConfigFiles::builder()
-                .with_contents(EnvConfigFileKind::Config, &self.config.value)
-                .with_contents(EnvConfigFileKind::Credentials, credentials)
-                .build();
-            aws_config::profile::load(&Fs::real(), &Env::from_slice(&[]), &files, None)
-                .now_or_never()
-                .expect("parsing text waits for nothing")
-                .map_err(|error| blamed.error(format!("is invalid: {}", with_causes(&error))))
-        };
-        load("", &self.config)?;
-        load(&self.credentials.value, &self.credentials)
+    fn parse(&self) -> Result<Sections, SettingError> {
+        let [config, credentials] = [&self.config, &self.credentials].map(|file| {
+            ini::parse(&file.value).map_err(|line| file.error(format!("is invalid in line {line}")))
+        });
+        let mut sections = Sections::new();
+        for (header, section) in config? {
+            let header = if header == "default" { "profile default" } else { header };
+            if let Some([kind, name]) = shlex::split(header).as_deref() {
+                sections.entry((kind.clone(), name.clone())).or_default().extend(section);
+            }
+        }
+        for (name, section) in credentials? {
+            sections.entry(("profile".to_owned(), name.to_owned())).or_default().extend(section);
+        }
+        Ok(sections)
     }
 }
 
-/// Removes the indentation of all lines but nested keys. For the AWS CLI, a key is nested only if
-/// it is indented more than the preceding one; for `aws-config`, if it is indented at all.
-fn dedent(text: &str) -> String {
-    let mut key_indent = usize::MAX;
-    let lines = text.lines().map(|line| {
-        let content = line.trim_start();
-        let indent = line.len() - content.len();
-        if content.is_empty() || content.starts_with(['#', ';']) {
-            ""
-        } else if indent > key_indent {
-            line
-        } else {
-            key_indent = if content.starts_with('[') { usize::MAX } else { indent };
-            content
-        }
-    });
-    lines.collect::<Vec<_>>().join("\n")
-}
+/// The sections of both files, by their kind (such as `profile`) and their name.
+type Sections = BTreeMap<(String, String), Section>;
 
 /// The variables and the profiles, at one moment.
 #[derive(Clone)]
@@ -233,23 +234,27 @@ pub(super) struct Config {
     pub(super) files: Files,
     /// The name of the selected profile.
     pub(super) profile: String,
-    profiles: ProfileSet,
+    sections: Sections,
 }
 
 impl Config {
     pub(super) fn new(variables: Variables, files: Files) -> Result<Config, SettingError> {
         let selected = variables.first(&["AWS_PROFILE", "AWS_DEFAULT_PROFILE"]);
         let profile = selected.as_ref().map_or("default", |selected| &selected.value).to_owned();
-        let config = Config { profiles: files.parse()?, variables, files, profile };
+        let config = Config { sections: files.parse()?, variables, files, profile };
         if let Some(selected) = selected {
             config.require_profile(&selected)?;
         }
         Ok(config)
     }
 
+    fn section(&self, kind: &str, name: &str) -> Option<&Section> {
+        self.sections.get(&(kind.to_owned(), name.to_owned()))
+    }
+
     /// Checks that the profile to which `name` refers exists.
     pub(super) fn require_profile(&self, name: &Setting) -> Result<(), SettingError> {
-        match self.profiles.get_profile(&name.value) {
+        match self.section("profile", &name.value) {
             Some(_) => Ok(()),
             None => Err(name.error(format!("must name a profile of {}", self.file_names()))),
         }
@@ -265,20 +270,19 @@ impl Config {
     }
 
     pub(super) fn key(&self, profile: &str, key: &str) -> Option<Setting> {
-        let value = self.profiles.get_profile(profile)?.get(key)?;
+        let value = self.section("profile", profile)?.get(key)?;
         Setting::new(format!("{key} of the profile {profile}"), value)
     }
 
     /// Returns a key that is nested below `s3` in the selected profile.
     pub(super) fn s3_key(&self, key: &str) -> Option<Setting> {
         let nested = self.key(&self.profile, "s3")?;
-        let mut pairs = nested.value.lines().filter_map(|line| line.split_once('='));
-        let (_, value) = pairs.rfind(|(name, _)| name.trim() == key)?;
+        let value = ini::nested(&nested.value, key)?;
         Setting::new(format!("s3.{key} of the profile {}", self.profile), value)
     }
 
     pub(super) fn sso_key(&self, session: &str, key: &str) -> Option<Setting> {
-        let value = self.profiles.sso_session(session)?.get(key)?;
+        let value = self.section("sso-session", session)?.get(key)?;
         Setting::new(format!("{key} of the sso-session {session}"), value)
     }
 
@@ -290,11 +294,10 @@ impl Config {
             return Ok(None);
         }
         let specific = format!("AWS_ENDPOINT_URL_{}", service.to_ascii_uppercase());
-        let setting = self
-            .variables
-            .first(&[&specific, "AWS_ENDPOINT_URL"])
-            .or_else(|| self.endpoint_in_services(service))
-            .or_else(|| self.key(&self.profile, "endpoint_url"));
+        let setting = match self.variables.first(&[&specific, "AWS_ENDPOINT_URL"]) {
+            Some(variable) => Some(variable),
+            None => self.endpoint_in_services(service)?.or(self.key(&self.profile, "endpoint_url")),
+        };
         let Some(setting) = setting else { return Ok(None) };
         let url = setting.url()?;
         if url.authority().contains('@') || url.query().is_some() || url.fragment().is_some() {
@@ -303,14 +306,13 @@ impl Config {
         Ok(Some(url))
     }
 
-    fn endpoint_in_services(&self, service: &str) -> Option<Setting> {
-        let section = self.key(&self.profile, "services")?.value;
-        let origin = format!("{service}.endpoint_url of the services {section}");
-        let key = PropertiesKey::builder()
-            .section_key("services")
-            .section_name(section)
-            .property_name(service)
-            .sub_property_name("endpoint_url");
-        Setting::new(origin, self.profiles.other_sections().get(&key.build().ok()?)?)
+    fn endpoint_in_services(&self, service: &str) -> Result<Option<Setting>, SettingError> {
+        let Some(name) = self.key(&self.profile, "services") else { return Ok(None) };
+        let Some(section) = self.section("services", &name.value) else {
+            return Err(name.error(format!("must name a section of {}", self.files.config.origin)));
+        };
+        let origin = format!("{service}.endpoint_url of the services {}", name.value);
+        let url = section.get(service).and_then(|value| ini::nested(value, "endpoint_url"));
+        Ok(url.and_then(|url| Setting::new(origin, url)))
     }
 }

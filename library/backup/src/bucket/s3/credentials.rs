@@ -117,8 +117,13 @@ impl Fetcher<'_> {
             Provider::Container => {
                 provide(EcsCredentialsProvider::builder().configure(&local()).build()).await
             }
-            Provider::Instance => {
-                provide(ImdsCredentialsProvider::builder().configure(&local()).build()).await
+            Provider::Instance { endpoint } => {
+                let mut client = aws_config::imds::Client::builder().configure(&local());
+                if let Some(endpoint) = endpoint {
+                    client = client.endpoint(endpoint).map_err(io::Error::other)?;
+                }
+                let builder = ImdsCredentialsProvider::builder().configure(&local());
+                provide(builder.imds_client(client.build()).build()).await
             }
         }
     }

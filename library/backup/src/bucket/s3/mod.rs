@@ -8,6 +8,7 @@ mod config;
 mod connector;
 mod credentials;
 mod endpoint;
+mod ini;
 mod session;
 mod source;
 
@@ -108,6 +109,7 @@ impl S3 {
             template = template.with_config(key, setting.clone().word()?);
             template.clone().build().map_err(invalid)?;
         }
+        check_encryption(variables)?;
         Ok(S3 { bucket: bucket.to_owned(), prefix, endpoints, template, session: session.into() })
     }
 
@@ -239,6 +241,22 @@ impl S3 {
             objects.len()
         )))
     }
+}
+
+/// Refuses a setting that the mode of server-side encryption does not use. `object_store` would
+/// ignore it, and the objects could be read without the operator's key.
+fn check_encryption(variables: &Variables) -> Result<(), SettingError> {
+    let mode = variables.get("AWS_SERVER_SIDE_ENCRYPTION").map(|it| it.value).unwrap_or_default();
+    for (name, needed) in
+        [("AWS_SSE_CUSTOMER_KEY_BASE64", "sse-c"), ("AWS_SSE_KMS_KEY_ID", "aws:kms")]
+    {
+        if let Some(key) = variables.get(name)
+            && !mode.starts_with(needed)
+        {
+            return Err(key.error(format!("needs AWS_SERVER_SIDE_ENCRYPTION={needed}")));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the key that made a listing fail, if the error is about an invalid key.

@@ -26,7 +26,7 @@ pub(super) enum Provider {
     WebIdentity { role: Role, token_file: PathBuf },
     Sso(Sso),
     Container,
-    Instance,
+    Instance { endpoint: Option<String> },
 }
 
 #[derive(Clone, PartialEq)]
@@ -59,7 +59,7 @@ impl Source {
 
     /// Whether this source is selected only for lack of any other.
     pub(super) fn is_fallback(&self) -> bool {
-        matches!(self.provider, Provider::Container | Provider::Instance)
+        matches!(self.provider, Provider::Container | Provider::Instance { .. })
     }
 }
 
@@ -108,9 +108,9 @@ fn container(config: &Config) -> Found {
 
 fn instance(config: &Config) -> Result<Source, SettingError> {
     let url = config.get("AWS_EC2_METADATA_SERVICE_ENDPOINT", "ec2_metadata_service_endpoint");
-    url.as_ref().map(Setting::url).transpose()?;
+    let endpoint = url.as_ref().map(Setting::url).transpose()?.map(String::from);
     let origin = format!("AWS_ACCESS_KEY_ID, {}, or the EC2 instance", config.file_names());
-    Ok(Source { origin, provider: Provider::Instance })
+    Ok(Source { origin, provider: Provider::Instance { endpoint } })
 }
 
 /// A profile, which the selected one reaches through `depth` references by `source_profile`.

@@ -58,6 +58,11 @@ fn a_bucket_has_one_normalized_url() {
         ("AWS_ENDPOINT_URL=http://store:9000/base/", hosted, "http://bkt.store:9000/base"),
         ("AWS_ENDPOINT_URL=http://[0::1]:80", hosted, "http://[::1]/bkt"),
         ("", services, "http://b/bkt"),
+        ("", &services.replace("own]", "\"own\"]"), "http://b/bkt"),
+        ("AWS_PROFILE=my own", "[profile 'my own']\nEndpoint_URL: http://a", "http://a/bkt"),
+        ("AWS_USE_FIPS_ENDPOINT=0", "[DEFAULT]\nendpoint_url = http://a", "http://a/bkt"),
+        ("AWS_CONFIG_FILE=$HOME/.${A}s/config,A=aw", "endpoint_url = http://a", "http://a/bkt"),
+        ("AWS_ENDPOINT_URL=http://a,http_proxy=user:a^b@proxy:1", "", "http://a/bkt"),
         ("AWS_ENDPOINT_URL=http://c", services, "http://c/bkt"),
         ("AWS_ENDPOINT_URL=http://c,AWS_ENDPOINT_URL_S3=http://d", "", "http://d/bkt"),
     ] {
@@ -81,6 +86,8 @@ fn a_malformed_variable_is_refused_by_its_name() {
         ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "ftp://agent.test"),
         ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "ftp://agent.test"),
         ("AWS_SSE_KMS_KEY_ID", "two words"),
+        ("AWS_SSE_KMS_KEY_ID", "unused"),
+        ("AWS_SSE_CUSTOMER_KEY_BASE64", "dW51c2Vk"),
         ("HTTPS_PROXY", "socks5://user:password@proxy.test"),
     ] {
         let variables = format!("AWS_SECRET_ACCESS_KEY=secret,{name}={value}");
@@ -94,6 +101,7 @@ fn a_profile_that_cannot_work_is_refused_by_its_key() {
     for (profile, name) in [
         ("no assignment", "AWS_CONFIG_FILE"),
         ("aws_access_key_id = id", "aws_access_key_id of the profile default"),
+        ("services = missing", "services"),
         ("ca_bundle = ~/missing", "ca_bundle"),
         ("s3 =\n  addressing_style = host", "s3.addressing_style"),
         ("role_arn = role", "role_arn"),
