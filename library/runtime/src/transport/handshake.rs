@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tenure_net::Url;
+use tenure_net::socket::Socket;
 use tenure_net::tls::{self, Stream};
 use tenure_peer::{
     Frame, FrameDecoder, Handshake, HandshakeReply, Lane, Request, VERSIONS, Versions,
@@ -51,9 +52,10 @@ pub(super) struct Established {
     pub(super) connection: Arc<PeerConnection>,
 }
 
-/// Connects to a peer, and runs the handshake. On success, both sides have accepted the connection,
-/// and this member has durably recorded the identity that the peer presented.
-pub(super) async fn connect(
+/// Runs the handshake on a new socket to `url`. On success, both sides have accepted the
+/// connection, and this member has durably recorded the identity that the peer presented.
+pub(super) async fn initiate(
+    socket: Socket,
     peer: NodeId,
     lane: Lane,
     role: Role,
@@ -61,7 +63,8 @@ pub(super) async fn connect(
     transport: &TransportContext,
 ) -> io::Result<Established> {
     let connect = async {
-        let (stream, decoder, shown, reply) = exchange(peer, lane, &role, url, transport).await?;
+        let (stream, decoder, shown, reply) =
+            exchange(socket, peer, lane, &role, url, transport).await?;
         let found = reply.hello.as_ref().map(|hello| (hello.from, hello.to));
         let step = |done| HandshakeStep::Replied { peer, shown, reply, lane, role, done };
         let result = ask(transport, step).await?;
@@ -69,25 +72,26 @@ pub(super) async fn connect(
             // Another member has responded. It may be a wiped member that was replaced, and that
             // knows no address of this cluster. Send it a hello with what this member knows about
             // it, so that it can learn that it must stop.
-            exchange(other, lane, &Role::Request, url, transport).await?;
+            let socket = transport.host.connect(url).await?;
+            exchange(socket, other, lane, &Role::Request, url, transport).await?;
         }
         result.map(|connection| Established { stream, decoder, connection }).map_err(refused)
     };
     timeout(HANDSHAKE_TIMEOUT, connect).await?
 }
 
-/// Opens a connection to `url`, sends the hello for the member `to`, and reads the reply. Also
+/// Sends the hello for the member `to` on a new socket to `url`, and reads the reply. Also
 /// returns the pin that the hello had.
 async fn exchange(
+    socket: Socket,
     to: NodeId,
     lane: Lane,
     role: &Role,
     url: &Url,
     transport: &TransportContext,
 ) -> io::Result<(Stream, FrameDecoder, Option<Pin>, HandshakeReply)> {
-    let stream = transport.host.connect(url).await?;
-    prepare(&stream)?;
-    let mut stream = tls::connect(url, stream, &transport.tls).await?;
+    prepare(&socket)?;
+    let mut stream = tls::connect(url, socket, &transport.tls).await?;
     let hello = ask(transport, |done| HandshakeStep::Greet { to, done }).await?;
     let peer_urls = transport.member_list.borrow().own_urls.clone();
     let is_request = !matches!(role, Role::Sending(_));
@@ -115,7 +119,8 @@ pub(super) async fn send_request(
     transport: &TransportContext,
 ) -> io::Result<(Established, Witness)> {
     let role = if request == Request::Reverse { Role::Reversed } else { Role::Request };
-    let mut established = connect(peer, lane, role, url, transport).await?;
+    let socket = timeout(HANDSHAKE_TIMEOUT, transport.host.connect(url)).await??;
+    let mut established = initiate(socket, peer, lane, role, url, transport).await?;
     let Established { stream, decoder, .. } = &mut established;
     let mut out = BytesMut::new();
     encode_request(request, &mut out);

@@ -12,6 +12,7 @@
 pub(crate) mod acceptor;
 mod claim;
 pub(crate) mod connection;
+mod dialer;
 pub(crate) mod handshake;
 mod keepalive;
 pub(crate) mod member_list;

@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use super::connection::invalid;
+use super::dialer::Dialer;
 use super::handshake::{self, Established};
 use super::keepalive::{Keepalive, write_keepalive};
 use super::member_list::{REMOVAL_GRACE_PERIOD, TransportContext};
@@ -55,12 +56,12 @@ impl Sender {
         let mut retry = MIN_BACKOFF;
         let mut logged_errors = Vec::new();
         let mut offer = None;
-        for attempt in 0.. {
-            let url = {
-                let urls = self.urls.borrow();
-                urls[attempt % urls.len()].clone()
+        let mut dialer = Dialer::default();
+        loop {
+            let Some((url, connected)) = self.connect(&mut dialer, offer, &mut offers).await else {
+                return;
             };
-            let Some(connected) = self.connect(&url, offer, &mut offers).await else { return };
+            let shown_url = url.as_ref().map(tracing::field::display);
             if connected
                 .as_ref()
                 .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
@@ -69,7 +70,7 @@ impl Sender {
             }
             match connected {
                 Ok(established) => {
-                    tracing::debug!(%peer, lane = ?self.lane, %url, "connected");
+                    tracing::debug!(%peer, lane = ?self.lane, url = shown_url, "connected");
                     if self.lane == Lane::Urgent {
                         // This is etcd's wording, because scripts wait for this line.
                         tracing::info!(
@@ -78,6 +79,7 @@ impl Sender {
                         );
                     }
                     (retry, logged_errors) = (MIN_BACKOFF, Vec::new());
+                    dialer.reset(&self.urls.borrow(), url.as_ref());
                     self.set_connected(true);
                     let error = self.pump(established, &mut offers).await;
                     self.set_connected(false);
@@ -98,7 +100,12 @@ impl Sender {
                 Err(error) => {
                     let error = tenure_net::tls::explain_error(error).to_string();
                     if !logged_errors.contains(&error) && logged_errors.len() < MAX_LOGGED_ERRORS {
-                        tracing::info!(%peer, %url, error, "cannot connect to a peer; retrying");
+                        tracing::info!(
+                            %peer,
+                            url = shown_url,
+                            error,
+                            "cannot connect to a peer; retrying"
+                        );
                         logged_errors.push(error);
                     }
                 }
@@ -123,26 +130,35 @@ impl Sender {
         }
     }
 
-    /// Connects to `url`, unless the peer offers a connection first. If that takes longer than
-    /// `CONNECT_WAIT`, queued messages are discarded. Returns `None` if the queue is closed or the
-    /// event loop has ended.
+    /// Dials the peer, unless it offers a connection first. If that takes longer than
+    /// `CONNECT_WAIT`, queued messages are discarded. Returns the dialed URL, if any, and the
+    /// result; or `None` if the queue is closed or the event loop has ended.
     async fn connect(
         &mut self,
-        url: &Url,
+        dialer: &mut Dialer,
         offer: Option<Offer>,
         offers: &mut mpsc::Receiver<Offer>,
-    ) -> Option<io::Result<Established>> {
+    ) -> Option<(Option<Url>, io::Result<Established>)> {
         if let Some(offer) = offer {
-            return Some(handshake::accept_offer(offer).await);
+            return Some((None, handshake::accept_offer(offer).await));
         }
+        let Sender { peer, lane, .. } = *self;
         let transport = self.transport.clone();
-        let role = Role::Sending(url.clone());
-        let dialing = handshake::connect(self.peer, self.lane, role, url, &transport);
+        let urls = self.urls.borrow().clone();
+        let dialing = async {
+            let (url, socket) = dialer.next(&transport.host, &urls).await;
+            let role = Role::Sending(url.clone());
+            let result = match socket {
+                Ok(socket) => handshake::initiate(socket, peer, lane, role, &url, &transport).await,
+                Err(error) => Err(error),
+            };
+            (Some(url), result)
+        };
         let mut connecting = Box::pin(async {
             tokio::select! {
                 biased;
-                dialed = dialing => dialed,
-                Some(offer) = offers.recv() => handshake::accept_offer(offer).await,
+                result = dialing => result,
+                Some(offer) = offers.recv() => (None, handshake::accept_offer(offer).await),
             }
         });
         if let Ok(connected) = timeout(CONNECT_WAIT, &mut connecting).await {
