@@ -39,6 +39,11 @@ pub(crate) struct PeerConnection {
 }
 
 impl PeerConnection {
+    /// Whether this connection carries the peer's messages of `lane` to this member.
+    pub(crate) fn receives(&self, lane: Lane) -> bool {
+        matches!(self.role, Role::Receiving | Role::Reversed) && self.lane == lane
+    }
+
     /// Whether the process at the other end is the one that has sent `hello`.
     pub(crate) fn leads_to(&self, hello: &Hello) -> bool {
         self.hello.directory_id == hello.directory_id && self.hello.incarnation == hello.incarnation
@@ -112,11 +117,7 @@ impl Connections {
     /// Returns the URL of `peer` if this member reaches it, but has no connection for its messages.
     pub(crate) fn one_way_url(&self, peer: NodeId, lane: Lane) -> Option<Url> {
         let (hello, url) = self.dialed(lane).into_iter().find(|(hello, _)| hello.from == peer)?;
-        let is_receiving = self.in_use().any(|it| {
-            matches!(it.role, Role::Receiving | Role::Reversed)
-                && it.lane == lane
-                && it.leads_to(&hello)
-        });
+        let is_receiving = self.in_use().any(|it| it.receives(lane) && it.leads_to(&hello));
         (!is_receiving).then_some(url)
     }
 }

@@ -20,7 +20,14 @@ pub trait Predecessor<M: StateMachine>: Send + 'static {
 
     /// Passes to the replica the input that this transport has received. Called once in each turn
     /// of the event loop, before client requests are handled. An error stops the member.
-    fn deliver(&mut self, now: Time, replica: &mut Replica<M>) -> Result<(), PredecessorError>;
+    ///
+    /// `is_connected` tells whether Tenure's own protocol works with a peer, in both directions.
+    fn deliver(
+        &mut self,
+        now: Time,
+        replica: &mut Replica<M>,
+        is_connected: &dyn Fn(NodeId) -> bool,
+    ) -> Result<(), PredecessorError>;
 
     /// Handles a message that the replica sends to the member `to`. Returns the message if it must
     /// be sent with Tenure's own protocol instead.

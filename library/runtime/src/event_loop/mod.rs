@@ -156,7 +156,9 @@ pub(crate) async fn run<M: StateMachine>(
             }
         }
         if let Some(predecessor) = &mut this.context.predecessor {
-            predecessor.deliver(now, &mut this.replica).map_err(|error| match error {
+            let is_connected = |peer| this.context.peers.is_connected(peer);
+            let delivered = predecessor.deliver(now, &mut this.replica, &is_connected);
+            delivered.map_err(|error| match error {
                 PredecessorError::Removed => Stop::Removed,
                 PredecessorError::Failed(why) => Stop::Failed(why),
             })?;

@@ -43,7 +43,8 @@ pub(crate) async fn read_frame(
     loop {
         if decoder.buffer().starts_with(b"HTTP") {
             return Err(invalid(
-                "the peer responded with HTTP: it is etcd, or not a Tenure peer port",
+                "the peer responded with HTTP: it is etcd, or not a Tenure peer port. A proxy \
+                 between members must run in TCP mode",
             ));
         }
         if let Some(frame) = decoder.next_frame().map_err(invalid)? {

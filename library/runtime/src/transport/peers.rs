@@ -135,6 +135,15 @@ impl Peers {
         }
     }
 
+    /// Whether there are connections for the urgent messages both to and from `peer`.
+    pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
+        self.known.get(&peer).is_some_and(|peer| peer.link.is_connected.get() == 1)
+            && self
+                .connections()
+                .in_use()
+                .any(|it| it.hello.from == peer && it.receives(Lane::Urgent))
+    }
+
     /// Whether `peer` has send queues. The connections to the peer may still be down.
     pub(crate) fn has_queues(&self, peer: NodeId) -> bool {
         self.known.contains_key(&peer)

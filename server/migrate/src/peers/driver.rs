@@ -19,13 +19,18 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use super::settlement_log::SettlementLog;
 use super::{Event, MAX_EVENTS, Shared, View, lock, streams};
-use crate::bridge::{self, Bridge};
+use crate::bridge::{self, Bridge, Presence};
+use crate::format::members::hex;
 use crate::format::raftpb;
 use crate::translate::Rules;
 
 /// The number of election timeouts for which the etcd members may fail to elect a leader before
 /// this member may switch to Tenure's protocol. One election takes up to two timeouts.
 const MAX_LEADERLESS_TIMEOUTS: u32 = 10;
+/// The time, in microseconds, that two Tenure members get to connect before a warning is logged.
+const CONNECT_WAIT_US: u64 = 5_000_000;
+/// The interval, in microseconds, at which that warning is repeated.
+const WARNING_INTERVAL_US: u64 = 60_000_000;
 
 /// Runs the `Bridge`, which translates between etcd's peer protocol and the replica, in the
 /// member's event loop. Owns the tasks that connect to the peers.
@@ -42,6 +47,8 @@ pub(super) struct Driver {
     /// The membership version and the leader at the previous call of `after_batch`, to detect a
     /// change of either.
     seen: Option<(u64, Option<NodeId>)>,
+    /// The Tenure peers with which only etcd's protocol works, and the time of the next warning.
+    unconnected: BTreeMap<NodeId, Time>,
     tick: Duration,
     tasks: JoinSet<()>,
 }
@@ -69,6 +76,7 @@ impl Driver {
             contacts: recovered.contacts().clone(),
             dialed,
             seen: None,
+            unconnected: BTreeMap::new(),
             tick: options.heartbeat_interval,
             tasks,
         }
@@ -131,6 +139,15 @@ impl Driver {
     }
 }
 
+fn warn_of_unconnected(peer: NodeId) {
+    tracing::warn!(
+        peer = hex(peer),
+        "this peer runs Tenure, but only etcd's protocol works with it. Correct that before you \
+         stop the last etcd: a proxy between members must run in TCP mode, and the listed peer \
+         URLs must be up to date"
+    );
+}
+
 impl Shared {
     fn send(&self, message: &raftpb::Message) -> bool {
         let Some(to) = NodeId::new(message.to) else { return false };
@@ -146,7 +163,12 @@ impl Predecessor<Kv> for Driver {
         self.queue.poll_recv_many(context, &mut self.events, MAX_EVENTS).map(drop)
     }
 
-    fn deliver(&mut self, now: Time, replica: &mut Replica) -> Result<(), PredecessorError> {
+    fn deliver(
+        &mut self,
+        now: Time,
+        replica: &mut Replica,
+        is_connected: &dyn Fn(NodeId) -> bool,
+    ) -> Result<(), PredecessorError> {
         // The event loop may have been woken by something else, without polling the queue.
         let arrived = std::iter::from_fn(|| self.queue.try_recv().ok()).take(MAX_EVENTS);
         let transport = &mut |message| self.shared.send(&message);
@@ -159,7 +181,18 @@ impl Predecessor<Kv> for Driver {
                 Event::Snapshot(message, reply) => {
                     let _ = reply.send(self.bridge.on_snapshot(now, replica, &message));
                 }
+                // The switch cannot be undone, so a response in etcd's protocol is not enough.
+                Event::Presence(peer, Presence::Tenure) if !is_connected(peer) => {
+                    let warn_at =
+                        self.unconnected.entry(peer).or_insert(now.after(CONNECT_WAIT_US));
+                    if *warn_at <= now {
+                        *warn_at = now.after(WARNING_INTERVAL_US);
+                        warn_of_unconnected(peer);
+                    }
+                    self.bridge.on_presence(now, replica, peer, Presence::Down);
+                }
                 Event::Presence(peer, presence) => {
+                    self.unconnected.remove(&peer);
                     self.bridge.on_presence(now, replica, peer, presence);
                 }
                 Event::Removed => return Err(PredecessorError::Removed),
