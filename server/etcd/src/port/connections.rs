@@ -13,13 +13,14 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use tenure_net::Listener;
+use tenure_net::tls::Stream;
 use tenure_service::Service;
 use tenure_service::admission::connections::{Accepted, Acceptor, FIRST_BYTES_TIMEOUT};
 use tenure_service::admission::memory_budget::STREAM_WINDOW_BYTES;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Sleep, sleep, timeout};
 
 use crate::grpc::authority::MaskedAuthority;
 use crate::grpc::write_coalescing::Coalescing;
@@ -31,6 +32,8 @@ use crate::port::router::{ConnectionServices, Scope, Services};
 
 /// The length of the HTTP/2 preface, which is enough to identify a connection's protocol.
 const FIRST_BYTES: usize = 24;
+/// The time for which a connection waits for a new member's state. It is gRPC's connect timeout.
+const JOIN_WAIT: Duration = Duration::from_secs(20);
 /// The timeout for the headers of an HTTP/1.1 request, including the idle time before the request.
 /// It exceeds the two minutes within which scrapers send their next request.
 const HEADERS_TIMEOUT: Duration = Duration::from_secs(150);
@@ -66,8 +69,12 @@ pub fn serve(
             tracing::info!(address, traffic = ?scope, tls, "serving client traffic");
             let connections =
                 if scope == Scope::Probes { &connections.for_probes() } else { connections };
-            let port =
-                Arc::new(ClientPort { services: services.clone(), http: http.clone(), scope });
+            let port = Arc::new(ClientPort {
+                service: handle.service.clone(),
+                services: services.clone(),
+                http: http.clone(),
+                scope,
+            });
             port.serve(connections.listen(listener), handle.service.stopping().clone())
         };
         listeners.into_iter().map(serve).collect()
@@ -77,6 +84,7 @@ pub fn serve(
 /// The state that all connections of one listener share: the services, the HTTP settings, and the
 /// kinds of traffic that the listener serves.
 struct ClientPort {
+    service: Service,
     services: Arc<Services>,
     http: auto::Builder<TokioExecutor>,
     scope: Scope,
@@ -106,7 +114,16 @@ impl ClientPort {
     ) {
         let service = ConnectionServices::new(&self.services, &stream, self.scope, slot, client);
         let upgrade = service.upgrade();
-        let stream = WholePreface::new(FirstBytesTimeout::new(stream));
+        let mut stopping = self.service.stopping().clone();
+        let opened = tokio::select! {
+            biased;
+            opened = self.open(stream) => opened,
+            _ = stopping.wait_for(|stop| *stop) => return,
+        };
+        let stream = match opened {
+            Ok(stream) => stream,
+            Err(error) => return tracing::debug!(%error, "client connection failed"),
+        };
         let stream = TokioIo::new(Coalescing::new(MaskedAuthority::new(stream)));
         let connection = self.http.serve_connection_with_upgrades(stream, service).into_owned();
         if let Err(error) = graceful.watch(connection).await {
@@ -115,6 +132,23 @@ impl ClientPort {
         // A WebSocket session runs in this task, so that it keeps the connection's descriptor
         // permit and can be evicted like any other connection.
         upgrade.run().await;
+    }
+
+    /// Waits until the protocol of a new connection is known, and this member can serve it.
+    ///
+    /// A gRPC client balances its calls over all servers that have completed the HTTP/2 handshake.
+    /// So a new member, like one of etcd, delays that until it has received the cluster's state.
+    async fn open(&self, stream: Stream) -> io::Result<WholePreface<FirstBytesTimeout<Stream>>> {
+        let stream = WholePreface::read_from(FirstBytesTimeout::new(stream)).await?;
+        // A voter never waits, so that its status can be read while there is no quorum.
+        let is_learner = self.service.leadership().borrow().is_learner;
+        if is_learner && stream.is_http2() && self.scope != Scope::Probes {
+            let own_id = self.service.identity().member_id;
+            let mut applied = self.service.member().membership();
+            let joined = applied.wait_for(|members| members.iter().any(|it| it.id == own_id));
+            timeout(JOIN_WAIT, joined).await?.map_err(io::Error::other)?;
+        }
+        Ok(stream)
     }
 }
 
@@ -216,7 +250,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for FirstBytesTimeout<S> {
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
-    use tokio::time::timeout;
 
     use super::*;
 

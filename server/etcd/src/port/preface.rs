@@ -6,25 +6,35 @@
 
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 /// The first bytes of an HTTP/2 client (RFC 9113 §3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// A connection whose first read waits while the received bytes are an incomplete preface.
+/// A connection whose first read returns the whole preface, if the client has sent one.
 pub(super) struct WholePreface<S> {
     stream: S,
     /// The bytes that were read from `stream`, and are not delivered yet.
     held: Vec<u8>,
-    /// Whether the preface is complete, or will not come.
-    is_decided: bool,
 }
 
-impl<S> WholePreface<S> {
-    pub(super) fn new(stream: S) -> WholePreface<S> {
-        WholePreface { stream, held: Vec::new(), is_decided: false }
+impl<S: AsyncRead + Unpin> WholePreface<S> {
+    /// Reads from `stream` until the preface is complete, or will not come.
+    pub(super) async fn read_from(mut stream: S) -> io::Result<WholePreface<S>> {
+        let mut held = Vec::new();
+        while held.len() < PREFACE.len() && PREFACE.starts_with(&held) {
+            if stream.read_buf(&mut held).await? == 0 {
+                break;
+            }
+        }
+        Ok(WholePreface { stream, held })
+    }
+
+    /// Whether the client speaks HTTP/2. The result is valid until the first read.
+    pub(super) fn is_http2(&self) -> bool {
+        self.held.starts_with(PREFACE)
     }
 }
 
@@ -34,14 +44,6 @@ impl<S: AsyncRead + Unpin> AsyncRead for WholePreface<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        while !self.is_decided {
-            let mut bytes = [0; 1024];
-            let mut read = ReadBuf::new(&mut bytes);
-            ready!(Pin::new(&mut self.stream).poll_read(cx, &mut read))?;
-            self.held.extend(read.filled());
-            let is_incomplete = self.held.len() < PREFACE.len() && PREFACE.starts_with(&self.held);
-            self.is_decided = read.filled().is_empty() || !is_incomplete;
-        }
         if self.held.is_empty() {
             return Pin::new(&mut self.stream).poll_read(cx, buffer);
         }
@@ -84,15 +86,14 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WholePreface<S> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncReadExt;
-
     use super::*;
 
     /// Returns the result of the first read, if `bytes` arrive in two parts.
     async fn first_read(bytes: &[u8], split: usize) -> Vec<u8> {
         let (head, tail) = bytes.split_at(split);
         let mut read = Vec::with_capacity(100);
-        WholePreface::new(head.chain(tail)).read_buf(&mut read).await.unwrap();
+        let mut stream = WholePreface::read_from(head.chain(tail)).await.unwrap();
+        stream.read_buf(&mut read).await.unwrap();
         read
     }
 
