@@ -163,7 +163,7 @@ pub enum SnapshotCommand {
     /// Save the state to an etcd database file, which etcdutl can restore
     Save(WithOptions<commands::snapshots::SaveArguments>),
     /// Create the data directory of a new member from a snapshot of etcd or Tenure
-    Restore(RestoreArguments),
+    Restore(WithOptions<RestoreArguments>),
     /// Show a snapshot's hash, revision, number of keys, size and format version
     Status(WithOptions<commands::snapshots::StatusArguments>),
 }
@@ -378,8 +378,8 @@ async fn run(command: ClientCommand, restore: Restore) -> Result<(), Failure> {
         ClientCommand::Snapshot(SnapshotCommand::Save(save)) => {
             commands::snapshots::save(&save.options, &save.arguments).await
         }
-        ClientCommand::Snapshot(SnapshotCommand::Restore(arguments)) => {
-            restore(arguments).await.map_err(|why| Failure::new(exit::ERROR, why))
+        ClientCommand::Snapshot(SnapshotCommand::Restore(command)) => {
+            restore(command.arguments).await.map_err(|why| Failure::new(exit::ERROR, why))
         }
         ClientCommand::Snapshot(SnapshotCommand::Status(status)) => {
             commands::snapshots::status(&status.options, &status.arguments)
