@@ -41,6 +41,7 @@ impl DestinationOptions {
             discovery: DiscoveryOptions::default(),
             user: self.dest_user,
             password: self.dest_password,
+            password_from_file: None,
             prompted_password: OnceLock::new(),
             tls: TlsOptions {
                 authorities: self.dest_cacert,

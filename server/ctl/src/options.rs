@@ -15,13 +15,14 @@ use crate::{Failure, duration};
 
 /// The id of each option, and the environment variables that can set it. Tenure's variable takes
 /// precedence over etcdctl's.
-const ENVIRONMENT: [(&str, [&str; 2]); 20] = [
+const ENVIRONMENT: [(&str, [&str; 2]); 21] = [
     ("endpoints", ["TENURE_ENDPOINTS", "ETCDCTL_ENDPOINTS"]),
     ("discovery_srv", ["TENURE_DISCOVERY_SRV", "ETCDCTL_DISCOVERY_SRV"]),
     ("discovery_srv_name", ["TENURE_DISCOVERY_SRV_NAME", "ETCDCTL_DISCOVERY_SRV_NAME"]),
     ("insecure_discovery", ["TENURE_INSECURE_DISCOVERY", "ETCDCTL_INSECURE_DISCOVERY"]),
     ("user", ["TENURE_USER", "ETCDCTL_USER"]),
     ("password", ["TENURE_PASSWORD", "ETCDCTL_PASSWORD"]),
+    ("password_file", ["TENURE_PASSWORD_FILE", "ETCDCTL_PASSWORD_FILE"]),
     ("tls_cacert", ["TENURE_CACERT", "ETCDCTL_CACERT"]),
     ("tls_cert", ["TENURE_CERT", "ETCDCTL_CERT"]),
     ("tls_key", ["TENURE_KEY", "ETCDCTL_KEY"]),
@@ -57,6 +58,10 @@ pub struct Options {
     /// The user's password; with it, --user is the name alone
     #[arg(long, value_name = "PASSWORD", default_value = "", hide_default_value = true)]
     pub(crate) password: String,
+    /// A file with the user's password, in place of --password; a final line end is ignored
+    #[arg(id = "password_file", long = "password-file")]
+    #[arg(value_name = "FILE", value_parser = read_password)]
+    pub(crate) password_from_file: Option<String>,
     /// The password that was entered at the prompt.
     #[arg(skip)]
     pub(crate) prompted_password: OnceLock<String>,
@@ -118,6 +123,7 @@ impl Options {
         if user.is_empty() {
             return None;
         }
+        let password = self.password_from_file.as_ref().unwrap_or(password);
         if !password.is_empty() {
             return Some((user, password));
         }
@@ -160,6 +166,10 @@ pub fn with_environment(definition: Command) -> Command {
     with_variables(definition, &|variable| {
         env::var_os(variable).is_some_and(|value| !value.is_empty())
     })
+}
+
+fn read_password(path: &str) -> std::io::Result<String> {
+    Ok(std::fs::read_to_string(path)?.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 /// Returns the lines with which `--debug` lists the options of a parsed client command, or none

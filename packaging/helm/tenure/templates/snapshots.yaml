@@ -64,7 +64,15 @@ spec:
           containers:
             - name: snapshot
               {{- include "tenure.container" $ | nindent 14 }}
-              args: [snapshot, save, /snapshots/{{ $file }}.db]
+              args:
+                - snapshot
+                - save
+                - /snapshots/{{ $file }}.db
+                - --keep-other-cluster
+                {{- if $.Values.rootPasswordSecret }}
+                - --user=root
+                - --password-file=/etc/tenure/root/password
+                {{- end }}
               env:
                 - { name: ETCDCTL_ENDPOINTS, value: {{ include "tenure.endpoint" $ | quote }} }
                 {{- if $.Values.tls.serverSecret }}
@@ -74,18 +82,13 @@ spec:
                 - { name: ETCDCTL_KEY, value: /etc/tenure/admin/tls.key }
                 {{- end }}
                 {{- end }}
-                {{- with $.Values.rootPasswordSecret }}
-                - { name: ETCDCTL_USER, value: root }
-                - name: ETCDCTL_PASSWORD
-                  valueFrom: { secretKeyRef: { name: {{ quote . }}, key: password } }
-                {{- end }}
               resources: {{ toJson $.Values.snapshots.resources }}
               volumeMounts:
                 - { name: snapshots, mountPath: /snapshots }
-                {{- include "tenure.secretMounts" (dict "admin" $.Values.tls.adminSecret "server" $.Values.tls.serverSecret) | indent 16 }}
+                {{- include "tenure.secretMounts" (dict "root" $.Values.rootPasswordSecret "admin" $.Values.tls.adminSecret "server" $.Values.tls.serverSecret) | indent 16 }}
           volumes:
             - { name: snapshots, persistentVolumeClaim: { claimName: {{ $name }}-snapshots } }
-            {{- include "tenure.secretVolumes" (dict "admin" $.Values.tls.adminSecret) | indent 12 }}
+            {{- include "tenure.secretVolumes" (dict "root" $.Values.rootPasswordSecret "admin" $.Values.tls.adminSecret) | indent 12 }}
             {{- with $.Values.tls.serverSecret }}
             - name: server
               secret: { secretName: {{ quote . }}, items: [{ key: ca.crt, path: ca.crt }] }

@@ -11,7 +11,7 @@ use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use bytes::Bytes;
 use prost::Message;
 use tenure_api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
-use tenure_api::pb::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use tenure_api::pb::etcdserverpb::{SnapshotRequest, SnapshotResponse, StatusRequest};
 use tenure_api::pb::mvccpb::KeyValue;
 use tonic::{Status, Streaming};
 
@@ -27,6 +27,10 @@ pub struct SaveArguments {
     /// The file to write; an existing file is replaced when the snapshot is complete
     #[arg(value_name = "FILE")]
     file: PathBuf,
+    /// Keep an existing snapshot of another cluster, as FILE.CLUSTER_ID; the id is recorded in
+    /// FILE.cluster
+    #[arg(long)]
+    keep_other_cluster: bool,
 }
 
 /// Arguments of `snapshot status`.
@@ -41,18 +45,47 @@ pub struct StatusArguments {
 /// Runs `tenure snapshot save`.
 pub(crate) async fn save(options: &Options, arguments: &SaveArguments) -> Result<(), Failure> {
     let path = &arguments.file;
-    let call =
-        async |connection| MaintenanceClient::new(connection).snapshot(SnapshotRequest {}).await;
-    let chunks = connection::request(options, Kind::Read, call).await?.into_inner();
+    let call = async |connection| {
+        let mut client = MaintenanceClient::new(connection);
+        let mut header = None;
+        if arguments.keep_other_cluster {
+            header = client.status(StatusRequest {}).await?.into_inner().header;
+        }
+        Ok(client.snapshot(SnapshotRequest {}).await?.map(|chunks| (header, chunks)))
+    };
+    let (header, chunks) = connection::request(options, Kind::Read, call).await?.into_inner();
     let part = path.with_added_extension("part");
     let saved = receive(chunks, &part).await;
-    let version = saved.and_then(|version| fs::rename(&part, path).map(|()| version));
+    let version = saved.and_then(|version| {
+        if let Some(header) = header {
+            keep_other_cluster(path, header.cluster_id)?;
+        }
+        fs::rename(&part, path).map(|()| version)
+    });
     let version = version.map_err(|error| {
         // The partial file may not exist.
         let _ = fs::remove_file(&part);
         Failure::new(exit::ERROR, format!("cannot save {}: {error}", path.display()))
     })?;
     print(format!("Snapshot saved at {}\nServer version {version}\n", path.display()).as_bytes())
+}
+
+/// Renames the snapshot at `path` unless it is known to be of the cluster `cluster_id`, and records
+/// that id. After the loss of all volumes, a scheduled job would otherwise replace the only backup
+/// with a snapshot of the new, empty cluster.
+fn keep_other_cluster(path: &Path, cluster_id: u64) -> io::Result<()> {
+    let record = path.with_added_extension("cluster");
+    let text = fs::read_to_string(&record).unwrap_or_default();
+    let recorded_id = u64::from_str_radix(text.trim(), 16).unwrap_or(0);
+    if recorded_id == cluster_id {
+        return Ok(());
+    }
+    if path.try_exists()? {
+        let kept = path.with_added_extension(format!("{recorded_id:x}"));
+        fs::rename(path, &kept)?;
+        eprintln!("Kept the snapshot of another cluster as {}", kept.display());
+    }
+    fs::write(record, format!("{cluster_id:x}\n"))
 }
 
 /// Writes the chunks to a file, verifies the checksum, and fsyncs the file. Returns the server's
