@@ -81,6 +81,11 @@ impl DeclaredMember {
             _ => refuse("needs exactly one http or https URL in --initial-advertise-peer-urls"),
         }
     }
+
+    /// Whether `other` is the same process. Its scheme and its port may change in an upgrade.
+    pub(crate) fn is(&self, other: &DeclaredMember) -> bool {
+        self.name == other.name && host_of(&self.peer_url) == host_of(&other.peer_url)
+    }
 }
 
 impl Declaration {

@@ -10,7 +10,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Bytes;
 use hyper::header::{AUTHORIZATION, CONNECTION, HOST};
 use hyper::service::service_fn;
-use hyper::{Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use tenure_net::socket::Socket;
 use tenure_net::tls::{self, Stream, Tls};
@@ -28,8 +28,8 @@ const MAX_CONNECTIONS: usize = 16;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// A function that returns the status code and the body for a request's path.
-pub(crate) type Handler = Arc<dyn Fn(&str) -> (StatusCode, String) + Send + Sync>;
+/// A function that returns the status code and the body for a request's URI.
+pub(crate) type Handler = Arc<dyn Fn(&Uri) -> (StatusCode, String) + Send + Sync>;
 
 /// Requests `path` on a new connection to `url`, with an optional bearer token. Has no timeout.
 pub(crate) async fn get(
@@ -83,7 +83,7 @@ async fn respond(socket: Socket, tls: Option<Arc<Tls>>, handler: Handler) -> Opt
         None => Stream::Plain(socket),
     };
     let service = service_fn(move |request| {
-        let (code, body) = handler(request.uri().path());
+        let (code, body) = handler(request.uri());
         let mut response = Response::new(body);
         *response.status_mut() = code;
         ready(Ok::<_, Infallible>(response))

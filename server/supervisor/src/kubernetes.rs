@@ -69,13 +69,45 @@ impl StatefulSet {
     ///
     /// Returns a message for the operator if the request fails or the annotation is invalid.
     pub async fn read(&self) -> Result<Declaration, String> {
-        let StatefulSet { name, namespace, own, api_server, tls } = self;
+        to_declaration(&self.get_object().await?, &self.name, &self.own)
+    }
+
+    /// Checks that no undeclared pod has a volume claim that is older than this pod's. Claims are
+    /// created in the order of the pods, so this pod's volume would then be a replacement.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message for the operator if there is such a claim, or if a request fails.
+    pub async fn check_no_earlier_volumes(&self) -> Result<(), String> {
+        let StatefulSet { name, namespace, own, .. } = self;
+        let object = self.get_object().await?;
+        let labels = object["spec"]["selector"]["matchLabels"].as_object().into_iter().flatten();
+        let labels: Vec<_> = labels
+            .filter_map(|(key, value)| Some(format!("{key}%3D{}", value.as_str()?)))
+            .collect();
+        let path = format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims");
+        let claims = self.get(&format!("{path}?labelSelector={}", labels.join(","))).await?;
+        match earlier_claim(&claims, name, &own.name, &to_declaration(&object, name, own)?) {
+            None => Ok(()),
+            Some(claim) => Err(format!(
+                "the volume claim {claim} may have the data of an earlier cluster. Scale up to use \
+                 that data, or delete the claim to give it up"
+            )),
+        }
+    }
+
+    async fn get_object(&self) -> Result<Value, String> {
+        let StatefulSet { name, namespace, .. } = self;
+        self.get(&format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}")).await
+    }
+
+    async fn get(&self, path: &str) -> Result<Value, String> {
+        let StatefulSet { api_server, tls, .. } = self;
         // The kubelet rotates the token.
         let token = read_credential("token")?;
-        let path = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}");
         let request = async {
             let socket = socket::connect(api_server).await?;
-            http::get(socket, api_server, tls, &path, Some(&token)).await
+            http::get(socket, api_server, tls, path, Some(&token)).await
         };
         let (code, body) = request.await.map_err(|error| format!("{api_server}: {error}"))?;
         let object: Value = serde_json::from_slice(&body).unwrap_or_default();
@@ -83,8 +115,32 @@ impl StatefulSet {
             let message = object["message"].as_str().unwrap_or_default();
             return Err(format!("the Kubernetes API responded {code}: {message}"));
         }
-        to_declaration(&object, name, own)
+        Ok(object)
     }
+}
+
+/// Returns the name of a claim in the list `claims` that belongs to an undeclared pod of the
+/// StatefulSet `set`, and is older than a claim of the pod `own`.
+fn earlier_claim<'a>(
+    claims: &'a Value,
+    set: &str,
+    own: &str,
+    declaration: &Declaration,
+) -> Option<&'a str> {
+    // A claim's name is TEMPLATE-SET-ORDINAL. Its time is in UTC, so it can be compared as text.
+    let parse = |claim: &'a Value| {
+        let name = claim["metadata"]["name"].as_str()?;
+        let created = claim["metadata"]["creationTimestamp"].as_str()?;
+        let ordinal: u64 = name.rsplit_once('-')?.1.parse().ok()?;
+        let pod = format!("{set}-{ordinal}");
+        name.ends_with(&pod).then_some((name, pod, created))
+    };
+    let mut claims = claims["items"].as_array()?.iter().filter_map(parse);
+    let own_claims = claims.clone().filter(|(_, pod, _)| pod == own);
+    let own_created = own_claims.map(|(.., created)| created).max()?;
+    let (name, ..) =
+        claims.find(|(_, pod, created)| !declaration.contains(pod) && *created < own_created)?;
+    Some(name)
 }
 
 fn read_credential(name: &str) -> Result<String, String> {
@@ -121,6 +177,21 @@ mod tests {
     fn pod(name: &str) -> DeclaredMember {
         // The namespace happens to have the name of a pod.
         DeclaredMember { name: name.to_owned(), peer_url: format!("http://{name}.db.db-1:2380") }
+    }
+
+    #[test]
+    fn only_an_older_claim_of_an_undeclared_pod_prevents_a_bootstrap() {
+        let declaration = Declaration { members: vec![pod("db-0"), pod("db-1")], recovery: None };
+        let claim = |name, time| json!({"metadata": {"name": name, "creationTimestamp": time}});
+        for (name, time, prevents) in [
+            ("data-db-2", "2025", true),
+            ("data-db-2", "2026", false),
+            ("data-db-1", "2025", false),
+            ("data-other-2", "2025", false),
+        ] {
+            let claims = json!({"items": [claim("data-db-0", "2026"), claim(name, time)]});
+            assert_eq!(earlier_claim(&claims, "db", "db-0", &declaration).is_some(), prevents);
+        }
     }
 
     #[test]

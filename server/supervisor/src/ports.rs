@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::declaration::{DeclaredMember, host_of};
+use crate::declaration::{DeclaredMember, MAX_MEMBERS, host_of};
 use crate::error::SupervisorError;
 use crate::http::{self, Handler};
 use crate::status::{Poll, Status};
@@ -29,6 +29,9 @@ pub(crate) struct StatusPort {
     port: u16,
     tls: Arc<Tls>,
     published: watch::Sender<Status>,
+    /// The peer URLs of the processes that have recently read the status. Each sends its URL as the
+    /// query of its request.
+    callers: watch::Sender<BTreeSet<String>>,
     _listeners: JoinSet<()>,
 }
 
@@ -44,15 +47,29 @@ impl StatusPort {
         let tls = Tls::for_urls(&config.peer_tls, &config.tls_protocol_with_flag_names(), &urls)
             .map_err(ServeError::from)?;
         let (published, current) = watch::channel(status);
-        let handler: Handler = Arc::new(move |path| match path {
+        let callers = watch::Sender::new(BTreeSet::new());
+        let recorder = callers.clone();
+        let handler: Handler = Arc::new(move |uri| match uri.path() {
             STATUS_PATH => {
+                if let Some(url) = uri.query().filter(|url| host_of(url).is_some()) {
+                    recorder.send_if_modified(|urls| {
+                        urls.len() < MAX_MEMBERS && urls.insert(url.to_owned())
+                    });
+                }
                 let json = serde_json::to_string(&*current.borrow());
                 (StatusCode::OK, json.expect("a status is valid JSON"))
             }
             _ => (StatusCode::NOT_FOUND, String::new()),
         });
         let listeners = listen(config, &urls, Some(&tls), "declared-cluster-port", handler).await?;
-        Ok(StatusPort { host: config.host.clone(), port, tls, published, _listeners: listeners })
+        Ok(StatusPort {
+            host: config.host.clone(),
+            port,
+            tls,
+            published,
+            callers,
+            _listeners: listeners,
+        })
     }
 
     /// Checks that this process would accept its own certificate at its advertised URL.
@@ -87,30 +104,40 @@ impl StatusPort {
 
     /// Reads the status of `peer`.
     pub(crate) async fn poll(&self, peer: &DeclaredMember) -> Poll {
-        let result = timeout(POLL_TIMEOUT, self.request(peer)).await;
+        let poll = self.poll_url(&peer.peer_url).await;
+        match poll.status().map(|status| &status.process) {
+            // A stale DNS record can lead to another process, even to one of another cluster.
+            Some(found) if !found.is(peer) => Poll::Silent(format!(
+                "its address belongs to {:?}, which advertises {:?}",
+                found.name, found.peer_url
+            )),
+            _ => poll,
+        }
+    }
+
+    /// Returns the peer URLs of the processes that have read the status since the previous call.
+    pub(crate) fn take_callers(&self) -> BTreeSet<String> {
+        self.callers.send_replace(BTreeSet::new())
+    }
+
+    /// Reads the status of whichever process is at `peer_url`, which must be a valid TCP URL.
+    pub(crate) async fn poll_url(&self, peer_url: &str) -> Poll {
+        let url = with_port(&peer_url.parse().expect("the URL was checked"), self.port);
+        let result = timeout(POLL_TIMEOUT, self.request(&url)).await;
         result.unwrap_or_else(|_| Poll::Silent(format!("timeout on port {}", self.port)))
     }
 
-    async fn request(&self, peer: &DeclaredMember) -> Poll {
-        let peer_url = peer.peer_url.parse().expect("the declaration was checked");
-        let url = with_port(&peer_url, self.port);
-        let socket = match self.host.connect(&url).await {
+    async fn request(&self, url: &Url) -> Poll {
+        let socket = match self.host.connect(url).await {
             Ok(socket) => socket,
             Err(error) => return Poll::Silent(format!("{url}: {error}")),
         };
-        let response = http::get(socket, &url, &self.tls, STATUS_PATH, None).await;
-        let status = match response.and_then(|(_, body)| Ok(serde_json::from_slice(&body)?)) {
-            Ok(status) => Box::<Status>::new(status),
-            Err(error) => return Poll::Unreadable(format!("{url}: {error}")),
-        };
-        // A stale DNS record can lead to another process, even to one of another cluster.
-        let DeclaredMember { name, peer_url } = &status.process;
-        if *name != peer.name || host_of(peer_url) != host_of(&peer.peer_url) {
-            return Poll::Silent(format!(
-                "{url} belongs to {name:?}, which advertises {peer_url:?}"
-            ));
+        let path = format!("{STATUS_PATH}?{}", self.published.borrow().process.peer_url);
+        let response = http::get(socket, url, &self.tls, &path, None).await;
+        match response.and_then(|(_, body)| Ok(serde_json::from_slice(&body)?)) {
+            Ok(status) => Poll::Status(status),
+            Err(error) => Poll::Unreadable(format!("{url}: {error}")),
         }
-        Poll::Status(status)
     }
 }
 
@@ -137,7 +164,8 @@ impl Probes {
             return Ok(());
         }
         let response = self.response.subscribe();
-        let handler: Handler = Arc::new(move |path| {
+        let handler: Handler = Arc::new(move |uri| {
+            let path = uri.path();
             let (is_ready, message) = response.borrow().clone();
             let succeeds = path == "/livez" || path == "/readyz" && is_ready;
             (if succeeds { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, message)

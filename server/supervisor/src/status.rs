@@ -57,18 +57,27 @@ pub(crate) struct Data {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct DurableState {
     pub(crate) lineage: Lineage,
-    /// Whether the member has bootstrapped the cluster, and still waits for a second voter.
+    /// Whether the member has begun the lineage, and still waits for a second voter.
     pub(crate) is_founding: bool,
     /// Whether the member was chosen as the survivor, and has yet to force a new cluster.
     pub(crate) is_forcing: bool,
     /// The names of the processes that may replace this member's cluster in a recovery. While there
     /// are any, the member is *paused*: it has promised them not to run.
     pub(crate) paused_for: BTreeSet<String>,
+    /// The hosts of the cluster's members, when this member last had a quorum.
+    #[serde(default)]
+    pub(crate) member_hosts: BTreeSet<String>,
 }
 
 impl DurableState {
     pub(crate) fn new(lineage: Lineage) -> DurableState {
-        DurableState { lineage, is_founding: false, is_forcing: false, paused_for: BTreeSet::new() }
+        DurableState {
+            lineage,
+            is_founding: false,
+            is_forcing: false,
+            paused_for: BTreeSet::new(),
+            member_hosts: BTreeSet::new(),
+        }
     }
 }
 
@@ -104,6 +113,11 @@ pub(crate) struct View {
 }
 
 impl View {
+    /// The hosts in the peer URLs of all members.
+    pub(crate) fn hosts(&self) -> BTreeSet<String> {
+        self.members.iter().flat_map(|it| &it.peer_urls).filter_map(|url| host_of(url)).collect()
+    }
+
     pub(crate) fn voters(&self) -> impl Iterator<Item = &ListedMember> {
         self.members.iter().filter(|member| member.is_voter)
     }

@@ -2,21 +2,21 @@
 
 use std::convert::Infallible;
 use std::future::pending;
-use std::pin::Pin;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tenure_net::ReasonThrottle;
 use tenure_server::{Config, OnLogLevel, OnPhase, ServeError, StartError, StopError};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::decision::{self, Action, Observation, Origin};
-use crate::declaration::{Declaration, DeclaredMember, Recovery};
+use crate::declaration::{Declaration, DeclaredMember, host_of};
 use crate::error::SupervisorError;
 use crate::member::RunningMember;
+use crate::platform::{LocalFuture, Platform, with_timeout};
 use crate::ports::{Probes, StatusPort};
-use crate::status::{Data, DurableState, Lineage, LogEnd, Shutdown, Status};
+use crate::status::{Data, DurableState, Lineage, LogEnd, Poll, Shutdown, Status};
 use crate::volume::Volume;
 
 /// The pause between two rounds while the member runs and nothing has to change.
@@ -25,31 +25,14 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 const WAITING_INTERVAL: Duration = Duration::from_millis(500);
 /// The minimum pause after a failed attempt to create a member.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-const DECLARATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time that running members get to contact a new process, before that process bootstraps.
+const BOOTSTRAP_DELAY: Duration = Duration::from_secs(8);
 /// The time for which a stopping member waits for an unreadable declaration, which may no longer
 /// list it. After an uninstall, the declaration stays unreadable.
 const UNREADABLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time without a member after which a process may [report that it is
 /// ready](decision::yields_to_update).
 const YIELD_DELAY: Duration = Duration::from_secs(20);
-
-/// A boxed future that need not be `Send`.
-pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
-
-/// The services that differ between a real deployment and a simulation. Errors are messages for the
-/// operator; the supervisor logs them and tries again.
-pub trait Platform {
-    /// Reads the current declaration.
-    fn read_declaration(&self) -> LocalFuture<'_, Result<Declaration, String>>;
-
-    /// Restores the backup or the snapshot that `recovery` names, as the one-member cluster and
-    /// into the empty data directory that `config` describes.
-    fn restore<'a>(
-        &'a self,
-        recovery: &'a Recovery,
-        config: &'a Config,
-    ) -> LocalFuture<'a, Result<(), String>>;
-}
 
 /// The settings of a supervisor.
 pub struct Options {
@@ -147,7 +130,7 @@ impl Supervisor {
             if self.status.shutdown.is_some() && !self.defer_shutdown(&seen) {
                 return self.stop_member().await;
             }
-            let interval = match decision::next_action(&seen) {
+            let interval = match self.decide(&seen).await {
                 Action::Run => self.run_member(&seen).await?,
                 action => {
                     self.stop_member().await?;
@@ -178,12 +161,41 @@ impl Supervisor {
         let peers = members.filter(|member| member.name != self.status.process.name);
         let poll = async |peer: &DeclaredMember| (peer.clone(), self.status_port.poll(peer).await);
         let peers = join_all(peers.map(poll)).await;
-        Observation { own: self.status.clone(), peers }
+        let callers = self.poll_callers().await;
+        Observation { own: self.status.clone(), peers, callers }
+    }
+
+    /// Reads the statuses of the undeclared processes that have contacted this one, if it is empty.
+    async fn poll_callers(&self) -> Vec<Status> {
+        let mut urls = self.status_port.take_callers();
+        if self.status.data.is_some() {
+            return Vec::new();
+        }
+        for member in self.latest.iter().flat_map(|(declaration, _)| &declaration.members) {
+            urls.retain(|url| host_of(url) != host_of(&member.peer_url));
+        }
+        let polls = join_all(urls.iter().map(|url| self.status_port.poll_url(url))).await;
+        polls.iter().filter_map(Poll::status).cloned().collect()
+    }
+
+    /// Returns the next action. Before it creates a first cluster, it looks for an earlier one
+    /// whose members are no longer declared.
+    async fn decide(&self, seen: &Observation) -> Action {
+        let action = decision::next_action(seen);
+        if !matches!(action, Action::Create { .. }) || seen.latest_recovery().is_some() {
+            return action;
+        }
+        if self.idle_since.elapsed() < BOOTSTRAP_DELAY {
+            return Action::Wait("listening for the members of an earlier cluster".to_owned());
+        }
+        match with_timeout(self.options.platform.check_no_earlier_volumes()).await {
+            Ok(()) => action,
+            Err(why) => Action::Wait(why),
+        }
     }
 
     async fn read_declaration(&mut self) -> Option<Declaration> {
-        let read = timeout(DECLARATION_TIMEOUT, self.options.platform.read_declaration()).await;
-        let read = read.unwrap_or_else(|_| Err("the request has timed out".to_owned()));
+        let read = with_timeout(self.options.platform.read_declaration()).await;
         match read.and_then(|declaration| declaration.check().map(|()| declaration)) {
             Ok(declaration) => Some(declaration),
             Err(why) => {
@@ -222,6 +234,12 @@ impl Supervisor {
     async fn run_member(&mut self, seen: &Observation) -> Result<Duration, SupervisorError> {
         if self.data().state.is_founding && decision::is_founded(seen) {
             self.update_state(|state| state.is_founding = false)?;
+        }
+        if let Some(view) = seen.own.view.as_ref().filter(|view| view.has_quorum) && view.hosts() != self.data().state.member_hosts
+// A full disk must not stop the member, and either list is safe.
+&& let Err(error) = self.update_state(|state| state.member_hosts = view.hosts())
+        {
+            self.warn(&error.to_string());
         }
         let is_founding = self.data().state.is_founding;
         self.data().log_end = None;
@@ -358,7 +376,7 @@ impl Supervisor {
         let mut config = self.staging_config(&[&self.status.process])?;
         // The token gives the cluster and its first member ids that no former member accepts.
         config.initial_cluster_token = Some(format!("{:x}", lineage.id));
-        let mut new = DurableState::new(lineage);
+        let mut new = DurableState { is_founding: true, ..DurableState::new(lineage) };
         match origin {
             Origin::OwnLog => {
                 // The lineage changes before the log does. Otherwise, after a crash, the recovery
@@ -367,7 +385,6 @@ impl Supervisor {
                 return Ok(self.update_state(|state| *state = new)?);
             }
             Origin::Empty => {
-                new.is_founding = true;
                 tenure_server::initialize(&config).await?;
             }
             Origin::Restore(recovery) => {
@@ -459,9 +476,12 @@ impl From<SupervisorError> for Failure {
 impl From<StartError> for Failure {
     fn from(error: StartError) -> Failure {
         match error {
-            StartError::Join(_) | StartError::OthersRun { .. } => {
-                Failure::Transient(error.to_string())
-            }
+            StartError::Join(_) => Failure::Transient(error.to_string()),
+            // All declared members are paused, so the error's own advice does not apply.
+            StartError::OthersRun { members, .. } => Failure::Transient(format!(
+                "undeclared members of this cluster are running: {members}. Stop them; or, if this \
+                 data is a copy of theirs, restore a snapshot or the backup instead"
+            )),
             error => Failure::Fatal(ServeError::from(error).into()),
         }
     }

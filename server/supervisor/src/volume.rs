@@ -5,7 +5,7 @@
 //! member/supervisor/state    the supervisor's `DurableState`, which moves with that data
 //! supervisor/state           the recovery number that was witnessed while there was no member
 //! staging/member/            a new member, while it is created
-//! member.removed/            the data of the previous member, which the cluster had removed
+//! member.removed/            the data of a removed member, while it is deleted
 //! member.diverged/           the data of a member whose log contradicted the cluster's
 //! member.before-recovery-N/  the data that recovery N has replaced
 //! ```
@@ -60,6 +60,7 @@ impl Volume {
             self.host.rename_directory(&staged, &self.member).map_err(at(&staged))?;
         }
         self.clear_staging()?;
+        self.delete_removed()?;
         self.read_data()
     }
 
@@ -97,6 +98,11 @@ impl Volume {
         self.read_record(&self.member)
     }
 
+    fn delete_removed(&self) -> Result<(), SupervisorError> {
+        let path = self.member.with_extension("removed");
+        self.host.remove_directory(&path).map_err(at(&path))
+    }
+
     fn move_aside(&self, old: &Lineage, new: &Lineage) -> Result<(), SupervisorError> {
         let has_diverged = matches!(
             self.record()?.fault,
@@ -108,8 +114,11 @@ impl Volume {
         } else if has_diverged {
             aside.set_extension("diverged");
         } else {
-            // The cluster has all committed data of a removed member, so one copy is enough.
-            self.host.remove_directory(&aside).map_err(at(&aside))?;
+            // The cluster has all committed data of a removed member, and its successor needs the
+            // space. The rename makes the deletion atomic.
+            tracing::info!("deleting the data of the member that the cluster has removed");
+            self.delete_removed()?;
+            return self.host.rename_directory(&self.member, &aside).map_err(at(&aside));
         }
         while self.exists(&aside)? {
             aside.as_mut_os_string().push("-again");

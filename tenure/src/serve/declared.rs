@@ -95,6 +95,13 @@ impl Platform for RealPlatform {
         }
     }
 
+    fn check_no_earlier_volumes(&self) -> LocalFuture<'_, Result<(), String>> {
+        match &self.source {
+            Source::StatefulSet(set) => Box::pin(set.check_no_earlier_volumes()),
+            Source::File(_) => Box::pin(async { Ok(()) }),
+        }
+    }
+
     fn restore<'a>(
         &'a self,
         recovery: &'a Recovery,
@@ -103,6 +110,12 @@ impl Platform for RealPlatform {
         Box::pin(async move {
             let output = self.run_restore(recovery, config).await;
             let output = output.map_err(|error| format!("cannot run the restore: {error}"))?;
+            if output.status.code().is_none() {
+                return Err(format!(
+                    "the restore was killed ({}); check the memory limit",
+                    output.status
+                ));
+            }
             if !output.status.success() {
                 let message = String::from_utf8_lossy(&output.stderr);
                 return Err(format!("{} ({})", message.trim(), output.status));

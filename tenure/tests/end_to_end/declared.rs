@@ -107,7 +107,8 @@ async fn a_cluster_is_restored_once_and_then_shrinks() {
     deployment.declare(2, &restore("mistyped.db"));
     await_log(&first, "mistyped.db").await;
     deployment.declare(2, &restore("saved.db"));
-    deployment.await_value(2, "saved").await;
+    deployment.await_value(1, "saved").await;
+    // The first member serves only once a write would be on two disks.
     assert!(deployment.path("n2.etcd/member.before-recovery-1/identity").exists());
     deployment.put(2, "later").await;
 

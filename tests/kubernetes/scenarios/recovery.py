@@ -152,3 +152,42 @@ def bucket_credentials(db):
     wait_for_upload(db)
     db.run_cron_job("verify")
     assert db.incarnations() == before
+
+
+@scenario
+def snapshot_outlives_cluster(db):
+    """After the loss of all volumes, the job keeps the last snapshot of the lost cluster."""
+    db.upgrade("--wait", replicas=1, snapshots={"enabled": True, "schedules": {"hourly": "0 0 29 2 *"}})
+    db.tenure(0, "put", "key", "precious")
+    db.run_cron_job("hourly")
+    db.run_cron_job("hourly")
+    db.lose_volumes(0)
+    db.wait_for_rollout()
+    db.run_cron_job("hourly")
+    files = db.claim_path(f"{NAME}-snapshots").glob("hourly.db.*")
+    [kept] = [file for file in files if file.suffix != ".cluster"]
+    assert b"precious" in kept.read_bytes()
+
+
+@scenario
+def shrink_to_lost_volume(db):
+    """The only pod that remains has lost its volume, and gets the data from those that leave."""
+    db.deploy()
+    path = db.claim_path(f"data-{NAME}-0")
+    path.rename(f"{path}.lost")
+    db.delete(0, kill=True)
+    db.wait_for_writes()
+    db.upgrade(replicas=1)
+    db.lose_volumes(0)
+    db.check()
+
+
+@scenario
+def restart_without_survivors(db):
+    """A stopped cluster is started with only one pod, whose volume is new. That pod waits."""
+    db.deploy()
+    db.uninstall()
+    db.kubectl("delete", f"pvc/data-{NAME}-0")
+    db.upgrade(replicas=1)
+    wait("the reason in the log", lambda: "Scale up" in db.kubectl("logs", f"{NAME}-0"))
+    db.deploy(replicas=3)

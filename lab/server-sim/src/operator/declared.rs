@@ -147,7 +147,8 @@ impl DeclaredOperator {
     async fn lose_volumes(&self) {
         let cluster = &*self.cluster;
         let mut lost = cluster.shuffled();
-        if cluster.percent(30) {
+        let is_rolled_back = cluster.percent(30);
+        if is_rolled_back {
             lost.truncate(1);
             lost[0].stop().await;
             let copy = lost[0].copy_data();
@@ -159,9 +160,24 @@ impl DeclaredOperator {
             lost.truncate((lost.len() - 1) / 2);
             self.empty(&lost).await;
         }
+        if !lost.is_empty() && !is_rolled_back && cluster.percent(40) {
+            return self.shrink_to(&lost).await;
+        }
         self.maybe_with_faults(start(cluster, &lost)).await;
         self.await_replacement(&lost).await;
         self.converge(&lost).await;
+    }
+
+    /// Declares only the stopped servers `empty`, which must get the data from the undeclared ones.
+    /// Then declares all servers again.
+    async fn shrink_to(&self, empty: &[Rc<Server>]) {
+        let cluster = &*self.cluster;
+        let stays = |member: &DeclaredMember| empty.iter().any(|it| it.name() == member.name);
+        self.edit(|declaration| declaration.members.retain(stays));
+        start(cluster, empty).await;
+        self.await_replacement(empty).await;
+        self.declare_size(cluster.servers.len());
+        self.converge(&cluster.servers).await;
     }
 
     async fn update_while_degraded(&self) {

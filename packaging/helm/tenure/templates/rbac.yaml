@@ -18,6 +18,8 @@ metadata:
   labels: {{- include "tenure.labels" . | nindent 4 }}
 rules:
   - { apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}], verbs: [get] }
+  # Before a bootstrap, pod 0 looks for the volumes of an earlier cluster.
+  - { apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::observation::{Observation, proves_obsolete};
-use crate::declaration::{Declaration, DeclaredMember, Recovery, RecoverySource};
+use crate::declaration::{Declaration, DeclaredMember, Recovery, RecoverySource, host_of};
 use crate::status::{Data, Lineage, Status};
 
 /// The next step of a supervisor. Every action except `Run` first stops a running member.
@@ -60,8 +60,9 @@ pub(crate) enum Origin {
 
 pub(crate) fn next_action(seen: &Observation) -> Action {
     // The record keeps this process from bootstrapping if a scale-down later hides the survivors.
+    let data_of_contacts = seen.contacts().filter_map(|status| status.data.as_ref());
     if seen.own.data.is_none()
-        && let Some(number) = seen.all_data().map(|data| data.state.lineage.recovery).max()
+        && let Some(number) = data_of_contacts.map(|data| data.state.lineage.recovery).max()
         && Some(number) > seen.own.witnessed
     {
         return Action::Witness(number);
@@ -99,7 +100,14 @@ fn run(seen: &Observation, data: &Data) -> Result<Action, String> {
     }
     if data.is_rejected {
         seen.own_declaration()?;
-        return Err(format!("the cluster has rejected this member's data. {NEEDS_QUORUM}"));
+        return Err(format!("the cluster has rejected this member's data. {}", needs_quorum(seen)));
+    }
+    if seen.own.view.is_none() && is_copied(seen, data) {
+        return Err(format!(
+            "this data belongs to a cluster on the hosts {:?}. If that cluster has moved here, \
+             declare a recovery from the survivors. To copy it, restore a snapshot or the backup",
+            data.state.member_hosts
+        ));
     }
     // Of two unrelated clusters that both have a quorum, only the one with more processes serves.
     let rank = |status: &Status, data: &Data| {
@@ -135,12 +143,26 @@ fn resume(seen: &Observation, data: &Data) -> Result<Action, String> {
     }
 }
 
-const NEEDS_QUORUM: &str = "The leader will add this process as a new member. If the quorum is \
-    lost permanently, declare a recovery";
+/// Whether `data` is from a cluster of several members, none of which is declared here. Such a copy
+/// must not start: it would dial the original members, and could take the place of one.
+fn is_copied(seen: &Observation, data: &Data) -> bool {
+    let hosts = &data.state.member_hosts;
+    let declared = seen.peers.iter().map(|(member, _)| member).chain([&seen.own.process]);
+    let mut declared_hosts = declared.filter_map(|member| host_of(&member.peer_url));
+    hosts.len() > 1 && !declared_hosts.any(|host| hosts.contains(&host))
+}
+
+fn needs_quorum(seen: &Observation) -> String {
+    format!(
+        "The leader will add this process as a new member. If the quorum is lost permanently, \
+         declare a recovery with a number above {}",
+        seen.latest_recovery().unwrap_or(0)
+    )
+}
 
 fn join(seen: &Observation) -> Result<Action, String> {
     seen.own_declaration()?;
-    if seen.all_data().next().is_none() {
+    if seen.contacts().all(|status| status.data.is_none()) {
         return Err(
             "a cluster has existed, but no member with its data responds. Declare and start \
             the members that have data, or declare a restore. To begin with an empty cluster, stop \
@@ -159,7 +181,8 @@ fn join(seen: &Observation) -> Result<Action, String> {
             member_id: entry.id,
         })
     };
-    seen.others().find_map(offer).ok_or_else(|| format!("the cluster exists. {NEEDS_QUORUM}"))
+    let action = seen.contacts().find_map(offer);
+    action.ok_or_else(|| format!("the cluster exists. {}", needs_quorum(seen)))
 }
 
 fn bootstrap(seen: &Observation) -> Result<Action, String> {

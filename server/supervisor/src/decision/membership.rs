@@ -38,8 +38,8 @@ pub(crate) fn needed_changes(seen: &Observation) -> Vec<Change> {
     changes
 }
 
-/// Whether a newly bootstrapped cluster may serve clients. Until it has a second voter, a write
-/// would be acknowledged when it is on one disk only.
+/// Whether a bootstrapped or recovered cluster may serve clients. Until it has a second voter, a
+/// write would be acknowledged when it is on one disk only.
 pub(crate) fn is_founded(seen: &Observation) -> bool {
     let is_single = seen.declaration().is_some_and(|declaration| declaration.members.len() == 1);
     is_single || seen.own.view.as_ref().is_some_and(|view| view.voters().count() > 1)

@@ -12,6 +12,9 @@ pub(crate) struct Observation {
     pub(crate) own: Status,
     /// The other members of the latest declaration that could be read.
     pub(crate) peers: Vec<(DeclaredMember, Poll)>,
+    /// The statuses of undeclared processes that have contacted this one, if it has no data. They
+    /// may be members that cannot leave before this process has joined them.
+    pub(crate) callers: Vec<Status>,
 }
 
 impl Observation {
@@ -28,6 +31,16 @@ impl Observation {
     /// The statuses of this process and of the peers that have responded.
     pub(super) fn all(&self) -> impl Iterator<Item = &Status> {
         self.others().chain([&self.own])
+    }
+
+    /// The statuses of the processes through which this one could join: its peers, and the callers
+    /// that mean this process. A caller with a stale DNS record can be of another cluster.
+    pub(super) fn contacts(&self) -> impl Iterator<Item = &Status> {
+        let declares_own = |caller: &&Status| {
+            let mut members = caller.declaration.iter().flat_map(|it| &it.members);
+            members.any(|member| member.is(&self.own.process))
+        };
+        self.others().chain(self.callers.iter().filter(declares_own))
     }
 
     pub(super) fn all_data(&self) -> impl Iterator<Item = &Data> {
@@ -64,7 +77,7 @@ impl Observation {
 
     /// The highest recovery number in any data that a process has or has witnessed. `None` means
     /// that no process knows of a cluster.
-    pub(super) fn latest_recovery(&self) -> Option<u64> {
+    pub(crate) fn latest_recovery(&self) -> Option<u64> {
         let number = |status: &Status| match &status.data {
             Some(data) => Some(data.state.lineage.recovery),
             None => status.witnessed,

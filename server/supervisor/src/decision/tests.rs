@@ -39,7 +39,7 @@ fn seen_by(position: usize, statuses: &[Status]) -> Observation {
     let mut others = statuses.to_vec();
     let own = others.remove(position);
     let polled = |status: Status| (status.process.clone(), Poll::Status(status.into()));
-    Observation { own, peers: others.into_iter().map(polled).collect() }
+    Observation { own, peers: others.into_iter().map(polled).collect(), callers: Vec::new() }
 }
 
 fn data(status: &mut Status) -> &mut Data {
@@ -143,4 +143,25 @@ fn a_process_that_has_seen_a_survivor_does_not_bootstrap_after_a_scale_down() {
     assert_waits(&seen_by(0, &statuses[..1]), "a cluster has existed");
     declare_recovery(&mut statuses[0]);
     assert_waits(&seen_by(0, &statuses[..1]), "no declared member has a usable log");
+}
+
+#[test]
+fn a_caller_counts_only_if_its_declaration_has_this_process() {
+    let [mut own, caller, _] = healthy();
+    (own.data, own.view) = (None, None);
+    let mut seen = Observation { own, peers: Vec::new(), callers: vec![caller] };
+    assert_eq!(next_action(&seen), Action::Witness(0));
+    let declared = &mut seen.callers[0].declaration.as_mut().unwrap().members[0];
+    declared.peer_url = "http://n1.elsewhere:2380".to_owned();
+    assert!(matches!(next_action(&seen), Action::Create { .. }));
+}
+
+#[test]
+fn a_member_may_move_but_a_copy_of_the_cluster_does_not_start() {
+    let mut statuses = healthy();
+    statuses[0].view = None;
+    data(&mut statuses[0]).state.member_hosts = ["old1", "n2"].map(String::from).into();
+    assert_eq!(next_action(&seen_by(0, &statuses)), Action::Run);
+    data(&mut statuses[0]).state.member_hosts = ["old1", "old2"].map(String::from).into();
+    assert_waits(&seen_by(0, &statuses), "belongs to a cluster on the hosts");
 }
