@@ -29,9 +29,13 @@ impl Node {
     }
 
     /// Abandons any campaign, and waits one more election timeout for other servers to elect a
-    /// leader. Forgets the silent leader, so that this server's clients can move to another server.
+    /// leader.
     fn await_election(&mut self) {
-        if self.leader_id().is_some() || !matches!(self.role, Role::Follower(_)) {
+        // A silent leader is forgotten, so that clients can move to another server. A voter whose
+        // disk has stalled keeps its leader: if all disks stall, there is no better server.
+        let is_passive = self.is_switch_held() || !self.may_campaign();
+        let forgets_leader = is_passive && self.leader_id().is_some();
+        if forgets_leader || !matches!(self.role, Role::Follower(_)) {
             self.become_follower(self.current_term(), None);
         }
         self.reset_election_deadline();
@@ -45,7 +49,8 @@ impl Node {
     /// followers of a dead leader from splitting the vote.
     pub(crate) fn on_leader_unreachable(&mut self) {
         let delay_us = self.random.below(self.options.broken_connection_spread_us);
-        let soon = self.now.after(delay_us);
+        // A learner would only forget a leader that may be alive.
+        let soon = if self.may_campaign() { self.now.after(delay_us) } else { Time::NEVER };
         if let Role::Follower(follower) = &mut self.role {
             follower.heard_at = None;
             follower.election_deadline = follower.election_deadline.min(soon);
