@@ -29,17 +29,20 @@ pub(super) struct Dialer {
 impl Dialer {
     /// Returns the result of the next attempt that ends. `urls` must not be empty. Cancel safe.
     pub(super) async fn next(&mut self, host: &Host, urls: &[Url]) -> (Url, io::Result<Socket>) {
-        loop {
+        let (url, result) = loop {
+            // A waiting socket comes first, or new ones would always wait until they are stale.
+            if let Some(Ok(ended)) = self.attempts.try_join_next() {
+                break ended;
+            }
             self.start_attempt(host, urls);
             tokio::select! {
                 biased;
-                Some(Ok((url, result))) = self.attempts.join_next() => {
-                    self.in_flight.remove(&url);
-                    return (url, result);
-                }
+                Some(Ok(ended)) = self.attempts.join_next() => break ended,
                 () = sleep(ATTEMPT_DELAY) => {}
             }
-        }
+        };
+        self.in_flight.remove(&url);
+        (url, result)
     }
 
     /// Cancels all attempts. The next connection is first tried at `working`, if that is given.
