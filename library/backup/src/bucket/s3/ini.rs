@@ -28,7 +28,12 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<&str, Section>, usize> {
         if let Some((key, key_indent)) = &latest
             && indent > *key_indent
         {
-            section?.entry(key.clone()).or_default().extend(["\n", content]);
+            let value = section?.entry(key.clone()).or_default();
+            let has_nested_keys = value.is_empty() || value.starts_with('\n');
+            if has_nested_keys && !content.contains('=') {
+                return Err(number);
+            }
+            value.extend(["\n", content]);
         } else if let Some((name, _)) = content.strip_prefix('[').and_then(|it| it.rsplit_once(']'))
         {
             sections.entry(name).or_default();

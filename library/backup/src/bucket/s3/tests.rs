@@ -101,6 +101,7 @@ fn a_profile_that_cannot_work_is_refused_by_its_key() {
     for (profile, name) in [
         ("no assignment", "AWS_CONFIG_FILE"),
         ("aws_access_key_id = id", "aws_access_key_id of the profile default"),
+        ("s3 =\n  addressing_style: path", "AWS_CONFIG_FILE"),
         ("services = missing", "services"),
         ("ca_bundle = ~/missing", "ca_bundle"),
         ("s3 =\n  addressing_style = host", "s3.addressing_style"),
