@@ -79,7 +79,7 @@ resources:
   limits: { memory: 1Gi }
 
 # The account of the members and of the job that verifies the backup. The members use it to read
-# their own StatefulSet.
+# their own StatefulSet, and to list its volume claims.
 serviceAccount:
   create: true
   # Defaults to NAME.

@@ -87,6 +87,8 @@ struct Supervisor {
     is_stopping: watch::Receiver<bool>,
     /// The time since which no member has been running.
     idle_since: Instant,
+    /// The time since which this process has been ready to create a first cluster.
+    bootstrap_since: Option<Instant>,
     log_throttle: ReasonThrottle,
 }
 
@@ -114,6 +116,7 @@ impl Supervisor {
             latest: None,
             is_stopping,
             idle_since: Instant::now(),
+            bootstrap_since: None,
             log_throttle: ReasonThrottle::default(),
         })
     }
@@ -165,27 +168,33 @@ impl Supervisor {
         Observation { own: self.status.clone(), peers, callers }
     }
 
-    /// Reads the statuses of the undeclared processes that have contacted this one, if it is empty.
-    async fn poll_callers(&self) -> Vec<Status> {
+    /// Reads the statuses of the undeclared processes that have contacted this one, unless its
+    /// member runs.
+    async fn poll_callers(&mut self) -> Vec<Status> {
         let mut urls = self.status_port.take_callers();
-        if self.status.data.is_some() {
+        if self.member.is_some() {
             return Vec::new();
         }
         for member in self.latest.iter().flat_map(|(declaration, _)| &declaration.members) {
             urls.retain(|url| host_of(url) != host_of(&member.peer_url));
         }
         let polls = join_all(urls.iter().map(|url| self.status_port.poll_url(url))).await;
+        if polls.iter().any(|poll| poll.status().is_none()) {
+            // That caller may have data.
+            self.bootstrap_since = None;
+        }
         polls.iter().filter_map(Poll::status).cloned().collect()
     }
 
     /// Returns the next action. Before it creates a first cluster, it looks for an earlier one
     /// whose members are no longer declared.
-    async fn decide(&self, seen: &Observation) -> Action {
+    async fn decide(&mut self, seen: &Observation) -> Action {
         let action = decision::next_action(seen);
         if !matches!(action, Action::Create { .. }) || seen.latest_recovery().is_some() {
+            self.bootstrap_since = None;
             return action;
         }
-        if self.idle_since.elapsed() < BOOTSTRAP_DELAY {
+        if self.bootstrap_since.get_or_insert_with(Instant::now).elapsed() < BOOTSTRAP_DELAY {
             return Action::Wait("listening for the members of an earlier cluster".to_owned());
         }
         match with_timeout(self.options.platform.check_no_earlier_volumes()).await {
@@ -235,10 +244,11 @@ impl Supervisor {
         if self.data().state.is_founding && decision::is_founded(seen) {
             self.update_state(|state| state.is_founding = false)?;
         }
-        if let Some(view) = seen.own.view.as_ref().filter(|view| view.has_quorum) && view.hosts() != self.data().state.member_hosts
-// A full disk must not stop the member, and either list is safe.
-&& let Err(error) = self.update_state(|state| state.member_hosts = view.hosts())
+        if let Some(view) = seen.own.view.as_ref().filter(|view| view.has_quorum)
+            && view.hosts() != self.data().state.member_hosts
+            && let Err(error) = self.update_state(|state| state.member_hosts = view.hosts())
         {
+            // A full disk must not stop the member, and either list is safe.
             self.warn(&error.to_string());
         }
         let is_founding = self.data().state.is_founding;

@@ -147,8 +147,7 @@ impl DeclaredOperator {
     async fn lose_volumes(&self) {
         let cluster = &*self.cluster;
         let mut lost = cluster.shuffled();
-        let is_rolled_back = cluster.percent(30);
-        if is_rolled_back {
+        if cluster.percent(30) {
             lost.truncate(1);
             lost[0].stop().await;
             let copy = lost[0].copy_data();
@@ -160,7 +159,7 @@ impl DeclaredOperator {
             lost.truncate((lost.len() - 1) / 2);
             self.empty(&lost).await;
         }
-        if !lost.is_empty() && !is_rolled_back && cluster.percent(40) {
+        if !lost.is_empty() && cluster.percent(40) {
             return self.shrink_to(&lost).await;
         }
         self.maybe_with_faults(start(cluster, &lost)).await;
@@ -168,14 +167,14 @@ impl DeclaredOperator {
         self.converge(&lost).await;
     }
 
-    /// Declares only the stopped servers `empty`, which must get the data from the undeclared ones.
+    /// Declares only the stopped servers `lost`, which must get the data from the undeclared ones.
     /// Then declares all servers again.
-    async fn shrink_to(&self, empty: &[Rc<Server>]) {
+    async fn shrink_to(&self, lost: &[Rc<Server>]) {
         let cluster = &*self.cluster;
-        let stays = |member: &DeclaredMember| empty.iter().any(|it| it.name() == member.name);
+        let stays = |member: &DeclaredMember| lost.iter().any(|it| it.name() == member.name);
         self.edit(|declaration| declaration.members.retain(stays));
-        start(cluster, empty).await;
-        self.await_replacement(empty).await;
+        start(cluster, lost).await;
+        self.await_replacement(lost).await;
         self.declare_size(cluster.servers.len());
         self.converge(&cluster.servers).await;
     }

@@ -70,7 +70,7 @@ pub(crate) fn next_action(seen: &Observation) -> Action {
     // A function below returns `Err` with the reason if the process must wait.
     let action = match (seen.pending_recovery(), &seen.own.data) {
         (Some(recovery), _) => recover(seen, recovery),
-        (None, Some(data)) if !seen.others().any(|peer| proves_obsolete(peer, data)) => {
+        (None, Some(data)) if !seen.contacts().any(|peer| proves_obsolete(peer, data)) => {
             run(seen, data)
         }
         (None, _) if seen.latest_recovery().is_some() => join(seen),
@@ -149,7 +149,11 @@ fn is_copied(seen: &Observation, data: &Data) -> bool {
     let hosts = &data.state.member_hosts;
     let declared = seen.peers.iter().map(|(member, _)| member).chain([&seen.own.process]);
     let mut declared_hosts = declared.filter_map(|member| host_of(&member.peer_url));
-    hosts.len() > 1 && !declared_hosts.any(|host| hosts.contains(&host))
+    // The list is out of date if the others have moved while this member was down.
+    let mut serving = seen.others().filter(|it| it.has_quorum()).filter_map(|it| it.data.as_ref());
+    !serving.any(|other| other.state.lineage.id == data.state.lineage.id)
+        && hosts.len() > 1
+        && !declared_hosts.any(|host| hosts.contains(&host))
 }
 
 fn needs_quorum(seen: &Observation) -> String {

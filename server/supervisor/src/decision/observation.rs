@@ -12,8 +12,8 @@ pub(crate) struct Observation {
     pub(crate) own: Status,
     /// The other members of the latest declaration that could be read.
     pub(crate) peers: Vec<(DeclaredMember, Poll)>,
-    /// The statuses of undeclared processes that have contacted this one, if it has no data. They
-    /// may be members that cannot leave before this process has joined them.
+    /// The statuses of undeclared processes that have contacted this one, if it has no member.
+    /// They may be members that cannot leave before this process has joined them.
     pub(crate) callers: Vec<Status>,
 }
 

@@ -159,9 +159,13 @@ fn a_caller_counts_only_if_its_declaration_has_this_process() {
 #[test]
 fn a_member_may_move_but_a_copy_of_the_cluster_does_not_start() {
     let mut statuses = healthy();
-    statuses[0].view = None;
+    for status in &mut statuses {
+        status.view = None;
+    }
     data(&mut statuses[0]).state.member_hosts = ["old1", "n2"].map(String::from).into();
     assert_eq!(next_action(&seen_by(0, &statuses)), Action::Run);
     data(&mut statuses[0]).state.member_hosts = ["old1", "old2"].map(String::from).into();
     assert_waits(&seen_by(0, &statuses), "belongs to a cluster on the hosts");
+    statuses[1] = healthy()[1].clone();
+    assert_eq!(next_action(&seen_by(0, &statuses)), Action::Run);
 }
