@@ -16,8 +16,8 @@ pub(crate) struct ControlPlane {
     pub(crate) declaration: RefCell<Option<Declaration>>,
     /// Whether half of the reads of the declaration fail.
     pub(crate) is_flaky: Cell<bool>,
-    /// Whether the operator has ever declared a recovery.
-    pub(crate) has_recovered: Cell<bool>,
+    /// Whether a recovery or a resize may have removed the last member with the old release.
+    pub(crate) may_raise_level_early: Cell<bool>,
     /// The file from which a restore reads. Without one, the restore fails.
     pub(crate) snapshot: RefCell<Option<File>>,
 }

@@ -322,9 +322,9 @@ impl Server {
                     self.is_refused_permanently.set(true);
                 }
             }
-            // A recovery in the middle of an upgrade begins with one member, which raises the
+            // A recovery or a resize during an upgrade can leave only new members, which raise the
             // feature level. The advice works: this server's next start has the new release.
-            _ if self.control_plane.has_recovered.get()
+            _ if self.control_plane.may_raise_level_early.get()
                 && what().contains("start it with a newer version") => {}
             // After a split, the states may be compared before the logs are.
             _ if is_split && !self.is_healthy.get() && what().contains(SPLIT_SYMPTOM) => {}

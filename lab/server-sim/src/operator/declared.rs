@@ -173,6 +173,7 @@ impl DeclaredOperator {
         let cluster = &*self.cluster;
         let stays = |member: &DeclaredMember| lost.iter().any(|it| it.name() == member.name);
         self.edit(|declaration| declaration.members.retain(stays));
+        cluster.control_plane.may_raise_level_early.set(true);
         start(cluster, lost).await;
         self.await_replacement(lost).await;
         self.declare_size(cluster.servers.len());
@@ -284,7 +285,7 @@ impl DeclaredOperator {
     fn declare_recovery(&self, from: RecoverySource) -> Option<tenure_supervisor::Recovery> {
         let number = self.cluster.simulation.elapsed().as_secs();
         tracing::info!("operator: declares recovery {number} from {from:?}");
-        self.cluster.control_plane.has_recovered.set(true);
+        self.cluster.control_plane.may_raise_level_early.set(true);
         let recovery = tenure_supervisor::Recovery { number, from, args: Vec::new() };
         self.edit(|declaration| declaration.recovery.replace(recovery))
     }
