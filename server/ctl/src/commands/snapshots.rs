@@ -81,7 +81,10 @@ fn keep_other_cluster(path: &Path, cluster_id: u64) -> io::Result<()> {
         return Ok(());
     }
     if path.try_exists()? {
-        let kept = path.with_added_extension(format!("{recorded_id:x}"));
+        let mut kept = path.with_added_extension(format!("{recorded_id:x}"));
+        while kept.try_exists()? {
+            kept.as_mut_os_string().push("-again");
+        }
         fs::rename(path, &kept)?;
         eprintln!("Kept the snapshot of another cluster as {}", kept.display());
     }
@@ -238,5 +241,17 @@ mod tests {
             let error = status_of(&bytes).expect_err(said);
             assert!(error.contains(said), "{error}");
         }
+    }
+
+    #[test]
+    fn a_kept_snapshot_is_never_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a.db");
+        for content in ["first", "second"] {
+            fs::write(&path, content).unwrap();
+            keep_other_cluster(&path, 7).unwrap();
+            fs::remove_file(path.with_added_extension("cluster")).unwrap();
+        }
+        assert_eq!(fs::read(path.with_added_extension("0")).unwrap(), b"first");
     }
 }
