@@ -31,14 +31,19 @@ pub(crate) struct PeerConnection {
     pub(crate) hello: Hello,
     pub(crate) lane: Lane,
     pub(crate) role: Role,
-    /// Whether the peer's release has requests and keepalives.
-    pub(crate) is_current: bool,
+    /// The protocol version that both ends use.
+    pub(crate) version: u32,
     /// Cancelled once another process of the same member is pinned. No message or request from
     /// this connection is handled afterwards.
     pub(crate) superseded: CancellationToken,
 }
 
 impl PeerConnection {
+    /// Whether the peer's release has requests and keepalives.
+    pub(crate) fn has_requests(&self) -> bool {
+        self.version >= REQUESTS_VERSION
+    }
+
     /// Whether this connection carries the peer's messages of `lane` to this member.
     pub(crate) fn receives(&self, lane: Lane) -> bool {
         matches!(self.role, Role::Receiving | Role::Reversed) && self.lane == lane
@@ -74,9 +79,9 @@ impl Connections {
         lane: Lane,
         role: Role,
     ) -> Arc<PeerConnection> {
-        let is_current = VERSIONS.common(versions) >= Some(REQUESTS_VERSION);
+        let version = VERSIONS.common(versions).unwrap_or(VERSIONS.oldest);
         let superseded = CancellationToken::new();
-        let connection = Arc::new(PeerConnection { hello, lane, role, is_current, superseded });
+        let connection = Arc::new(PeerConnection { hello, lane, role, version, superseded });
         let mut table = self.table();
         table.retain(|open| open.strong_count() > 0);
         table.push(Arc::downgrade(&connection));
@@ -105,7 +110,7 @@ impl Connections {
     /// Returns the peers that this member has dialed for `lane` and that accept requests, each with
     /// the URL that has worked.
     pub(crate) fn dialed(&self, lane: Lane) -> Vec<(Hello, Url)> {
-        let usable = self.in_use().filter(|it| it.lane == lane && it.is_current);
+        let usable = self.in_use().filter(|it| it.lane == lane && it.has_requests());
         usable
             .filter_map(|it| {
                 let Role::Sending(url) = &it.role else { return None };

@@ -18,7 +18,7 @@ use tenure_store::Command;
 use tenure_store::znodes::{QuotaMode, TreeCommand};
 
 /// The highest feature level (version of the commands and state) that this release supports.
-pub(crate) const FEATURE_LEVEL: u8 = 4;
+pub(crate) const FEATURE_LEVEL: u8 = 5;
 /// The feature level that has introduced quotas on znodes.
 pub(crate) const QUOTA_LEVEL: u8 = 4;
 

@@ -71,7 +71,7 @@ async fn establish_identity(transport: &TransportContext) -> io::Result<()> {
 async fn is_at_listed_address(transport: &TransportContext) -> bool {
     // An older release also opens such a connection to a process at another member's address.
     let is_dialed = transport.connections.in_use().any(|it| {
-        it.role == Role::Receiving && it.is_current && transport.is_member(it.hello.from)
+        it.role == Role::Receiving && it.has_requests() && transport.is_member(it.hello.from)
     });
     if is_dialed {
         return true;

@@ -24,7 +24,7 @@ pub(super) struct Keepalive(Option<Interval>);
 
 impl Keepalive {
     pub(super) fn new(connection: &PeerConnection) -> Keepalive {
-        Keepalive(connection.is_current.then(|| {
+        Keepalive(connection.has_requests().then(|| {
             let mut ticks = interval_at(Instant::now() + INTERVAL, INTERVAL);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             ticks

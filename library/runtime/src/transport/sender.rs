@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tenure_net::Url;
 use tenure_net::tls::Stream;
-use tenure_peer::{Frame, FrameDecoder, Lane, decode_frame, encode_frame};
+use tenure_peer::{Frame, FrameDecoder, Lane, decode_frame, encode_frame, first_version};
 use tenure_raft::{Message, NodeId};
 use tenure_replica::PeerMessage;
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf, split};
@@ -186,6 +186,7 @@ impl Sender {
                         if !is_more {
                             return Ok(());
                         }
+                        messages.retain(|message| first_version(message) <= connection.version);
                         write_messages(&mut writer, &mut messages, &mut out, &self.link).await?;
                     }
                     () = keepalive.due() => write_keepalive(&mut writer).await?,

@@ -9,12 +9,12 @@ use tenure_store::znodes::{Batch, QuotaMode, TreeCommand};
 use crate::harness::{Cluster, Disks};
 
 /// Options that make a member behave like an older release, which does not support the newest
-/// commands (its feature level is one lower).
+/// commands.
 fn older() -> Options {
-    Options { feature_level: FeatureLevel(Kv::FEATURE_LEVEL - 1), ..Options::default() }
+    Options { feature_level: FeatureLevel(3), ..Options::default() }
 }
 
-/// A command that older releases do not support, because it needs the newest feature level.
+/// A command that older releases do not support, because it needs feature level 4.
 fn newest() -> Command {
     Command::Znodes(TreeCommand::Batch(Batch {
         connection: 1,
