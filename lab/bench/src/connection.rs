@@ -14,7 +14,7 @@ use http::uri::Authority;
 use http::{HeaderMap, Request, Uri};
 use prost::Message;
 use tenure_net::{Url, socket};
-use tokio::io::BufWriter;
+use tokio::io::{AsyncRead, AsyncWrite, BufWriter};
 use tokio::task::AbortHandle;
 
 /// The size of a gRPC message's prefix: a one-byte compression flag, and a four-byte length.
@@ -88,6 +88,8 @@ impl fmt::Display for CallError {
     }
 }
 
+impl std::error::Error for CallError {}
+
 impl From<h2::Error> for CallError {
     fn from(error: h2::Error) -> CallError {
         // A single stream may be reset; if the whole connection is closed, there is an I/O error or
@@ -120,9 +122,19 @@ impl Connection {
             return Err(format!("{endpoint}: only http:// is supported"));
         }
         let failed = |error: &dyn fmt::Display| format!("cannot connect to {endpoint}: {error}");
-        let heads = heads(&authority).map_err(|error| failed(&error))?;
         let url: Url = format!("http://{authority}").parse().map_err(|error| failed(&error))?;
         let stream = socket::connect(&url).await.map_err(|error| failed(&error))?;
+        Connection::handshake(stream, "http", &authority).await
+    }
+
+    /// Starts HTTP/2 on a `stream` that is connected to `authority` (`host:port`).
+    pub(crate) async fn handshake(
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        scheme: &str,
+        authority: &str,
+    ) -> Result<Connection, String> {
+        let failed = |error: &dyn fmt::Display| format!("cannot connect to {authority}: {error}");
+        let heads = heads(scheme, authority).map_err(|error| failed(&error))?;
         let (requests, connection) = h2::client::Builder::new()
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
@@ -280,11 +292,11 @@ fn split_message(buffer: &mut Bytes) -> Option<Bytes> {
 
 /// Builds the URI and headers of each method's requests to `authority` (`host:port`), indexed by
 /// `Rpc`.
-fn heads(authority: &str) -> Result<[Request<()>; Rpc::ALL.len()], http::Error> {
+fn heads(scheme: &str, authority: &str) -> Result<[Request<()>; Rpc::ALL.len()], http::Error> {
     let authority = Authority::try_from(authority)?;
     let head = |rpc: Rpc| {
         let uri =
-            Uri::builder().scheme("http").authority(authority.clone()).path_and_query(rpc.path());
+            Uri::builder().scheme(scheme).authority(authority.clone()).path_and_query(rpc.path());
         let request = Request::post(uri.build().expect("the parts are complete"));
         let request = request.header("content-type", "application/grpc").header("te", "trailers");
         request.body(()).expect("the headers are valid")
@@ -355,7 +367,7 @@ mod tests {
 
     #[test]
     fn request_heads_are_indexed_by_rpc() {
-        let heads = heads("localhost:2379").expect("a valid authority");
+        let heads = heads("http", "localhost:2379").expect("a valid authority");
         for rpc in Rpc::ALL {
             assert_eq!(heads[rpc as usize].uri().path(), rpc.path());
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// All results of a failover benchmark, for Tenure and optionally etcd.
+/// All results of a comparison, for each measured system.
 #[derive(Debug, Default)]
 pub(crate) struct Figures {
     /// The names of the measured systems, such as Tenure and etcd.
@@ -82,8 +82,13 @@ impl Row {
     /// between rounds. Returns `None` unless there are two systems, and some round gives a finite
     /// ratio.
     pub(crate) fn ratio(&self) -> Option<Ratio> {
-        let [ours, theirs] = &self.values[..] else { return None };
-        let ratios: Vec<f64> = ours
+        if self.values.len() == 2 { self.ratio_between(0, 1) } else { None }
+    }
+
+    /// Like [`Row::ratio`], for any two systems.
+    pub(crate) fn ratio_between(&self, ours: usize, theirs: usize) -> Option<Ratio> {
+        let theirs = &self.values[theirs];
+        let ratios: Vec<f64> = self.values[ours]
             .iter()
             .filter_map(|(round, ours)| {
                 let theirs = median(theirs.get(round)?.iter().copied())?;
@@ -98,7 +103,7 @@ impl Row {
 
 /// Returns the median, or `None` if there are no values. For an even number of values, it is the
 /// mean of the two middle ones.
-fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
+pub(crate) fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
     let mut values: Vec<f64> = values.collect();
     values.sort_by(f64::total_cmp);
     let upper = *values.get(values.len() / 2)?;

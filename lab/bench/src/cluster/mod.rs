@@ -5,10 +5,10 @@
 //! is stopped at the end, even after an error or Ctrl-C.
 
 mod compare;
-mod figures;
+pub(crate) mod figures;
 mod gap;
 mod members;
-mod table;
+pub(crate) mod table;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ use tenure_ctl::stdout::print_line;
 
 /// How the result is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Output {
+pub(crate) enum Output {
     /// As text
     Table,
     /// As a Markdown table
@@ -84,17 +84,8 @@ pub struct FailoverArguments {
 
 impl FailoverArguments {
     fn systems(&self) -> Result<Vec<System>, String> {
-        let own = || {
-            std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))
-        };
-        let tenure = self.tenure_binary.clone().map_or_else(own, Ok)?;
-        // Fail now, and not after the first system has been measured for minutes.
-        for binary in [Some(&tenure), self.etcd_binary.as_ref()].into_iter().flatten() {
-            if !binary.is_file() {
-                return Err(format!("there is no program at {}", binary.display()));
-            }
-        }
-        let etcd = self.etcd_binary.clone().map(System::Etcd);
+        let tenure = tenure_program(self.tenure_binary.as_deref())?;
+        let etcd = self.etcd_binary.as_deref().map(program).transpose()?.map(System::Etcd);
         Ok([Some(System::Tenure(tenure)), etcd].into_iter().flatten().collect())
     }
 
@@ -113,22 +104,47 @@ impl FailoverArguments {
 /// point.
 pub(crate) async fn failover(arguments: &FailoverArguments) -> Result<(), String> {
     let plan = &arguments.plan()?;
-    let directory = arguments.data.join(format!("run-{}", std::process::id()));
-    fs::create_dir_all(&directory)
-        .map_err(|error| format!("cannot create {}: {error}", directory.display()))?;
     let mut figures = Figures::new(plan.systems.iter().map(System::name).collect());
-    let done = tokio::select! {
-        done = compare::run(plan, &directory, &mut figures) => done,
-        interrupted = interrupted() => Err(interrupted),
-    };
-    match &done {
-        Ok(()) => remove(&arguments.data, &directory),
-        Err(_) => eprintln!("the members' logs are in {}", directory.display()),
-    }
+    let measure = async |directory: &Path| compare::run(plan, directory, &mut figures).await;
+    let done = in_new_directory(&arguments.data, measure).await;
     match arguments.write_out {
         Output::Table => print_line(table::text(&figures).trim_end()),
         Output::Markdown => print_line(table::markdown(&figures).trim_end()),
         Output::Json => print_line(&table::json(&figures).to_string()),
+    }
+    done
+}
+
+/// Checks that a server's binary exists, so that a run fails at once, and not after another system
+/// has been measured for minutes. Returns its absolute path.
+pub(crate) fn program(path: &Path) -> Result<PathBuf, String> {
+    let found = std::path::absolute(path).ok().filter(|path| path.is_file());
+    found.ok_or_else(|| format!("there is no program at {}", path.display()))
+}
+
+/// Returns the Tenure binary to measure: the one at `path`, or else this program.
+pub(crate) fn tenure_program(path: Option<&Path>) -> Result<PathBuf, String> {
+    let own =
+        || std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"));
+    path.map_or_else(own, program)
+}
+
+/// Runs `measure` with a new directory in `data`, until it ends or this process is interrupted.
+/// The directory is kept only after an error.
+pub(crate) async fn in_new_directory(
+    data: &Path,
+    measure: impl AsyncFnOnce(&Path) -> Result<(), String>,
+) -> Result<(), String> {
+    let directory = data.join(format!("run-{}", std::process::id()));
+    fs::create_dir_all(&directory)
+        .map_err(|error| format!("cannot create {}: {error}", directory.display()))?;
+    let done = tokio::select! {
+        done = measure(&directory) => done,
+        interrupted = interrupted() => Err(interrupted),
+    };
+    match &done {
+        Ok(()) => remove(data, &directory),
+        Err(_) => eprintln!("the members' logs are in {}", directory.display()),
     }
     done
 }
