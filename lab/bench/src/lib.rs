@@ -33,6 +33,7 @@ mod timer;
 mod usage;
 mod watching;
 mod workload;
+mod zones;
 
 use std::process::ExitCode;
 
