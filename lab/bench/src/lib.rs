@@ -1,6 +1,6 @@
 //! The load generator behind `tenure bench`. It has the loads `put`, `get`, `range`, `mixed`,
-//! `txn`, `watch`, `lease` and `lock`, and the command `failover`, which starts whole clusters and
-//! compares them.
+//! `txn`, `watch`, `lease` and `lock`, and the commands `failover` and `zones`, which start whole
+//! clusters and compare them.
 //!
 //! The generator uses only the etcd v3 API, so it can measure any server of that API. It has two
 //! modes (`pace.rs`). In a closed loop, each client sends its next request as soon as it has the
@@ -11,7 +11,8 @@
 //! one thread, uses HTTP/2 without a gRPC library, and encodes requests directly into their frames.
 //! It measures and reports its own CPU time.
 //!
-//! TLS and authentication are not supported.
+//! The loads support neither TLS nor authentication. `zones` has clients of its own, which speak
+//! TLS and ZooKeeper's protocol too.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -49,6 +50,7 @@ use self::renewing::LeaseLoad;
 use self::report::LoadResult;
 use self::watching::WatchLoad;
 use self::workload::Operation;
+use self::zones::ZonesArguments;
 use tenure_ctl::stdout::print_line;
 
 /// The subcommands of `tenure bench`, one for each workload.
@@ -73,6 +75,9 @@ pub enum BenchCommand {
     /// Kill, pause and stop the leader of a cluster on this machine, and measure how long writes
     /// are unavailable; also for etcd
     Failover(FailoverArguments),
+    /// Delay and cut the links of a cluster on this machine, slow its leader down, and measure
+    /// latency and throughput; also for etcd and ZooKeeper (needs Linux)
+    Zones(ZonesArguments),
 }
 
 /// Runs a `bench` command on its own single-threaded runtime, and returns the process's exit code.
@@ -129,6 +134,7 @@ async fn run(command: BenchCommand) -> Result<(), String> {
             print(&common, &[locking::run(&load).await?])
         }
         BenchCommand::Failover(arguments) => cluster::failover(&arguments).await,
+        BenchCommand::Zones(arguments) => zones::run(&arguments).await,
     }
 }
 
