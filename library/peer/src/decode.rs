@@ -3,6 +3,7 @@
 
 mod handshake;
 mod members;
+mod relay;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -19,6 +20,7 @@ use tenure_replica::{
 
 use self::handshake::{parse_handshake, parse_handshake_reply, parse_request, parse_response};
 use self::members::{parse_change_members, parse_members, parse_members_changed};
+use self::relay::{parse_link_state, parse_packet};
 use crate::{Frame, MAX_ITEMS, Versions, pb};
 
 /// The largest log index or snapshot offset that is accepted, so that arithmetic cannot overflow.
@@ -89,6 +91,8 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         pb::frame::Body::Keepalive(_) => Frame::Keepalive,
         pb::frame::Body::Request(request) => Frame::Request(parse_request(request)?),
         pb::frame::Body::Response(response) => Frame::Response(parse_response(response)?),
+        pb::frame::Body::LinkState(state) => Frame::Relay(parse_link_state(state)?),
+        pb::frame::Body::Packet(packet) => Frame::Relay(parse_packet(packet)?),
         pb::frame::Body::Raft(raft) => Frame::Message(PeerMessage::Raft(parse_raft(raft)?)),
         pb::frame::Body::Forward(forward) => {
             Frame::Message(PeerMessage::Forward(parse_forward(forward)?))

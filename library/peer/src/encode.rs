@@ -2,6 +2,7 @@
 
 mod handshake;
 mod members;
+mod relay;
 
 use bytes::{BufMut, BytesMut};
 use prost::Message as _;
@@ -19,6 +20,7 @@ pub use self::handshake::{
     encode_handshake, encode_handshake_reply, encode_keepalive, encode_request, encode_response,
 };
 use self::members::{change_members, members, members_changed};
+pub use self::relay::encode_relay_frame;
 use crate::frame::LENGTH_BYTES;
 use crate::{FrameTooLarge, MAX_FRAME_BYTES, MAX_HANDSHAKE_BYTES, MAX_ITEMS, Members, pb};
 

@@ -8,13 +8,18 @@ mod decode;
 mod encode;
 mod frame;
 mod pb;
+mod relay;
 
 pub use decode::{DecodeError, decode_frame};
 pub use encode::{
     encode_frame, encode_handshake, encode_handshake_reply, encode_keepalive, encode_members,
-    encode_members_request, encode_request, encode_response,
+    encode_members_request, encode_relay_frame, encode_request, encode_response,
 };
 pub use frame::{FrameDecoder, FrameTooLarge};
+pub use relay::{
+    LinkState, MAX_LINKS, MAX_PACKET_BYTES, Packet, PacketBody, RELAY_VERSION, RelayFrame,
+    TUNNEL_WINDOW_BYTES,
+};
 
 use tenure_raft::NodeId;
 use tenure_replica::PeerMessage;
@@ -113,6 +118,8 @@ pub enum Frame {
     Request(Request),
     /// The state of the member that has granted a request, or its reason for refusing.
     Response(Result<Witness, String>),
+    /// A link state, or a packet of a tunnel.
+    Relay(RelayFrame),
 }
 
 /// A request from a process that the receiver may be unable to connect to. By sending it, the

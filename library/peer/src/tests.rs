@@ -378,3 +378,27 @@ fn requests_and_responses_round_trip() {
         assert_eq!(decode_frame(only_frame(&out)), Ok(Frame::Response(response)));
     }
 }
+
+#[test]
+fn relay_frames_round_trip_unless_they_are_too_large() {
+    let [from, to] = [1, 2].map(|number| NodeId::new(number).unwrap());
+    let packet = |body| RelayFrame::Packet(Packet { from, to, tunnel: 7, body });
+    let data = |size| packet(PacketBody::Data { offset: 5, bytes: vec![1; size].into() });
+    let links = |count| {
+        let linked = (1..).filter_map(NodeId::new).take(count).collect();
+        RelayFrame::LinkState(LinkState { hears_receiver: true, linked })
+    };
+    for (frame, is_valid) in [
+        (packet(PacketBody::Open), true),
+        (packet(PacketBody::Consumed(0)), true),
+        (packet(PacketBody::Close), true),
+        (data(MAX_PACKET_BYTES), true),
+        (data(MAX_PACKET_BYTES + 1), false),
+        (links(MAX_LINKS), true),
+        (links(MAX_LINKS + 1), false),
+    ] {
+        let mut out = BytesMut::new();
+        encode_relay_frame(frame.clone(), &mut out);
+        assert_eq!(decode_frame(only_frame(&out)).ok(), is_valid.then_some(Frame::Relay(frame)));
+    }
+}

@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -63,6 +63,11 @@ pub mod frame {
         Request(super::Request),
         #[prost(message, tag = "23")]
         Response(super::Response),
+        /// The following frames exist since version 4.
+        #[prost(message, tag = "24")]
+        LinkState(super::LinkState),
+        #[prost(message, tag = "25")]
+        Packet(super::Packet),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -157,7 +162,7 @@ pub struct HandshakeReply {
     #[prost(uint32, tag = "6")]
     pub oldest_version: u32,
 }
-/// A sign of life, which both ends of a connection for messages send once a second.
+/// A sign of life, which both ends of a connection for messages send at least once a second.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Keepalive {}
 /// A request of the connecting side, which it sends once it has accepted the handshake reply.
@@ -178,6 +183,55 @@ pub struct Response {
     pub last: ::core::option::Option<EntryId>,
     #[prost(fixed64, repeated, tag = "4")]
     pub voters: ::prost::alloc::vec::Vec<u64>,
+}
+/// The direct links that work for the sender, on the lane of this connection.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkState {
+    /// Whether the receiver's frames arrive at the sender.
+    #[prost(bool, tag = "1")]
+    pub hears_receiver: bool,
+    /// The peers with which the sender has a link that works in both directions.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub linked: ::prost::alloc::vec::Vec<u64>,
+}
+/// A packet of a tunnel between two members, which a third forwards unchanged.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Packet {
+    #[prost(fixed64, tag = "1")]
+    pub from: u64,
+    #[prost(fixed64, tag = "2")]
+    pub to: u64,
+    #[prost(fixed64, tag = "3")]
+    pub tunnel: u64,
+    #[prost(oneof = "packet::Body", tags = "4, 5, 6, 7")]
+    pub body: ::core::option::Option<packet::Body>,
+}
+/// Nested message and enum types in `Packet`.
+pub mod packet {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Open {}
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Data {
+        /// The position of the bytes in the sender's stream.
+        #[prost(uint64, tag = "1")]
+        pub offset: u64,
+        #[prost(bytes = "bytes", tag = "2")]
+        pub bytes: ::prost::bytes::Bytes,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Close {}
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Body {
+        #[prost(message, tag = "4")]
+        Open(Open),
+        #[prost(message, tag = "5")]
+        Data(Data),
+        /// The total number of bytes that the sender has read from the tunnel.
+        #[prost(uint64, tag = "6")]
+        Consumed(u64),
+        #[prost(message, tag = "7")]
+        Close(Close),
+    }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersRequest {

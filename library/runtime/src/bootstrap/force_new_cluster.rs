@@ -194,6 +194,7 @@ async fn identify(stream: Socket, tls: Option<Arc<Tls>>, cluster_id: u64) -> Opt
         | Frame::Message(_)
         | Frame::Members(_)
         | Frame::Keepalive
+        | Frame::Relay(_)
         | Frame::Request(_)
         | Frame::Response(_) => None,
     }

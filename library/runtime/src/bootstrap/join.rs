@@ -105,6 +105,7 @@ pub(crate) async fn request_members_on(mut stream: tls::Stream) -> io::Result<Me
         | Frame::HandshakeReply(_)
         | Frame::Message(_)
         | Frame::Keepalive
+        | Frame::Relay(_)
         | Frame::Request(_)
         | Frame::Response(_)
         | Frame::MembersRequest { .. } => Err(invalid("expected a member list")),

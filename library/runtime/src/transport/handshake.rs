@@ -205,6 +205,7 @@ pub(crate) async fn respond(
             | Frame::Message(_)
             | Frame::Members(_)
             | Frame::Keepalive
+            | Frame::Relay(_)
             | Frame::Request(_)
             | Frame::Response(_) => {
                 return Err(invalid("no handshake"));

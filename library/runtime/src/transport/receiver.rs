@@ -94,6 +94,7 @@ impl Receiver {
                     Frame::Keepalive => {}
                     Frame::Handshake(_)
                     | Frame::HandshakeReply(_)
+                    | Frame::Relay(_)
                     | Frame::Request(_)
                     | Frame::Response(_)
                     | Frame::MembersRequest { .. }
