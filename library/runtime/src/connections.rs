@@ -24,6 +24,9 @@ pub(crate) enum Role {
     Reversed,
     /// The connection is for any other request, of either side.
     Request,
+    /// The connection carries the messages of either side through a relay. It shows nothing about
+    /// which addresses can be dialed.
+    Relayed,
 }
 
 /// A connection whose handshake this member has accepted. Dropping it removes it from the table.
@@ -44,7 +47,11 @@ impl PeerConnection {
         self.version >= REQUESTS_VERSION
     }
 
-    /// Whether this connection carries the peer's messages of `lane` to this member.
+    pub(crate) fn is_relayed(&self) -> bool {
+        self.role == Role::Relayed
+    }
+
+    /// Whether this connection carries the peer's messages of `lane` directly to this member.
     pub(crate) fn receives(&self, lane: Lane) -> bool {
         matches!(self.role, Role::Receiving | Role::Reversed) && self.lane == lane
     }

@@ -16,6 +16,7 @@ mod dialer;
 pub(crate) mod handshake;
 mod keepalive;
 pub(crate) mod member_list;
+pub(crate) mod mesh;
 pub(crate) mod peers;
 mod queue;
 mod receiver;
