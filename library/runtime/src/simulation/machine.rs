@@ -10,7 +10,7 @@ use std::time::Duration;
 use tenure_disk::{Crash, MemoryDisk};
 
 use super::process::Process;
-use super::world::{Filter, MachineState, World, sorted};
+use super::world::{Filter, LinkFault, MachineState, World, sorted};
 
 /// A simulated network of machines. Clones refer to the same network.
 #[derive(Clone)]
@@ -41,7 +41,8 @@ impl SimulatedWorld {
     }
 
     /// Partitions two machines from each other, so that no packets pass between them. Their
-    /// connections break if the partition lasts for 3 s.
+    /// connections break if the partition lasts for 3 s. Members still communicate through a third
+    /// that reaches both, unless [`peer_relay`](field@crate::Options::peer_relay) is off.
     pub fn cut(&self, first: &Machine, second: &Machine) {
         self.0.change(|state| state.cuts.insert(sorted([first.address, second.address])));
     }
@@ -54,6 +55,16 @@ impl SimulatedWorld {
         self.0.change(|state| match filter {
             Some(filter) => state.firewall.insert(ends, filter),
             None => state.firewall.remove(&ends),
+        });
+    }
+
+    /// Breaks the link from `from` to `to`, or repairs it if `fault` is `None`. [`Self::heal`]
+    /// keeps the fault.
+    pub fn set_link_fault(&self, from: &Machine, to: &Machine, fault: Option<LinkFault>) {
+        let ends = [from.address, to.address];
+        self.0.change(|state| match fault {
+            Some(fault) => state.link_faults.insert(ends, fault),
+            None => state.link_faults.remove(&ends),
         });
     }
 

@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, 
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::world::{Filter, State, World};
+use super::world::{Filter, LinkFault, State, World};
 
 /// The wall-clock time at which a simulation begins, as a duration since the Unix epoch.
 const EPOCH: Duration = Duration::from_hours(500_000);
@@ -150,6 +150,7 @@ impl Process {
         let listener = state.machine(target.ip()).ports.get(&target.port()).cloned();
         if self.has_crashed(&mut state)
             || state.firewall.contains_key(&ends)
+            || state.has_fault(ends, LinkFault::Refused)
             || listener.is_none_or(|it| {
                 it.send((socket::other(server), RemoteAddr::Address(from))).is_err()
             })
@@ -180,18 +181,25 @@ impl Connection {
     async fn run(self, near: DuplexStream, far: DuplexStream) {
         let (from_near, to_near) = split(near);
         let (from_far, to_far) = split(far);
+        let [client, server] = self.ends;
         tokio::select! {
             biased;
             () = self.broken() => {}
             _ = async {
-                tokio::join!(self.carry(from_near, to_far), self.carry(from_far, to_near))
+                tokio::join!(
+                    self.carry([client, server], from_near, to_far),
+                    self.carry([server, client], from_far, to_near),
+                )
             } => {}
         }
     }
 
     /// Resolves when the connection breaks, because of a crash, a reset or a long partition.
     async fn broken(&self) {
-        let is_reset = |state: &mut State| self.ends.map(|end| epoch(state, end)) != self.epochs;
+        let is_reset = |state: &mut State| {
+            self.ends.map(|end| epoch(state, end)) != self.epochs
+                || state.has_fault(self.ends, LinkFault::Refused)
+        };
         loop {
             self.world.until(|state| !state.is_linked(self.ends) || is_reset(state)).await;
             // A reset reaches the other end only while the machines are linked.
@@ -206,6 +214,7 @@ impl Connection {
     /// Forwards packets in one direction, until the sender closes its end.
     async fn carry(
         &self,
+        direction: [IpAddr; 2],
         mut from: ReadHalf<DuplexStream>,
         mut to: WriteHalf<DuplexStream>,
     ) -> io::Result<()> {
@@ -220,7 +229,9 @@ impl Connection {
             (&mut from).take(max_bytes).read_buf(&mut packet).await?;
             let latency = self.world.lock().latency(self.ends);
             sleep(latency).await;
-            self.world.until(|state| state.is_linked(self.ends)).await;
+            let is_stalled =
+                |state: &State| state.link_faults.get(&direction) == Some(&LinkFault::Stalled);
+            self.world.until(|state| state.is_linked(self.ends) && !is_stalled(state)).await;
             self.world.record((self.ends, packet.len()));
             if packet.is_empty() {
                 return to.shutdown().await;

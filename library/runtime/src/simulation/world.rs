@@ -26,6 +26,8 @@ pub(super) struct State {
     pub(super) cuts: BTreeSet<[IpAddr; 2]>,
     /// The pairs of machines of which the first cannot open a connection to the second.
     pub(super) firewall: BTreeMap<[IpAddr; 2], Filter>,
+    /// The lasting faults of links, by sender and receiver.
+    pub(super) link_faults: BTreeMap<[IpAddr; 2], LinkFault>,
     trace: DefaultHasher,
 }
 
@@ -36,6 +38,18 @@ pub enum Filter {
     Drop,
     /// An attempt to connect is refused.
     Reject,
+}
+
+/// The way in which the link from one machine to another fails.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LinkFault {
+    /// All connections between the two are reset, and new ones are refused.
+    Refused,
+    /// Packets are dropped, which stops TCP in both directions.
+    Dropped,
+    /// Data is held back in this direction only, as by a hung proxy. Connections can be opened, and
+    /// TCP does not time out.
+    Stalled,
 }
 
 #[derive(Default)]
@@ -60,6 +74,7 @@ impl World {
             random: fastrand::Rng::with_seed(seed),
             machines: BTreeMap::new(),
             cuts: BTreeSet::new(),
+            link_faults: BTreeMap::new(),
             firewall: BTreeMap::new(),
             trace: DefaultHasher::new(),
         };
@@ -104,7 +119,16 @@ impl State {
     /// partitioned.
     pub(super) fn is_linked(&self, ends: [IpAddr; 2]) -> bool {
         let is_on = |end: &IpAddr| self.machines.get(end).is_some_and(|machine| !machine.is_off);
-        ends.iter().all(is_on) && !self.cuts.contains(&sorted(ends))
+        ends.iter().all(is_on)
+            && !self.cuts.contains(&sorted(ends))
+            && !self.has_fault(ends, LinkFault::Dropped)
+    }
+
+    /// Whether either direction between two machines has `fault`.
+    pub(super) fn has_fault(&self, [first, second]: [IpAddr; 2], fault: LinkFault) -> bool {
+        [[first, second], [second, first]]
+            .iter()
+            .any(|way| self.link_faults.get(way) == Some(&fault))
     }
 
     /// Draws the latency of the next packet between two machines, in whole milliseconds, which is
