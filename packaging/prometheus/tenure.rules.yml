@@ -18,6 +18,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows no leader"
           description: It serves no writes. Either a majority of the members is down, or it cannot reach the others.
+      - alert: TenureLinkBroken
+        expr: tenure_peer_relayed{job="tenure"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} reaches member {{ $labels.To }} only through a third"
+          description: Requests are served, but the loss of the relay may cause an outage. Repair the network between the two.
       - alert: TenureManyLeaderChanges
         expr: increase(etcd_server_leader_changes_seen_total{job="tenure"}[15m]) > 4
         for: 5m

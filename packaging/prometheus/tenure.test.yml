@@ -9,6 +9,7 @@ tests:
       - { series: 'up{job="tenure", instance="n1"}', values: "1x30" }
       - { series: 'etcd_server_has_leader{job="tenure", instance="n1"}', values: "1x30" }
       - { series: 'etcd_server_leader_changes_seen_total{job="tenure", instance="n1"}', values: "1x30" }
+      - { series: 'tenure_peer_relayed{job="tenure", instance="n1", To="2"}', values: "0x30" }
       - { series: 'tenure_refuses_puts{job="tenure", instance="n1"}', values: "0x30" }
       - { series: 'tenure_members_low_on_space{job="tenure", instance="n1"}', values: "0x30" }
       - { series: 'tenure_space_used_bytes{job="tenure", instance="n1", limit="quota"}', values: "70x30" }
@@ -29,6 +30,7 @@ tests:
       - { series: 'up{job="tenure", instance="n1"}', values: "0x30" }
       - { series: 'etcd_server_has_leader{job="tenure", instance="n1"}', values: "0x30" }
       - { series: 'etcd_server_leader_changes_seen_total{job="tenure", instance="n1"}', values: "0+1x30" }
+      - { series: 'tenure_peer_relayed{job="tenure", instance="n1", To="2"}', values: "1x30" }
       - { series: 'tenure_refuses_puts{job="tenure", instance="n1"}', values: "1x30" }
       - { series: 'tenure_backup_age_seconds{job="tenure", instance="n1"}', values: "0+60x30" }
       - { series: 'tenure_backup_uploaded_age_seconds{job="tenure", instance="n1"}', values: "0+60x30" }
@@ -55,6 +57,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="TenureMemberDown"}', value: 1 }
           - { labels: '{alertname="TenureNoLeader"}', value: 1 }
+          - { labels: '{alertname="TenureLinkBroken"}', value: 1 }
           - { labels: '{alertname="TenureManyLeaderChanges"}', value: 1 }
           - { labels: '{alertname="TenurePutsRefused"}', value: 1 }
           - { labels: '{alertname="TenureMemberLowOnSpace"}', value: 1 }

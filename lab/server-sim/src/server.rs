@@ -415,6 +415,7 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         heartbeat_interval_ms: 100,
         election_timeout_ms: 1000,
         suspect_silent_leader: true,
+        peer_relay: true,
         initial_election_tick_advance: true,
         max_request_bytes: 3 << 19,
         max_txn_ops: 128,

@@ -35,6 +35,8 @@ pub(crate) enum Input {
     },
     /// A connection to or from a peer has broken.
     Unreachable { peer: NodeId },
+    /// The messages to a peer now go through a relay.
+    Rerouted { peer: NodeId },
     /// An outgoing message was discarded without being sent.
     NotSent { message: PeerMessage },
     /// The log thread has completed a job.

@@ -74,6 +74,9 @@ pub struct Options {
     pub tls_protocol: TlsProtocol,
     /// Whether `SO_REUSEPORT` is set on the peer listeners.
     pub reuse_port: bool,
+    /// Whether two members that cannot reach each other communicate through a third; true by
+    /// default. All three need this option.
+    pub peer_relay: bool,
     /// The interval between a leader's heartbeats; 100 ms by default.
     pub heartbeat_interval: Duration,
     /// The maximum time that a follower waits for its leader before it starts an election; 1 s by
@@ -163,6 +166,7 @@ impl Options {
         tls: TlsSettings,
         tls_protocol: TlsProtocol,
         reuse_port: bool,
+        peer_relay: bool,
         heartbeat_interval: Duration,
         election_timeout: Duration,
         request_timeout: Duration,
@@ -205,6 +209,7 @@ impl Options {
             tls: TlsSettings::default(),
             tls_protocol: TlsProtocol::default(),
             reuse_port: false,
+            peer_relay: true,
             heartbeat_interval: Duration::from_millis(100),
             election_timeout: Duration::from_secs(1),
             request_timeout: Duration::from_secs(5),

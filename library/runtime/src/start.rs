@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tenure_net::Listener;
 use tenure_net::tls::Tls;
+use tenure_peer::Lane;
 use tenure_raft::NodeId;
 use tenure_replica::{MemberInfo, OptionNames, Replica, Started, StateMachine};
 use tokio::sync::{Mutex, broadcast, mpsc, watch};
@@ -30,7 +31,9 @@ use crate::options::Options;
 use crate::predecessor::{HttpHandler, Predecessor};
 use crate::transport::acceptor::accept;
 use crate::transport::member_list::{MemberList, TransportContext};
+use crate::transport::mesh::Mesh;
 use crate::transport::peers::Peers;
+use crate::transport::relayed::accept_tunnels;
 use crate::view::{ClusterMember, Leadership};
 
 /// The maximum time that shutdown waits for the worker threads. Acknowledged data is already
@@ -178,6 +181,8 @@ impl<M: StateMachine> Recovered<M> {
         let bulk = host.executor(Work::Bulk, BULK_THREAD)?;
         let (publish_leadership, leadership) = watch::channel(Leadership::default());
         let (publish_member_list, member_list) = watch::channel(MemberList::from_replica(&replica));
+        let (urgent_mesh, urgent_tunnels) = Mesh::new(identity.member_id, options.peer_relay);
+        let (bulk_mesh, bulk_tunnels) = Mesh::new(identity.member_id, options.peer_relay);
         let transport = Arc::new(TransportContext {
             host: host.clone(),
             inputs: inputs.clone(),
@@ -186,10 +191,15 @@ impl<M: StateMachine> Recovered<M> {
             tls,
             listen_urls,
             connections: Connections::default(),
+            urgent_mesh,
+            bulk_mesh,
             standing: Mutex::default(),
         });
         let limits = (options.max_handshakes, options.max_unknown_peers);
         let mut tasks = accept_peers(listeners, limits, http.as_ref(), &transport, &runtime)?;
+        for (lane, tunnels) in [(Lane::Urgent, urgent_tunnels), (Lane::Bulk, bulk_tunnels)] {
+            tasks.spawn_on(accept_tunnels(tunnels, lane, transport.clone()), &runtime.handle());
+        }
         tasks.spawn_on(discover_members(transport.clone()), &runtime.handle());
         let (requests, callers) = Callers::start(&mut tasks);
         let (publish_members, members) =

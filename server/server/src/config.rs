@@ -72,6 +72,8 @@ pub struct Config {
     pub election_timeout_ms: u64,
     /// Whether a follower campaigns early when the leader's heartbeats were regular and then stop.
     pub suspect_silent_leader: bool,
+    /// Whether two members that cannot reach each other communicate through a third.
+    pub peer_relay: bool,
     /// Whether a member that has just started waits only one or two heartbeat intervals for a
     /// leader.
     pub initial_election_tick_advance: bool,
@@ -549,6 +551,7 @@ impl Config {
             .heartbeat_interval(Duration::from_millis(self.heartbeat_interval_ms))
             .election_timeout(Duration::from_millis(self.election_timeout_ms))
             .suspect_silent_leader(self.suspect_silent_leader)
+            .peer_relay(self.peer_relay)
             .campaign_at_start(self.initial_election_tick_advance)
             .max_command_bytes(MAX_COMMAND_BYTES)
             .max_learners(self.max_learners)

@@ -113,6 +113,9 @@ pub(crate) struct ServeArguments {
     /// heartbeats were regular
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
     suspect_silent_leader: bool,
+    /// Relay through a third member when two members cannot reach each other
+    #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    peer_relay: bool,
     /// After a start, wait only one or two heartbeat intervals for a leader
     #[arg(long, go_bool = true)]
     initial_election_tick_advance: bool,
@@ -294,6 +297,7 @@ impl ServeArguments {
             election_timeout_ms: self.election_timeout,
             initial_election_tick_advance: self.initial_election_tick_advance,
             suspect_silent_leader: self.suspect_silent_leader,
+            peer_relay: self.peer_relay,
             max_request_bytes: self.max_request_bytes,
             max_txn_ops: self.max_txn_ops,
             memory_budget_bytes: match self.memory_budget_bytes {

@@ -88,9 +88,9 @@ async fn every_metric_of_the_dashboard_and_the_alerts_is_exported() {
         let metrics = metrics(&query);
         assert!(!metrics.is_empty(), "no metric in {query}");
         for metric in metrics {
-            // Prometheus itself generates `up`.
+            // Prometheus itself generates `up`, and a single member has no peers.
             assert!(
-                metric == "up" || exported.contains(&*metric),
+                ["up", "tenure_peer_relayed"].contains(&&*metric) || exported.contains(&*metric),
                 "{metric} in {query} is not in {text}"
             );
         }

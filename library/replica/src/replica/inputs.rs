@@ -194,6 +194,20 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
+    /// Reports that the messages to `peer` take a new path, because the old one has lost some.
+    /// Unlike [`on_unreachable`](Self::on_unreachable), this casts no doubt on the peer.
+    pub fn on_rerouted(&mut self, now: Time, peer: NodeId) {
+        self.shared.observe(now);
+        // A follower that was cut off has forgotten its leader by now.
+        if self.shared.node.leader_id().is_none_or(|leader| leader == peer) {
+            self.requests.on_leader_unreachable();
+            self.integrity.on_leader_unreachable();
+        } else {
+            // A leader resends its entries. Other roles ignore a peer that does not lead.
+            self.shared.node.on_unreachable(self.shared.now, peer);
+        }
+    }
+
     /// Reports that a message was not sent, and never will be.
     pub fn on_not_sent(&mut self, now: Time, message: PeerMessage) {
         self.shared.observe(now);

@@ -480,6 +480,7 @@ impl<M: StateMachine> EventLoop<M> {
                 }
                 self.replica.on_unreachable(now, peer);
             }
+            Input::Rerouted { peer } => self.replica.on_rerouted(now, peer),
             Input::NotSent { message } => self.replica.on_not_sent(now, message),
             Input::LogDone(LogDone::Read { to, entries }) if to == self.replica.node().id() => {
                 self.backup.on_entries(entries);

@@ -129,6 +129,11 @@ impl Metrics {
             all.peers.not_sent,
         );
         raft.register(
+            "peer_relayed",
+            "Whether messages to a peer go through a third member",
+            all.peers.is_relayed,
+        );
+        raft.register(
             "peer_connected",
             "Whether there is a connection to a peer",
             all.peers.is_connected,

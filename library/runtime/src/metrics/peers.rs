@@ -1,9 +1,13 @@
 //! Metrics of the traffic between this member and each peer.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use tenure_peer::Lane;
 use tenure_raft::{Envelope, Message, NodeId, Round, Term, Time};
 use tenure_replica::PeerMessage;
 
@@ -25,8 +29,10 @@ pub struct PeerMetrics {
     pub received_bytes: Family<Labels, Counter>,
     /// The number of messages that could not be sent to each peer.
     pub not_sent: Family<Labels, Counter>,
-    /// Whether there is a connection to each peer.
+    /// Whether there is a direct connection to each peer.
     pub is_connected: Family<Labels, Gauge>,
+    /// Whether messages to each peer go through a third member.
+    pub is_relayed: Family<Labels, Gauge>,
     /// The round-trip time to each peer, in seconds. The leader measures it on the heartbeats that
     /// it sends to confirm linearizable reads.
     pub round_trips: Family<Labels, Histogram>,
@@ -39,6 +45,28 @@ pub(crate) struct Link {
     pub(crate) received_bytes: Counter,
     pub(crate) not_sent: Counter,
     pub(crate) is_connected: Gauge,
+    pub(crate) relayed: Arc<RelayedLanes>,
+}
+
+/// The lanes to one peer that use a relay, and the gauge that shows whether any does.
+pub(crate) struct RelayedLanes {
+    lanes: [AtomicBool; 2],
+    /// The lock orders the updates of the lanes' tasks, which run on different threads.
+    gauge: Mutex<Gauge>,
+}
+
+impl RelayedLanes {
+    pub(crate) fn get(&self, lane: Lane) -> bool {
+        self.lanes[lane as usize].load(Ordering::SeqCst)
+    }
+
+    /// Records whether `lane` uses a relay. Returns whether that has changed the gauge.
+    pub(crate) fn set(&self, lane: Lane, is_relayed: bool) -> bool {
+        let gauge = self.gauge.lock().unwrap_or_else(PoisonError::into_inner);
+        self.lanes[lane as usize].store(is_relayed, Ordering::SeqCst);
+        let value = i64::from(self.get(Lane::Urgent) || self.get(Lane::Bulk));
+        gauge.set(value) != value
+    }
 }
 
 impl PeerMetrics {
@@ -49,6 +77,7 @@ impl PeerMetrics {
             received_bytes: Family::default(),
             not_sent: Family::default(),
             is_connected: Family::default(),
+            is_relayed: Family::default(),
             // etcd's buckets.
             round_trips: Family::new_with_constructor(|| {
                 Histogram::new(exponential_buckets(1e-4, 2.0, 16))
@@ -66,7 +95,13 @@ impl PeerMetrics {
     /// Whether this member has a connection on which it can send to `peer`.
     pub fn has_connection(&self, peer: NodeId) -> bool {
         let [_, _, both] = self.labels(peer);
-        self.is_connected.get(&both).is_some_and(|gauge| gauge.get() > 0)
+        self.is_connected.get(&both).is_some_and(|gauge| gauge.get() > 0) || self.uses_relay(peer)
+    }
+
+    /// Whether messages to `peer` go through a third member, because the direct link is down.
+    pub fn uses_relay(&self, peer: NodeId) -> bool {
+        let [to, _, _] = self.labels(peer);
+        self.is_relayed.get(&to).is_some_and(|gauge| gauge.get() > 0)
     }
 
     pub(crate) fn add(&self, peer: NodeId) -> (Link, RoundTrips) {
@@ -76,6 +111,10 @@ impl PeerMetrics {
             received_bytes: self.received_bytes.get_or_create_owned(&from),
             not_sent: self.not_sent.get_or_create_owned(&to),
             is_connected: self.is_connected.get_or_create_owned(&both),
+            relayed: Arc::new(RelayedLanes {
+                lanes: Default::default(),
+                gauge: Mutex::new(self.is_relayed.get_or_create_owned(&to)),
+            }),
         };
         (
             link,
@@ -93,6 +132,7 @@ impl PeerMetrics {
         self.received_bytes.remove(&from);
         self.not_sent.remove(&to);
         self.is_connected.remove(&both);
+        self.is_relayed.remove(&to);
         self.round_trips.remove(&to);
     }
 }

@@ -177,7 +177,8 @@ async fn handshake(
                 http(decoder.buffer().split().freeze(), stream),
             )));
         }
-        let Some((connection, urls)) = respond(&mut stream, &mut decoder, &transport).await? else {
+        let Some((connection, urls)) = respond(&mut stream, &mut decoder, None, &transport).await?
+        else {
             return Ok(None);
         };
         if connection.role == Role::Request {

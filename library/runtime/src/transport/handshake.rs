@@ -80,6 +80,20 @@ pub(super) async fn initiate(
     timeout(HANDSHAKE_TIMEOUT, connect).await?
 }
 
+/// Runs the handshake in a new tunnel, with the same guarantees as [`initiate`].
+pub(super) async fn initiate_relayed(
+    stream: Stream,
+    peer: NodeId,
+    lane: Lane,
+    transport: &TransportContext,
+) -> io::Result<Established> {
+    let role = Role::Relayed;
+    let (stream, decoder, shown, reply) = greet(stream, peer, lane, &role, transport).await?;
+    let step = |done| HandshakeStep::Replied { peer, shown, reply, lane, role, done };
+    let connection = ask(transport, step).await?.map_err(refused)?;
+    Ok(Established { stream, decoder, connection })
+}
+
 /// Sends the hello for the member `to` on a new socket to `url`, and reads the reply. Also
 /// returns the pin that the hello had.
 async fn exchange(
@@ -91,10 +105,19 @@ async fn exchange(
     transport: &TransportContext,
 ) -> io::Result<(Stream, FrameDecoder, Option<Pin>, HandshakeReply)> {
     prepare(&socket)?;
-    let mut stream = tls::connect(url, socket, &transport.tls).await?;
+    greet(tls::connect(url, socket, &transport.tls).await?, to, lane, role, transport).await
+}
+
+async fn greet(
+    mut stream: Stream,
+    to: NodeId,
+    lane: Lane,
+    role: &Role,
+    transport: &TransportContext,
+) -> io::Result<(Stream, FrameDecoder, Option<Pin>, HandshakeReply)> {
     let hello = ask(transport, |done| HandshakeStep::Greet { to, done }).await?;
     let peer_urls = transport.member_list.borrow().own_urls.clone();
-    let is_request = !matches!(role, Role::Sending(_));
+    let is_request = !matches!(role, Role::Sending(_) | Role::Relayed);
     let handshake = Handshake { versions: VERSIONS, hello, lane, peer_urls, is_request };
     let mut out = BytesMut::new();
     encode_handshake(&handshake, &mut out);
@@ -186,9 +209,11 @@ pub(crate) fn parse_reported_urls(urls: &[String]) -> Vec<Url> {
 
 /// Reads the handshake of an inbound connection, and responds to it. Returns the connection with
 /// the URLs that the peer has reported, or `None` if the client only requested the member list.
+/// For a relayed connection, `tunnel` has the member that has opened it, and the lane.
 pub(crate) async fn respond(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,
+    tunnel: Option<(NodeId, Lane)>,
     transport: &TransportContext,
 ) -> io::Result<Option<(Arc<PeerConnection>, Arc<[Url]>)>> {
     let mut out = BytesMut::new();
@@ -212,7 +237,12 @@ pub(crate) async fn respond(
             }
         };
     let from = hello.from;
-    let role = if is_request { Role::Request } else { Role::Receiving };
+    let role = match tunnel {
+        None if is_request => Role::Request,
+        None => Role::Receiving,
+        Some(expected) if expected == (from, lane) && !is_request => Role::Relayed,
+        Some(_) => return Err(invalid("the handshake does not match its tunnel")),
+    };
     let step = |done| HandshakeStep::Greeted { hello, versions, lane, role, done };
     let (reply, connection) = match check_versions(versions) {
         Ok(()) => ask(transport, step).await?,

@@ -14,47 +14,68 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use crate::connections::PeerConnection;
 
-const INTERVAL: Duration = Duration::from_secs(1);
-/// The number of whole intervals without data after which a connection counts as broken. Intervals
-/// are counted, rather than timed, so that a pause of this process breaks no connection.
-const MAX_SILENT_INTERVALS: u32 = 5;
+/// The interval between the keepalives of the end that sends messages.
+pub(super) const SENDER_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval between the keepalives of the end that receives messages.
+pub(super) const RECEIVER_INTERVAL: Duration = Duration::from_secs(1);
+/// The silence after which a relay is preferred to a connection, which stays open.
+const SUSPICIOUS_SILENCE: Duration = Duration::from_millis(1500);
+/// The silence after which a connection counts as broken.
+const MAX_SILENCE: Duration = Duration::from_secs(5);
+/// The same for a relayed connection. Its packets may wait behind large messages, and each link of
+/// its path is monitored anyway.
+const MAX_RELAYED_SILENCE: Duration = Duration::from_secs(30);
 
 /// The timer for one direction of a connection. It never fires if the peer has no keepalives.
-pub(super) struct Keepalive(Option<Interval>);
+pub(super) struct Keepalive {
+    ticks: Option<Interval>,
+    interval: Duration,
+    max_silence: Duration,
+}
 
 impl Keepalive {
-    pub(super) fn new(connection: &PeerConnection) -> Keepalive {
-        Keepalive(connection.has_requests().then(|| {
-            let mut ticks = interval_at(Instant::now() + INTERVAL, INTERVAL);
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    pub(super) fn new(connection: &PeerConnection, interval: Duration) -> Keepalive {
+        let ticks = connection.has_requests().then(|| {
+            let mut ticks = interval_at(Instant::now() + interval, interval);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
             ticks
-        }))
+        });
+        let max_silence = if connection.is_relayed() { MAX_RELAYED_SILENCE } else { MAX_SILENCE };
+        Keepalive { ticks, interval, max_silence }
     }
 
     /// Waits until the next keepalive is due.
     pub(super) async fn due(&mut self) {
-        match &mut self.0 {
+        match &mut self.ticks {
             Some(ticks) => _ = ticks.tick().await,
             None => pending().await,
         }
     }
 
     /// Appends the next bytes from `reader` to `buffer`. Fails if the connection is closed, or
-    /// stays silent.
+    /// stays silent. Before that, `set_silent` is told whether keepalives are overdue.
     pub(super) async fn fill(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),
         buffer: &mut BytesMut,
+        mut set_silent: impl FnMut(bool),
     ) -> io::Result<()> {
-        for _ in 0..=MAX_SILENT_INTERVALS {
+        // Whole intervals are counted, rather than timed, so that a pause of this process breaks no
+        // connection.
+        let mut silence = Duration::ZERO;
+        while silence <= self.max_silence {
             tokio::select! {
                 biased;
-                count = reader.read_buf(buffer) => match count? {
-                    0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                    _ => return Ok(()),
-                },
-                () = self.due() => {}
+                count = reader.read_buf(buffer) => {
+                    if count? == 0 {
+                        return Err(io::ErrorKind::UnexpectedEof.into());
+                    }
+                    set_silent(false);
+                    return Ok(());
+                }
+                () = self.due() => set_silent(silence >= SUSPICIOUS_SILENCE),
             }
+            silence += self.interval;
         }
         Err(io::ErrorKind::TimedOut.into())
     }

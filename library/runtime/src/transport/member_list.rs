@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use tenure_net::tls::Tls;
 use tenure_net::{ReasonThrottle, Url};
-use tenure_peer::{MemberAddress, Members};
+use tenure_peer::{Lane, MemberAddress, Members};
 use tenure_raft::NodeId;
 use tenure_replica::{MemberInfo, Replica, StateMachine};
 use tokio::sync::{Mutex, mpsc, watch};
 
+use super::mesh::Mesh;
 use crate::connections::Connections;
 use crate::host::Host;
 use crate::input::Input;
@@ -90,10 +91,12 @@ pub(crate) struct TransportContext {
     pub(crate) inputs: mpsc::Sender<Input>,
     pub(crate) member_list: watch::Receiver<MemberList>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    /// The TLS configuration for outbound connections to encrypted peer URLs.
+    /// The TLS configuration for outbound connections to encrypted peer URLs, and for tunnels.
     pub(crate) tls: Arc<Tls>,
     pub(crate) listen_urls: Vec<Url>,
     pub(crate) connections: Connections,
+    pub(crate) urgent_mesh: Mesh,
+    pub(crate) bulk_mesh: Mesh,
     /// The lock is held for a whole attempt to claim the member's id.
     pub(crate) standing: Mutex<Standing>,
 }
@@ -106,6 +109,18 @@ pub(crate) struct Standing {
 }
 
 impl TransportContext {
+    pub(super) fn mesh(&self, lane: Lane) -> &Mesh {
+        match lane {
+            Lane::Urgent => &self.urgent_mesh,
+            Lane::Bulk => &self.bulk_mesh,
+        }
+    }
+
+    /// Whether this member has a peer listener with TLS.
+    pub(super) fn terminates_tls(&self) -> bool {
+        self.listen_urls.iter().any(Url::is_encrypted)
+    }
+
     /// Whether `id` is a member of the cluster, as far as this member knows.
     pub(crate) fn is_member(&self, id: NodeId) -> bool {
         self.member_list.borrow().members.contains_key(&id)

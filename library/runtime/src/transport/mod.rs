@@ -5,13 +5,15 @@
 //! event loop. The event loop never waits for either task: a full queue rejects the message. A
 //! broken connection is reported to the event loop, since it is the first sign of a failed leader.
 //!
-//! The sender dials. If it does not get through, the receiver dials instead: see [`reverse`].
+//! The sender dials. If it does not get through, the receiver dials instead: see [`reverse`]. If
+//! neither does, a third member relays: see [`mesh`] and [`detour`].
 //!
 //! The handshake identifies the sender before anything else is read; see [`handshake`].
 
 pub(crate) mod acceptor;
 mod claim;
 pub(crate) mod connection;
+mod detour;
 mod dialer;
 pub(crate) mod handshake;
 mod keepalive;
@@ -20,5 +22,6 @@ pub(crate) mod mesh;
 pub(crate) mod peers;
 mod queue;
 mod receiver;
+pub(crate) mod relayed;
 mod reverse;
 mod sender;

@@ -11,6 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+use super::detour::Detour;
 use super::queue::{QueueSender, queue};
 use super::reverse::dial_for_peer;
 use super::sender::Sender;
@@ -25,7 +26,7 @@ pub(crate) const MAX_UNKNOWN_PEERS: usize = 4;
 const MAX_REPORTED_URLS: usize = 8;
 
 /// The outbound side of the transport. Each peer has two queues, one for urgent and one for bulk
-/// messages, each with its own sender task.
+/// messages, each with its own sender task. Two more take their place while a relay is in use.
 pub(crate) struct Peers {
     transport: Arc<TransportContext>,
     known: BTreeMap<NodeId, Peer>,
@@ -55,9 +56,10 @@ struct Peer {
     round_trips: RoundTrips,
 }
 
-/// The channels to one sender task.
+/// The channels to the sender tasks of one lane.
 struct SenderHandle {
-    queue: QueueSender,
+    direct: QueueSender,
+    relayed: QueueSender,
     offers: mpsc::Sender<Offer>,
 }
 
@@ -98,8 +100,11 @@ impl Peers {
     ) -> Option<PeerMessage> {
         let lane = Lane::from_message(&message);
         let Some(peer) = self.known.get_mut(&to) else { return Some(message) };
-        peer.round_trips.on_sent(now, &message, peer.link.is_connected.get() == 1);
-        let refused = peer.sender(lane).queue.push(now, message)?;
+        let is_relayed = peer.link.relayed.get(lane);
+        peer.round_trips.on_sent(now, &message, is_relayed || peer.link.is_connected.get() == 1);
+        let SenderHandle { direct, relayed, .. } = peer.sender(lane);
+        let queue = if is_relayed { relayed } else { direct };
+        let refused = queue.push(now, message)?;
         tracing::debug!(
             peer = %format_args!("{:x}", to.as_u64()),
             ?lane,
@@ -135,7 +140,7 @@ impl Peers {
         }
     }
 
-    /// Whether there are connections for the urgent messages both to and from `peer`.
+    /// Whether there are direct connections for the urgent messages both to and from `peer`.
     pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
         self.known.get(&peer).is_some_and(|peer| peer.link.is_connected.get() == 1)
             && self
@@ -233,21 +238,23 @@ impl Peers {
         let (urls, known_urls) = watch::channel(urls);
         let (link, round_trips) = self.metrics.add(peer);
         let mut lane = |lane| {
-            let (queue, messages) = queue(match lane {
-                Lane::Urgent => LaneBounds::URGENT,
-                Lane::Bulk => LaneBounds::BULK,
-            });
-            let transport = self.transport.clone();
-            let urls = known_urls.clone();
-            let link = link.clone();
-            let (offers, offered) = mpsc::channel(1);
-            self.tasks.spawn(dial_for_peer(peer, lane, urls.clone(), transport.clone()));
-            let sending = Sender { peer, lane, urls, transport, messages, link }.run(offered);
-            match lane {
-                Lane::Urgent => self.tasks.spawn(sending),
-                Lane::Bulk => self.tasks.spawn_on(sending, &self.bulk_executor),
+            let (bounds, executor) = match lane {
+                Lane::Urgent => (LaneBounds::URGENT, Handle::current()),
+                Lane::Bulk => (LaneBounds::BULK, self.bulk_executor.clone()),
             };
-            SenderHandle { queue, offers }
+            let new_sender = || {
+                let (queue, messages) = queue(bounds);
+                let transport = self.transport.clone();
+                let urls = known_urls.clone();
+                (queue, Sender { peer, lane, urls, transport, messages, link: link.clone() })
+            };
+            let (direct, direct_sender) = new_sender();
+            let (relayed, relayed_sender) = new_sender();
+            let (offers, offered) = mpsc::channel(1);
+            self.tasks.spawn(dial_for_peer(peer, lane, known_urls.clone(), self.transport.clone()));
+            self.tasks.spawn_on(direct_sender.run(offered), &executor);
+            self.tasks.spawn_on(Detour::new(relayed_sender).run(), &executor);
+            SenderHandle { direct, relayed, offers }
         };
         Peer { urgent: lane(Lane::Urgent), bulk: lane(Lane::Bulk), urls, link, round_trips }
     }

@@ -9,7 +9,7 @@ use tenure_peer::{Frame, FrameDecoder, decode_frame};
 use tokio::io::{ReadHalf, split};
 
 use super::connection::{invalid, is_end};
-use super::keepalive::{Keepalive, write_keepalive};
+use super::keepalive::{Keepalive, RECEIVER_INTERVAL, SENDER_INTERVAL, write_keepalive};
 use super::member_list::TransportContext;
 use crate::connections::PeerConnection;
 use crate::input::Input;
@@ -38,7 +38,7 @@ impl Receiver {
         let peer = connection.hello.from;
         let (reader, mut writer) = split(stream);
         let keepalives = async {
-            let mut keepalive = Keepalive::new(&connection);
+            let mut keepalive = Keepalive::new(&connection, RECEIVER_INTERVAL);
             loop {
                 keepalive.due().await;
                 // The reader notices a broken connection, after the peer's last messages.
@@ -64,6 +64,16 @@ impl Receiver {
         if !was_used && transport.connections.is_reversed(&connection) {
             return;
         }
+        // If the peer has died, its other path ends too, and the later of the two reports it.
+        let mesh = transport.mesh(connection.lane);
+        let has_other_path = if connection.is_relayed() {
+            mesh.routes().borrow().is_direct(peer)
+        } else {
+            mesh.has_tunnel_from(peer)
+        };
+        if has_other_path {
+            return;
+        }
         // Sending fails only if this member is stopping.
         let _ = transport.inputs.send(Input::Unreachable { peer }).await;
     }
@@ -76,7 +86,8 @@ impl Receiver {
     ) -> io::Result<()> {
         let Receiver { decoder, connection, urls, .. } = self;
         let peer = connection.hello.from;
-        let mut keepalive = Keepalive::new(connection);
+        let mut keepalive = Keepalive::new(connection, SENDER_INTERVAL);
+        let mut inlet = transport.mesh(connection.lane).inlet(connection);
         let mut is_trusted = false;
         decoder.accept_up_to(MAX_UNKNOWN_PEER_FRAME_BYTES);
         loop {
@@ -87,14 +98,22 @@ impl Receiver {
                 decoder.accept_messages();
             }
             let mut messages = Vec::new();
-            let read_bytes = decoder.buffer().len();
+            let mut bytes = 0;
             while let Some(frame) = decoder.next_frame().map_err(invalid)? {
+                let frame_bytes = size_of::<u32>() + frame.len();
                 match decode_frame(frame).map_err(invalid)? {
-                    Frame::Message(message) => messages.push(message),
+                    Frame::Message(message) => {
+                        messages.push(message);
+                        bytes += frame_bytes;
+                    }
                     Frame::Keepalive => {}
+                    Frame::Relay(frame) => {
+                        if let Some(inlet) = &inlet {
+                            inlet.on_frame(frame);
+                        }
+                    }
                     Frame::Handshake(_)
                     | Frame::HandshakeReply(_)
-                    | Frame::Relay(_)
                     | Frame::Request(_)
                     | Frame::Response(_)
                     | Frame::MembersRequest { .. }
@@ -107,14 +126,19 @@ impl Receiver {
                     connection: connection.clone(),
                     urls: urls.clone(),
                     messages,
-                    bytes: read_bytes - decoder.buffer().len(),
+                    bytes,
                 };
                 if transport.inputs.send(input).await.is_err() {
                     return Ok(());
                 }
             }
             decoder.buffer().reserve(READ_BYTES);
-            keepalive.fill(&mut reader, decoder.buffer()).await?;
+            let set_silent = |is_silent| {
+                if let Some(inlet) = &mut inlet {
+                    inlet.set_silent(is_silent);
+                }
+            };
+            keepalive.fill(&mut reader, decoder.buffer(), set_silent).await?;
         }
     }
 }

@@ -18,8 +18,9 @@ use tokio::time::{sleep, timeout};
 use super::connection::invalid;
 use super::dialer::Dialer;
 use super::handshake::{self, Established};
-use super::keepalive::{Keepalive, write_keepalive};
+use super::keepalive::{Keepalive, RECEIVER_INTERVAL, SENDER_INTERVAL, write_keepalive};
 use super::member_list::{REMOVAL_GRACE_PERIOD, TransportContext};
+use super::mesh::Outlet;
 use super::queue::QueueReceiver;
 use crate::connections::{Offer, PeerConnection, Role};
 use crate::input::Input;
@@ -85,12 +86,13 @@ impl Sender {
                     self.set_connected(false);
                     let Some(error) = error else { return };
                     tracing::debug!(%peer, lane = ?self.lane, %error, "peer connection lost");
-                    if self
-                        .transport
-                        .inputs
-                        .send(Input::Unreachable { peer: self.peer })
-                        .await
-                        .is_err()
+                    if !self.link.relayed.get(self.lane)
+                        && self
+                            .transport
+                            .inputs
+                            .send(Input::Unreachable { peer: self.peer })
+                            .await
+                            .is_err()
                     {
                         return;
                     }
@@ -169,7 +171,7 @@ impl Sender {
 
     /// Sends queued messages until the connection breaks, and returns the error. Returns `None` if
     /// the queue is closed.
-    async fn pump(
+    pub(super) async fn pump(
         &mut self,
         Established { stream, decoder, connection }: Established,
         offers: &mut mpsc::Receiver<Offer>,
@@ -178,7 +180,8 @@ impl Sender {
         let sending = async {
             let mut messages = Vec::new();
             let mut out = BytesMut::new();
-            let mut keepalive = Keepalive::new(&connection);
+            let mut keepalive = Keepalive::new(&connection, SENDER_INTERVAL);
+            let mut outlet = self.transport.mesh(self.lane).outlet(&connection);
             loop {
                 tokio::select! {
                     biased;
@@ -186,7 +189,14 @@ impl Sender {
                         if !is_more {
                             return Ok(());
                         }
+                        // Without this, a steady flow of messages would starve the tunnels.
+                        if let Some(outlet) = &mut outlet {
+                            outlet.take_ready(&mut out);
+                        }
                         messages.retain(|message| first_version(message) <= connection.version);
+                        write_messages(&mut writer, &mut messages, &mut out, &self.link).await?;
+                    }
+                    Some(()) = take_relay_frames(&mut outlet, &mut out) => {
                         write_messages(&mut writer, &mut messages, &mut out, &self.link).await?;
                     }
                     () = keepalive.due() => write_keepalive(&mut writer).await?,
@@ -217,7 +227,7 @@ impl Sender {
 
     /// Waits for `future`, and discards the messages that are queued meanwhile, since they would be
     /// stale. Returns `None` if the queue is closed or the event loop has ended.
-    async fn discard_during<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn discard_during<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
         tokio::pin!(future);
         let mut messages = Vec::new();
         loop {
@@ -269,6 +279,11 @@ fn needs_report(message: &PeerMessage) -> bool {
     }
 }
 
+async fn take_relay_frames(outlet: &mut Option<Outlet>, out: &mut BytesMut) -> Option<()> {
+    outlet.as_mut()?.take(out).await
+}
+
+/// Writes the frames that are in `out` already, and then `messages`.
 async fn write_messages(
     stream: &mut WriteHalf<Stream>,
     messages: &mut Vec<PeerMessage>,
@@ -278,6 +293,7 @@ async fn write_messages(
     /// The maximum capacity that the write buffer keeps. A buffer that has grown beyond it in a
     /// burst is freed.
     const MAX_KEPT_BYTES: usize = 1 << 20;
+    let relay_bytes = out.len();
     for message in messages.drain(..) {
         if let Err(error) = encode_frame(&message, out) {
             tracing::error!(%error, "dropped an oversized peer message");
@@ -286,7 +302,7 @@ async fn write_messages(
     stream.write_all(out).await?;
     // Without a flush, TLS may keep the last bytes in its buffer.
     stream.flush().await?;
-    link.sent_bytes.inc_by(out.len() as u64);
+    link.sent_bytes.inc_by((out.len() - relay_bytes) as u64);
     out.clear();
     if out.capacity() > MAX_KEPT_BYTES {
         *out = BytesMut::new();
@@ -300,9 +316,9 @@ async fn read_keepalives(
     mut decoder: FrameDecoder,
     connection: &PeerConnection,
 ) -> io::Result<()> {
-    let mut keepalive = Keepalive::new(connection);
+    let mut keepalive = Keepalive::new(connection, RECEIVER_INTERVAL);
     loop {
-        keepalive.fill(&mut reader, decoder.buffer()).await?;
+        keepalive.fill(&mut reader, decoder.buffer(), |_| {}).await?;
         while let Some(frame) = decoder.next_frame().map_err(invalid)? {
             if !matches!(decode_frame(frame), Ok(Frame::Keepalive)) {
                 return Err(invalid("unexpected data on a send-only connection"));

@@ -190,6 +190,11 @@ impl Metrics {
             "How often this member has stopped leading",
             elections.step_downs,
         );
+        registry.register(
+            "tenure_peer_relayed",
+            "Whether messages to a member go through a third member",
+            peers.is_relayed,
+        );
         let network = registry.sub_registry_with_prefix("etcd_network");
         network.register("peer_sent_bytes", "Bytes sent to a member", peers.sent_bytes);
         network.register(
