@@ -10,6 +10,7 @@ mod membership;
 mod one_way;
 mod opaque_types;
 mod proposals;
+mod relays;
 mod serde_types;
 mod storage;
 mod tasks;

@@ -16,21 +16,21 @@ const SPARE: u8 = 9;
 /// A time that is ample for a claim and an election.
 const LONG: Duration = Duration::from_secs(15);
 
-fn block(cluster: &Cluster, from: u8, to: u8, filter: Filter) {
+pub(crate) fn block(cluster: &Cluster, from: u8, to: u8, filter: Filter) {
     cluster.simulation().set_firewall(&cluster.machine(from), &cluster.machine(to), Some(filter));
 }
 
-fn cut(cluster: &Cluster, first: u8, second: u8) {
+pub(crate) fn cut(cluster: &Cluster, first: u8, second: u8) {
     cluster.simulation().cut(&cluster.machine(first), &cluster.machine(second));
 }
 
-async fn start(cluster: &Cluster, number: u8) -> Member<Counter> {
+pub(crate) async fn start(cluster: &Cluster, number: u8) -> Member<Counter> {
     let options = cluster.options(number).snapshot_entries(8).catch_up_entries(4);
     Member::start(options, Counter::default()).await.unwrap()
 }
 
 /// Starts the members, makes member 1 the leader, and waits until the log has stopped growing.
-async fn start_all(cluster: &Cluster, size: u8) -> Vec<Member<Counter>> {
+pub(crate) async fn start_all(cluster: &Cluster, size: u8) -> Vec<Member<Counter>> {
     let mut members = Vec::new();
     for number in 0..size {
         members.push(start(cluster, number).await);
@@ -40,7 +40,7 @@ async fn start_all(cluster: &Cluster, size: u8) -> Vec<Member<Counter>> {
     members
 }
 
-async fn elect(members: &[Member<Counter>], number: usize) {
+pub(crate) async fn elect(members: &[Member<Counter>], number: usize) {
     eventually(async || {
         for member in members {
             let _ = member.transfer_leadership(Some(members[number].id())).await;
@@ -64,7 +64,7 @@ async fn start_on_spare(cluster: &Cluster, copy: &DirectoryCopy) -> Member<Count
     Member::start(options, Counter::default()).await.unwrap()
 }
 
-async fn serves(member: &Member<Counter>) -> bool {
+pub(crate) async fn serves(member: &Member<Counter>) -> bool {
     timeout(LONG, read(member, |_| ())).await.is_ok()
 }
 
