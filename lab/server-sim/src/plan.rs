@@ -93,6 +93,8 @@ kinds! {
         Resizes,
         /// Between some members, only one of the two can open connections.
         OneWayLinks,
+        /// During and after the other faults, some members reach each other only through a third.
+        PartialPartitions,
         Backup,
         /// Members keep only a little of the Raft log while it waits to be uploaded to the backup,
         /// so an outage of the bucket leaves a gap in the backup.
@@ -242,6 +244,7 @@ impl Feature {
             Self::Auth | Self::Leases | Self::ZooKeeper | Self::LinearizableZnodeReads => 35,
             Self::WrongClocks
             | Self::OneWayLinks
+            | Self::PartialPartitions
             | Self::BucketFlaky
             | Self::BucketDenying
             | Self::BucketSlow
@@ -258,7 +261,13 @@ impl Feature {
     /// The number of the random stream from which the feature is drawn, if it has its own. Adding
     /// such a feature does not change the other choices of any seed.
     fn own_stream(self) -> Option<u64> {
-        let features = [Self::Learner, Self::RootPassword, Self::Resizes, Self::BucketSlow];
+        let features = [
+            Self::Learner,
+            Self::RootPassword,
+            Self::Resizes,
+            Self::BucketSlow,
+            Self::PartialPartitions,
+        ];
         features.into_iter().zip(1..).find_map(|(it, number)| (it == self).then_some(number))
     }
 
@@ -282,6 +291,7 @@ impl Feature {
         let needs_peers = [
             Self::Learner,
             Self::OneWayLinks,
+            Self::PartialPartitions,
             Self::DifferingSnapshots,
             Self::DifferingKey,
             Self::DifferingRetention,

@@ -29,7 +29,7 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
 
     let mut epoch = Box::pin(bootstrap(&cluster, &recovery, &declared)).await;
     for &step in &plan.steps {
-        faults::inject(&cluster, cluster.time_up_to(4000)).await;
+        faults::inject_and_check(&cluster, cluster.time_up_to(4000)).await;
         match step {
             Step::Mistake(mistake) => Box::pin(operator::make(&cluster, mistake)).await,
             Step::Upgrade => operator::upgrade(&cluster).await,
@@ -48,9 +48,10 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
     }
     let duration = cluster.time_up_to(if plan.steps.is_empty() { 25_000 } else { 8000 });
     if cluster.uses(Feature::Learner) {
-        Box::pin(operator::with_learner(&cluster, faults::inject(&cluster, duration))).await;
+        Box::pin(operator::with_learner(&cluster, faults::inject_and_check(&cluster, duration)))
+            .await;
     } else {
-        faults::inject(&cluster, duration).await;
+        faults::inject_and_check(&cluster, duration).await;
     }
     if plan.is_declared {
         declared.converge(&[]).await;

@@ -2,6 +2,7 @@
 //! quorum.
 
 pub(crate) mod lasting;
+mod partial;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,9 +11,10 @@ use tenure_runtime::simulation::Crash;
 use tenure_workload::Random;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, RETRY_DELAY};
+use self::partial::{PartialPartition, await_service};
+use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY};
 use crate::coverage::Event;
-use crate::plan::Fault;
+use crate::plan::{Fault, Feature};
 use crate::server::{Server, Signal};
 
 /// The longest time for which a fault keeps a server down.
@@ -20,6 +22,27 @@ const MAX_DOWNTIME_MS: u64 = 4000;
 
 /// Injects random faults from the plan for `duration`, and then heals all of them.
 pub(crate) async fn inject(cluster: &Cluster, duration: Duration) {
+    let _partition = PartialPartition::begin(cluster, false);
+    inject_brief_faults(cluster, duration).await;
+}
+
+/// Like [`inject`], for a cluster with which the operator is not busy. A partial partition then
+/// lasts until the members have served under it.
+pub(crate) async fn inject_and_check(cluster: &Cluster, duration: Duration) {
+    let is_partial = cluster.plan.has(Feature::PartialPartitions);
+    let isolates = is_partial && cluster.percent(50);
+    // A bootstrap may need all founders, and that of a declared cluster needs direct links.
+    if isolates || is_partial && cluster.plan.is_declared {
+        await_service(cluster, &cluster.servers, LIVENESS_BOUND, "service-resumes").await;
+    }
+    let partition = PartialPartition::begin(cluster, isolates);
+    inject_brief_faults(cluster, duration).await;
+    if let Some(partition) = partition {
+        partition.check().await;
+    }
+}
+
+async fn inject_brief_faults(cluster: &Cluster, duration: Duration) {
     let until = Instant::now() + duration;
     let mut random = cluster.split_random();
     cluster.control_plane.is_flaky.set(cluster.plan.is_declared && random.percent(30));
