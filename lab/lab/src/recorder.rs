@@ -94,10 +94,15 @@ impl Recorder {
             return;
         }
         match *observation {
-            Observation::Departed { from, to, message, at_us: arrives_us, again_at_us } => {
-                self.fly(at_us, arrives_us, (from, to), message);
-                if let Some(again_us) = again_at_us {
-                    self.fly(at_us, again_us, (from, to), message);
+            Observation::Departed { from, to, relay, message, at_us: first_us, again_at_us } => {
+                for arrives_us in [first_us].into_iter().chain(again_at_us) {
+                    if let Some(relay) = relay {
+                        let halfway_us = at_us.midpoint(arrives_us);
+                        self.fly(at_us, halfway_us, (from, relay), message);
+                        self.fly(halfway_us, arrives_us, (relay, to), message);
+                    } else {
+                        self.fly(at_us, arrives_us, (from, to), message);
+                    }
                 }
             }
             Observation::Lost { from, to, message } => self.fly(at_us, 0, (from, to), message),

@@ -45,6 +45,8 @@ pub struct Settings {
     /// The percentage of messages that are lost. With Raft, the same percentage is duplicated, and
     /// any value above 0 also lets messages be reordered.
     pub loss: u64,
+    /// The time after which a third member relays around a cut link, in milliseconds; 0 for never.
+    pub relay: u64,
     /// The approximate maximum number of entries in one AppendEntries message; 0 for the default
     /// limits. Any other value also allows only one such message in flight per follower.
     pub batch: u64,
@@ -76,6 +78,7 @@ impl Settings {
         delay: 10,
         sync: 2,
         loss: 0,
+        relay: 0,
         batch: 0,
         commit: 0,
         checkpoint: 0,
@@ -100,7 +103,7 @@ pub struct Setting {
 }
 
 /// The adjustable settings of a Raft scene.
-const SETTINGS: [Setting; 14] = [
+const SETTINGS: [Setting; 15] = [
     Setting::new("seed", "seed", 0, u32::MAX as u64, |it| &mut it.seed),
     Setting::new("members", "members", 1, 7, |it| &mut it.members),
     Setting::new("spares", "spare machines", 0, 4, |it| &mut it.spares),
@@ -111,6 +114,7 @@ const SETTINGS: [Setting; 14] = [
     Setting::new("delay", "message takes, ms", 1, 500, |it| &mut it.delay),
     Setting::new("sync", "disk sync takes, ms", 1, 200, |it| &mut it.sync),
     Setting::new("loss", "messages lost, %", 0, 90, |it| &mut it.loss),
+    Setting::new("relay", "relay after, ms", 0, 5_000, |it| &mut it.relay),
     Setting::new("batch", "entries a message", 0, 100, |it| &mut it.batch),
     Setting::new("commit", "members that commit", 0, 7, |it| &mut it.commit),
     Setting::new("checkpoint", "entries between checkpoints", 0, 1_000, |it| &mut it.checkpoint),
@@ -199,6 +203,7 @@ impl Settings {
             lane_bytes: LaneBounds::BULK.max_bytes,
             // As in the paper, members detect failures only by timeouts, not by broken connections.
             notice_ppm: 0,
+            relay_after_us: (self.relay > 0).then_some(self.relay * MILLISECOND_US),
             loss_ppm: self.loss as u32 * PERCENT_PPM,
             duplication_ppm: self.loss as u32 * PERCENT_PPM,
             ..plan.cluster.network

@@ -79,6 +79,7 @@ const SETTINGS: &[(&str, Set)] = &[
     ("loss-ppm", |plan, ppm| plan.cluster.network.loss_ppm = ppm as u32),
     ("duplication-ppm", |plan, ppm| plan.cluster.network.duplication_ppm = ppm as u32),
     ("tail-ppm", |plan, ppm| plan.cluster.network.tail_ppm = ppm as u32),
+    ("relay-ms", |plan, ms| plan.cluster.network.relay_after_us = every(ms)),
     ("in-order", |plan, yes| plan.cluster.network.in_order = yes > 0),
     ("stall-ppm", |plan, ppm| plan.cluster.disks.stall_ppm = ppm as u32),
     ("misread-ppm", |plan, ppm| plan.cluster.disks.misread_ppm = ppm as u32),
@@ -164,6 +165,9 @@ fn candidates(plan: &Plan, failure: &Failure) -> Vec<Setting> {
     happening.for_each(|(name, _)| add(name, 0));
     let present = amounts(plan).into_iter().filter(|&(_, amount)| amount > 0);
     present.for_each(|(name, _)| add(name, 0));
+    if plan.cluster.network.relay_after_us.is_some() {
+        add("relay-ms", 0);
+    }
     if !plan.cluster.network.in_order {
         add("in-order", 1);
     }

@@ -261,6 +261,8 @@ fn draw_apart(plan: &mut Plan) {
     let mut random = Random::new(plan.cluster.seed.rotate_left(52)).split();
     let timeout_us = plan.cluster.replica.raft.election_timeout_us;
     plan.cluster.faults.draw_replays(&mut random, timeout_us);
+    let mut random = Random::new(plan.cluster.seed.rotate_left(58)).split();
+    plan.cluster.network.draw_relays(&mut random, timeout_us);
     plan.cluster.disks.checkpoint_bytes_per_s = slow_checkpoints(plan.cluster.seed);
     let has_slow_links = plan.cluster.network.bandwidth_bytes_per_s <= SLOW_BYTES_PER_S;
     if has_slow_links || plan.cluster.disks.checkpoint_bytes_per_s < DiskPlan::FAST_BYTES_PER_S {

@@ -6,6 +6,9 @@
 //! queues, with its limits; a link takes the next message when it has transmitted the previous one.
 //! A cut drops the messages that are sent while it lasts; messages that were already in flight
 //! still arrive, perhaps much later.
+//!
+//! Relays are modelled by their effect: some time after a cut, messages pass again, with the delay
+//! of a second link. When the cut ends, direct messages may overtake them.
 
 use tenure_raft::{NodeId, Time};
 use tenure_replica::{Lane, LaneBounds, PeerMessage};
@@ -93,7 +96,11 @@ pub struct Network {
     /// For each ordered pair of machines, the number of active partitions that cut the link between
     /// them.
     cuts: Vec<u32>,
+    /// For each ordered pair of machines whose link is cut, the time at which that began.
+    cut_since_us: Vec<u64>,
     disturbances: Vec<Option<Disturbance>>,
+    /// The latest arrival time of any message.
+    last_arrival_us: u64,
 }
 
 impl Network {
@@ -108,7 +115,9 @@ impl Network {
             members,
             links,
             cuts: vec![0; count],
+            cut_since_us: vec![0; count],
             disturbances: vec![None; count],
+            last_arrival_us: 0,
         }
     }
 
@@ -129,6 +138,24 @@ impl Network {
     /// Whether messages that `from` sends now do not reach `to`.
     pub fn is_cut(&self, from: usize, to: usize) -> bool {
         self.cuts[self.link(from, to)] > 0
+    }
+
+    /// Returns the machine through which `from` now sends to `to`, if any. A link that is cut in
+    /// one direction is avoided in both, and does not lead to a relay.
+    pub(crate) fn relay(
+        &self,
+        now_us: u64,
+        (from, to): (usize, usize),
+        is_running: impl Fn(usize) -> bool,
+    ) -> Option<usize> {
+        let after_us = self.plan.relay_after_us?;
+        let is_avoided =
+            |link: usize| self.cuts[link] > 0 && now_us - self.cut_since_us[link] >= after_us;
+        if !is_avoided(self.link(from, to)) && !is_avoided(self.link(to, from)) {
+            return None;
+        }
+        let is_up = |one, other| !self.is_cut(one, other) && !self.is_cut(other, one);
+        (0..self.members).find(|&relay| is_up(from, relay) && is_up(relay, to) && is_running(relay))
     }
 
     fn at(&mut self, way: LaneId) -> &mut Link {
@@ -161,7 +188,12 @@ impl Network {
     }
 
     /// Transmits the next message, if one is queued.
-    pub(crate) fn depart(&mut self, now_us: u64, way: LaneId) -> Option<Departure> {
+    pub(crate) fn depart(
+        &mut self,
+        now_us: u64,
+        way: LaneId,
+        is_relayed: bool,
+    ) -> Option<Departure> {
         let link = self.at(way);
         link.is_busy = false;
         let (from, to) = link.ends?;
@@ -169,11 +201,13 @@ impl Network {
         link.is_busy = true;
         let wire_us = if way.is_bulk { self.wire_us(&message) } else { 0 };
         let next_us = now_us + wire_us;
-        let is_cut = self.cuts[self.link(way.from, way.to)] > 0;
+        let is_cut = self.is_cut(way.from, way.to) && !is_relayed;
         let delivery = if is_cut || self.random.chance(self.plan.loss_ppm) {
             Delivery::Lost
         } else {
-            let at_us = self.arrival_us(way, next_us);
+            let detour_us = if is_relayed { self.plan.round_trip_us() / 2 } else { 0 };
+            let at_us = self.arrival_us(way, next_us) + detour_us;
+            self.last_arrival_us = self.last_arrival_us.max(at_us);
             let doubled = self.random.chance(self.plan.duplication_ppm);
             let again_at_us = doubled.then(|| at_us + delay_us(&self.plan, &mut self.random));
             Delivery::Arrives { at_us, again_at_us }
@@ -234,10 +268,8 @@ impl Network {
 
     /// Whether no message is queued or in flight.
     pub fn is_idle(&self, now_us: u64) -> bool {
-        self.links
-            .iter()
-            .flatten()
-            .all(|link| link.lane.is_empty() && link.last_arrival_us <= now_us)
+        self.links.iter().flatten().all(|link| link.lane.is_empty())
+            && self.last_arrival_us <= now_us
     }
 
     fn wire_us(&self, message: &PeerMessage) -> u64 {
@@ -260,9 +292,12 @@ impl Network {
         self.random.chance(self.plan.notice_ppm)
     }
 
-    pub(crate) fn cut(&mut self, cut: &Cut) {
+    pub(crate) fn cut(&mut self, since_us: u64, cut: &Cut) {
         for &(from, to) in &cut.links {
             let link = self.link(from, to);
+            if self.cuts[link] == 0 {
+                self.cut_since_us[link] = since_us;
+            }
             self.cuts[link] += 1;
         }
     }
@@ -335,6 +370,13 @@ impl Cut {
         }
     }
 
+    /// Creates a cut of all links between `machines`, except those of `hub`.
+    pub(crate) fn star(machines: &[usize], hub: usize) -> Cut {
+        let mut links = one_way(machines, machines);
+        links.retain(|&(from, to)| from != to && from != hub && to != hub);
+        Cut { name: format!("{} only through {}", names(machines), names(&[hub])), links }
+    }
+
     /// Creates a cut between `side` and the other machines, except for the machine `bridge`, which
     /// stays connected to both groups.
     pub(crate) fn bridge(members: usize, bridge: usize, side: &[usize]) -> Cut {
@@ -380,7 +422,7 @@ mod tests {
         let ends = [1, 2].map(|number| NodeId::new(number).unwrap());
         let way = LaneId { from, to, is_bulk: false };
         assert_eq!(network.push(now_us, way, ends.into(), heartbeat()), None);
-        network.depart(now_us, way).expect("a message waits").delivery
+        network.depart(now_us, way, false).expect("a message waits").delivery
     }
 
     #[test]
@@ -388,8 +430,8 @@ mod tests {
         let mut network = network(|_| ());
         let muted = Cut::muted(3, &[0]);
         let split = Cut::split(3, &[0]);
-        network.cut(&muted);
-        network.cut(&split);
+        network.cut(0, &muted);
+        network.cut(0, &split);
         network.heal(&split);
         assert!(network.is_cut(0, 1) && !network.is_cut(1, 0));
         assert_eq!(send(&mut network, 0, 0, 2), Delivery::Lost);
@@ -397,6 +439,17 @@ mod tests {
         assert!(!network.is_cut(0, 1));
         let bridge = Cut::bridge(3, 1, &[0]);
         assert_eq!(bridge.links, [(0, 2), (2, 0)]);
+    }
+
+    #[test]
+    fn a_relay_needs_time_a_process_and_two_whole_links() {
+        let mut network = network(|plan| plan.relay_after_us = Some(5));
+        network.cut(10, &Cut::from_links(vec![(0, 1)]));
+        assert_eq!(network.relay(14, (0, 1), |_| true), None);
+        assert_eq!(network.relay(15, (1, 0), |_| true), Some(2));
+        assert_eq!(network.relay(15, (0, 1), |machine| machine != 2), None);
+        network.cut(15, &Cut::from_links(vec![(2, 0)]));
+        assert_eq!(network.relay(15, (0, 1), |_| true), None);
     }
 
     #[test]

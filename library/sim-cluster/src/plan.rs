@@ -86,6 +86,9 @@ pub struct NetworkPlan {
     /// The probability that a member notices that its connection to a crashed or cut-off peer is
     /// broken, in millionths.
     pub notice_ppm: u32,
+    /// The time after which messages avoid a cut link through a third machine, in microseconds.
+    /// `None` if machines do not relay.
+    pub relay_after_us: Option<u64>,
 }
 
 /// The disks' properties.

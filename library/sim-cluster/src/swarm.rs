@@ -48,6 +48,7 @@ impl NetworkPlan {
             bandwidth_bytes_per_s: 100_000_000,
             lane_bytes: LaneBounds::BULK.max_bytes,
             notice_ppm: 900_000,
+            relay_after_us: None,
         }
     }
 
@@ -69,7 +70,15 @@ impl NetworkPlan {
                 LaneBounds::BULK.max_bytes,
             ]),
             notice_ppm: random.pick(&[0, 500_000, 1_000_000]),
+            relay_after_us: None,
         }
+    }
+
+    /// Draws whether, and how soon, machines relay. `timeout_us` is the election timeout. Most runs
+    /// have no relays, so that Raft itself meets partial partitions.
+    pub fn draw_relays(&mut self, random: &mut Random, timeout_us: u64) {
+        let after_us = random.pick(&[timeout_us / 20, timeout_us / 2, 2 * timeout_us]);
+        self.relay_after_us = random.chance(CERTAIN_PPM / 4).then_some(after_us);
     }
 
     /// The time within which most requests get their response, in microseconds.

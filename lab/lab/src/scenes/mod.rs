@@ -48,6 +48,7 @@ mod raft_split;
 mod raft_two_writers;
 mod ready_flag;
 mod ready_znode;
+mod relay;
 mod sent_again;
 mod session_expiry;
 mod shared_flag;
@@ -98,6 +99,7 @@ pub(crate) const CHAPTERS: &[Chapter] = &[
             figure_7::SCENE,
             fast_backup::SCENE,
             lossy::SCENE,
+            relay::SCENE,
         ],
     },
     Chapter {

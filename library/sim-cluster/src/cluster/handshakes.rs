@@ -14,7 +14,8 @@ impl<W: Workload> Cluster<W> {
     /// reach each other.
     pub(super) fn connect(&mut self, from: usize, to: usize) {
         let generations = (self.members[from].generation, self.members[to].generation);
-        let is_reachable = !self.network.is_cut(from, to) && self.members[to].held.is_none();
+        let has_path = !self.network.is_cut(from, to) || self.relay(from, to).is_some();
+        let is_reachable = has_path && self.members[to].held.is_none();
         if !is_reachable
             || from == to
             || self.connections.insert((from, to), generations) == Some(generations)

@@ -6,6 +6,7 @@ use tenure_disk::Crash;
 use super::{Cluster, Workload};
 use crate::network::Cut;
 use crate::observation::{DiskPart, Observation};
+use crate::plan::FaultPlan;
 use crate::random::CERTAIN_PPM;
 
 /// The case of the random `match` in `degrade_others` that cuts some of the links between the
@@ -41,6 +42,7 @@ impl<W: Workload> Cluster<W> {
             self.heal_member(member);
         }
         self.degrade_others(&machines);
+        self.leave_only_relays(&machines);
         machines
     }
 
@@ -63,7 +65,23 @@ impl<W: Workload> Cluster<W> {
         for &member in &machines {
             self.heal_member(member);
         }
+        self.leave_only_relays(&machines);
         machines
+    }
+
+    /// If machines relay, leaves the `healed` ones connected through only one of them, so that the
+    /// checks of liveness apply to a partial partition. The exceptions are the runs in which that
+    /// machine might be removed from the cluster.
+    fn leave_only_relays(&mut self, healed: &[usize]) {
+        let FaultPlan { member_change_us, disk_loss_us, rot_us, .. } = self.plan.faults;
+        let may_remove = member_change_us.or(disk_loss_us).or(rot_us).is_some();
+        if self.plan.network.relay_after_us.is_none() || may_remove || healed.len() < 3 {
+            return;
+        }
+        let cut = Cut::star(healed, self.nemesis.random.pick(healed));
+        // The cut is backdated, because no message may be lost after the faults have ended.
+        self.network.cut(0, &cut);
+        emit!(self, Observation::Cut { name: &cut.name, links: &cut.links, repeats: 0 });
     }
 
     fn end_faults(&mut self) {

@@ -97,18 +97,32 @@ impl<W: Workload> Cluster<W> {
         }
     }
 
+    /// Returns the member that relays from the machine `from` to the machine `to`, if one does.
+    pub(super) fn relay(&self, from: usize, to: usize) -> Option<NodeId> {
+        let is_running =
+            |at: usize| self.members[at].process.is_some() && self.members[at].held.is_none();
+        self.network.relay(self.now_us, (from, to), is_running).map(|at| self.members[at].id)
+    }
+
     /// Transmits the messages in the send queue `way`. If one takes time to transmit, the remaining
     /// messages are scheduled for when it has finished.
     pub(super) fn depart(&mut self, way: LaneId) {
-        while let Some(departure) = self.network.depart(self.now_us, way) {
+        let relay = self.relay(way.from, way.to);
+        while let Some(departure) = self.network.depart(self.now_us, way, relay.is_some()) {
             let Departure { from, to, message, delivery, next_us } = departure;
             if self.plan.faults.replay_us.is_some() {
                 self.archive.keep(from, to, &message);
             }
             match delivery {
                 Delivery::Arrives { at_us, again_at_us } => {
-                    let departed =
-                        Observation::Departed { from, to, message: &message, at_us, again_at_us };
+                    let departed = Observation::Departed {
+                        from,
+                        to,
+                        relay,
+                        message: &message,
+                        at_us,
+                        again_at_us,
+                    };
                     emit!(self, departed);
                     if let Some(again_at_us) = again_at_us {
                         self.queue.add(

@@ -70,6 +70,8 @@ pub enum Observation<'a, R: ?Sized, A> {
         to: NodeId,
         /// The message.
         message: &'a PeerMessage,
+        /// The member through which the message travels, if the direct link is cut.
+        relay: Option<NodeId>,
         /// The simulated time of arrival, in microseconds.
         at_us: u64,
         /// The simulated time of a second arrival, if the message is duplicated.

@@ -146,7 +146,7 @@ impl<W: Workload> Cluster<W> {
     /// Cuts the links of `cut`. `repeats`, the number of times that the cut will recur, is only
     /// reported to the observers.
     pub(crate) fn cut(&mut self, cut: &Cut, repeats: u32) {
-        self.network.cut(cut);
+        self.network.cut(self.now_us, cut);
         let Cut { name, links } = cut;
         emit!(self, Observation::Cut { name, links, repeats });
         // A member that is cut off in one direction may notice it by its broken connection.
