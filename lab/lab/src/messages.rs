@@ -45,6 +45,7 @@ pub(crate) fn describe(
         | PeerMessage::Repair(_)
         | PeerMessage::Takeover(_)
         | PeerMessage::ExtendTimers(_)
+        | PeerMessage::Placement(_)
         | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::LogHash(_)
         | PeerMessage::StateHash { .. } => {

@@ -125,6 +125,10 @@ impl Recorder {
                 let what = if crash == Crash::Power { "loses power" } else { "crashes" };
                 self.tell(at_us, Some(member), "fault", format!("{member} {what}"));
             }
+            Observation::AutomaticTransfer { member, transfer } => {
+                let text = story::describe_transfer(member.id(), transfer);
+                self.tell(at_us, Some(member.id()), "vote", text);
+            }
             Observation::Fault { member, fault } => self.on_fault(at_us, member, fault),
             Observation::LogJobBegun { job: LogJob::Write { entries, .. }, .. } => {
                 self.note_entries(entries);
@@ -236,7 +240,9 @@ impl Recorder {
             Fault::DiskStalled { lasts_us, .. } => {
                 ("fault", format!("has a disk that stalls for {} ms", lasts_us / 1_000))
             }
-            Fault::DiskHasSpace | Fault::Link { how: None, .. } => ("healed", fault.to_string()),
+            Fault::DiskHasSpace | Fault::Slowed(None) | Fault::Link { how: None, .. } => {
+                ("healed", fault.to_string())
+            }
             // The intervention `timeout` makes the clock jump to the election deadline.
             Fault::ClockChanged { jump_us, .. } if self.tells_all && jump_us > 0 => {
                 ("vote", "has waited long enough for a leader".to_owned())
@@ -249,6 +255,7 @@ impl Recorder {
             | Fault::DiskFilled { .. }
             | Fault::DiskRotted { .. }
             | Fault::Link { .. }
+            | Fault::Slowed(_)
             | Fault::Gone => ("fault", fault.to_string()),
         };
         self.tell(at_us, Some(member), kind, format!("{member} {what}"));

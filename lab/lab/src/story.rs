@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenure_raft::{Event, NodeId, StepDownReason, VoteRefusal};
+use tenure_replica::{AutomaticTransfer, TransferReason};
 
 use crate::labels;
 
@@ -70,6 +71,19 @@ pub(crate) fn describe_event(member: NodeId, event: &Event) -> Option<(&'static 
             return None;
         }
     })
+}
+
+/// Describes why the leader `member` has started a transfer by itself.
+pub(crate) fn describe_transfer(member: NodeId, transfer: AutomaticTransfer) -> String {
+    let AutomaticTransfer { target, reason, latency_us, target_latency_us } = transfer;
+    if reason == TransferReason::Priority {
+        return format!("{member} finds that {target} has a higher priority");
+    }
+    format!(
+        "{member} needs {} ms for a write, and finds that {target} would need {} ms",
+        latency_us / 1_000,
+        target_latency_us / 1_000
+    )
 }
 
 /// Replaces the operating system's messages for simulated disk errors in `text` with fixed ones.

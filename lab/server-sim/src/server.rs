@@ -414,6 +414,7 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         max_learners: 1,
         heartbeat_interval_ms: 100,
         election_timeout_ms: 1000,
+        leader_placement: true,
         suspect_silent_leader: true,
         peer_relay: true,
         initial_election_tick_advance: true,

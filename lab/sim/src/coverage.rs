@@ -66,6 +66,10 @@ pub enum Mark {
     Paused,
     /// Leadership was transferred on request.
     TransferStarted,
+    /// A leader began a transfer by itself.
+    AutomaticTransfer,
+    /// A machine became slow.
+    Slowed,
     /// A joint configuration came into force.
     Joint,
     /// A leader left the voters and stepped down.
@@ -139,7 +143,7 @@ pub enum Mark {
     SnapshotRequested,
 }
 
-const MARKS: [Mark; 58] = [
+const MARKS: [Mark; 60] = [
     Mark::Elected,
     Mark::LostQuorum,
     Mark::DiskStalled,
@@ -163,6 +167,8 @@ const MARKS: [Mark; 58] = [
     Mark::Partitioned,
     Mark::Paused,
     Mark::TransferStarted,
+    Mark::AutomaticTransfer,
+    Mark::Slowed,
     Mark::Joint,
     Mark::LeaderRemoved,
     Mark::ElectedWhileJoint,
@@ -339,10 +345,12 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
         Observation::Cut { .. } => Mark::Partitioned,
         Observation::UnknownPeerSpoke { is_heard: true, .. } => Mark::UnknownPeerHeard,
         Observation::UnknownPeerSpoke { .. } => Mark::UnknownPeerIgnored,
+        Observation::AutomaticTransfer { .. } => Mark::AutomaticTransfer,
         Observation::Recycled { .. } => Mark::Recycled,
         Observation::Fault { fault, .. } => match fault {
             Fault::Paused { .. } => Mark::Paused,
             Fault::DiskFilled { .. } => Mark::DiskFull,
+            Fault::Slowed(Some(_)) => Mark::Slowed,
             Fault::Gone => Mark::DiskLost,
             _ => return None,
         },

@@ -74,6 +74,8 @@ impl Plan {
             often(faults.disk_stall_us, "stalled disks"),
             often(faults.disk_error_us, "disk errors"),
             often(faults.transfer_us, "transfers"),
+            often(faults.slowdown_us, "slow machines"),
+            often(faults.priority_change_us, "changes of priorities"),
             often(faults.connection_loss_us, "broken connections"),
             often(faults.clock_change_us, "changes of clocks"),
             often(faults.member_change_us, "changes of members"),

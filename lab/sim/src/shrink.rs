@@ -71,6 +71,8 @@ const SETTINGS: &[(&str, Set)] = &[
     ("rot-ms", |plan, ms| plan.cluster.faults.rot_us = every(ms)),
     ("full-disk-ms", |plan, ms| plan.cluster.faults.full_disk_us = every(ms)),
     ("unknown-peer-ms", |plan, ms| plan.cluster.faults.unknown_peer_us = every(ms)),
+    ("slowdown-ms", |plan, ms| plan.cluster.faults.slowdown_us = every(ms)),
+    ("priority-change-ms", |plan, ms| plan.cluster.faults.priority_change_us = every(ms)),
     ("replay-ms", |plan, ms| plan.cluster.faults.replay_us = every(ms)),
     ("asks-any-member", |plan, yes| plan.cluster.faults.ask_any_member = yes > 0),
     ("targeted-ppm", |plan, ppm| plan.cluster.faults.targeted_ppm = ppm as u32),
@@ -183,11 +185,13 @@ fn candidates(plan: &Plan, failure: &Failure) -> Vec<Setting> {
 
 /// The mean interval of each kind of fault in a plan, with the name of its setting; `None` means
 /// never.
-fn what_happens(faults: &FaultPlan) -> [(&'static str, Option<u64>); 16] {
+fn what_happens(faults: &FaultPlan) -> [(&'static str, Option<u64>); 18] {
     [
         ("rot-ms", faults.rot_us),
         ("full-disk-ms", faults.full_disk_us),
         ("unknown-peer-ms", faults.unknown_peer_us),
+        ("slowdown-ms", faults.slowdown_us),
+        ("priority-change-ms", faults.priority_change_us),
         ("replay-ms", faults.replay_us),
         ("disk-loss-ms", faults.disk_loss_us),
         ("member-change-ms", faults.member_change_us),

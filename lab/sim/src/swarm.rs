@@ -4,7 +4,7 @@
 //! because faults hide each other. So each kind of fault, each size and each rate is drawn for a
 //! run as a whole, and is often off.
 
-use tenure_replica::FeatureLevel;
+use tenure_replica::{FeatureLevel, LeaderPlacement};
 use tenure_sim_cluster::{CERTAIN_PPM, ClusterPlan, DiskPlan, FaultPlan, NetworkPlan, Random};
 
 use crate::plan::{ClientPlan, Plan, Weights};
@@ -220,6 +220,8 @@ fn has_no_faults(faults: &FaultPlan) -> bool {
         faults.total_outage_us,
         faults.partition_us,
         faults.pause_us,
+        faults.slowdown_us,
+        faults.priority_change_us,
         faults.disk_stall_us,
         faults.disk_error_us,
         faults.connection_loss_us,
@@ -257,6 +259,7 @@ const TYPICAL_WEIGHTS: Weights = Weights {
 /// separate random number generators, so that adding one does not change the rest of a seed's plan.
 fn draw_apart(plan: &mut Plan) {
     fill_disks(plan);
+    place_leaders(plan);
     values_on_disk(plan);
     let mut random = Random::new(plan.cluster.seed.rotate_left(52)).split();
     let timeout_us = plan.cluster.replica.raft.election_timeout_us;
@@ -317,6 +320,17 @@ fn reconfigure_without_restarts(plan: &mut Plan) {
         at_leader_ppm: 500_000,
         ..FaultPlan::default()
     };
+}
+
+/// Draws whether leaders transfer by themselves, and the faults that make them, from a separate
+/// random stream.
+fn place_leaders(plan: &mut Plan) {
+    let mut random = Random::new(plan.cluster.seed.rotate_left(59)).split();
+    if random.chance(CERTAIN_PPM / 3) {
+        plan.cluster.replica.leader_placement = LeaderPlacement::On;
+        let timeout_us = plan.cluster.replica.raft.election_timeout_us;
+        plan.cluster.faults.draw_placement(&mut random, timeout_us);
+    }
 }
 
 /// Draws the parameters of full disks, from a separate random stream so that the rest of the plan
@@ -452,6 +466,8 @@ fn replica_options(
         max_forwarded_bytes,
         forward_retry_us: 10 * MILLISECOND_US,
         max_learners: 1,
+        // See `place_leaders`.
+        leader_placement: LeaderPlacement::Off,
         max_requests,
         max_forward_bytes,
         max_write_bytes: random.pick(&[1, 300, 8 << 20]),

@@ -3,6 +3,7 @@
 
 mod handshake;
 mod members;
+mod placement;
 mod relay;
 
 use bytes::Bytes;
@@ -20,6 +21,7 @@ use tenure_replica::{
 
 use self::handshake::{parse_handshake, parse_handshake_reply, parse_request, parse_response};
 use self::members::{parse_change_members, parse_members, parse_members_changed};
+use self::placement::{parse_latency_probe, parse_latency_reply};
 use self::relay::{parse_link_state, parse_packet};
 use crate::{Frame, MAX_ITEMS, Versions, pb};
 
@@ -150,6 +152,8 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
             let query = StateQuery { term: term(own)?, last, data_hash };
             Frame::Message(PeerMessage::Takeover(TakeoverMessage::StateQuery(query)))
         }
+        pb::frame::Body::LatencyProbe(probe) => Frame::Message(parse_latency_probe(probe)?),
+        pb::frame::Body::LatencyReply(reply) => Frame::Message(parse_latency_reply(reply)?),
         pb::frame::Body::Repair(repair) => {
             Frame::Message(PeerMessage::Repair(parse_repair(repair)?))
         }

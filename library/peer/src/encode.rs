@@ -2,6 +2,7 @@
 
 mod handshake;
 mod members;
+mod placement;
 mod relay;
 
 use bytes::{BufMut, BytesMut};
@@ -59,6 +60,7 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
             pb::frame::Body::StateHash(pb::StateHash { index: *index, hash: *hash })
         }
         PeerMessage::Takeover(message) => takeover(*message),
+        PeerMessage::Placement(message) => placement::placement(message),
         PeerMessage::Repair(message) => pb::frame::Body::Repair(repair(message)),
         PeerMessage::ExtendTimers(message) => pb::frame::Body::ExtendTimers(pb::ExtendTimers {
             incarnation: message.incarnation,

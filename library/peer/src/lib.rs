@@ -22,8 +22,8 @@ pub use relay::{
 };
 
 use tenure_raft::NodeId;
-use tenure_replica::PeerMessage;
 use tenure_replica::identity::{Hello, HistoryId, InitialState, Witness};
+use tenure_replica::{ChangeMembers, MemberChange, PeerMessage};
 
 /// The range of protocol versions that this release supports. A release that adds a version still
 /// supports the newest version of the previous release, so that the members of a cluster can be
@@ -37,6 +37,11 @@ pub const REQUESTS_VERSION: u32 = 3;
 /// drop the message, as if the network had lost it.
 pub fn first_version(message: &PeerMessage) -> u32 {
     match message {
+        PeerMessage::Placement(_)
+        | PeerMessage::ChangeMembers(ChangeMembers {
+            change: MemberChange::SetPriority { .. },
+            ..
+        }) => 4,
         PeerMessage::Raft(_)
         | PeerMessage::Forward(_)
         | PeerMessage::ForwardRefused(_)

@@ -12,6 +12,7 @@ use crate::identity::MemberRecord;
 use crate::log::job::LogJob;
 use crate::machine::{Garbage, Notice, StateMachine};
 use crate::message::PeerMessage;
+use crate::placement::types::AutomaticTransfer;
 use crate::request::{Reply, RequestId};
 
 /// A unit of work that the replica's caller must carry out.
@@ -50,6 +51,15 @@ pub enum Job<M: StateMachine> {
     },
     /// A Raft event, for logging and metrics.
     Event(Event),
+    /// A leadership transfer that this member has started by itself, for logging and metrics.
+    AutomaticTransfer(AutomaticTransfer),
+    /// Let an otherwise idle thread sleep, and pass the time by which it wakes up late to
+    /// [`on_scheduling_delay`](crate::Replica::on_scheduling_delay). At most one such job runs at a
+    /// time.
+    MeasureSchedulingDelay {
+        /// The time to sleep, in microseconds.
+        sleep_us: u64,
+    },
     /// A value that the state machine has passed to [`Context::notify`](crate::Context::notify).
     Notice(Notice),
 }

@@ -21,6 +21,7 @@ mod membership;
 mod message;
 mod options;
 mod pending_reads;
+mod placement;
 mod proposal;
 mod recovery;
 mod replica;
@@ -59,6 +60,10 @@ pub use message::{
     PeerMessage, Repair,
 };
 pub use options::{OptionNames, Options};
+pub use placement::types::{
+    AutomaticTransfer, LatencyReport, LeaderPlacement, PlacementMessage, ProbeId, TransferNotice,
+    TransferReason,
+};
 pub use proposal::command::{CommandError, Conditions, ProposalId, command_bytes};
 pub use recovery::{
     Recovery, RecoveryError, Start, Started, begin_with, prepare_log, recover, start,

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use tenure_raft::{ClusterTime, EntryId, Envelope, Index, Message, NodeId, Term};
 
 use crate::membership::changes::{ChangeResponse, MemberChange};
+use crate::placement::types::PlacementMessage;
 use crate::request::RequestId;
 use crate::settlement::StateReport;
 
@@ -52,6 +53,8 @@ pub enum PeerMessage {
     Takeover(TakeoverMessage),
     /// A request or response for repairing damaged files, or replacing obsolete files.
     Repair(Repair),
+    /// A probe that measures latencies for leader placement, or its reply.
+    Placement(PlacementMessage),
     /// A command that postpones timers of the state machine, such as a lease renewal. It is sent to
     /// all voters, and the leader among them appends it.
     ExtendTimers(ExtendTimers),
@@ -315,6 +318,7 @@ impl PeerMessage {
             | PeerMessage::DiskSpace { .. }
             | PeerMessage::Repair(Repair::NeedsSnapshot(_) | Repair::NeedsEntry(_))
             | PeerMessage::Takeover(_)
+            | PeerMessage::Placement(_)
             | PeerMessage::ExtendTimersReply(_)
             | PeerMessage::LogHash(_)
             | PeerMessage::StateHash { .. } => 0,
@@ -347,6 +351,7 @@ impl PeerMessage {
             | PeerMessage::Acknowledged(_)
             | PeerMessage::Takeover(_)
             | PeerMessage::ExtendTimers(_)
+            | PeerMessage::Placement(_)
             | PeerMessage::ExtendTimersReply(_)
             | PeerMessage::LogHash(_)
             | PeerMessage::StateHash { .. } => false,

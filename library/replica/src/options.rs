@@ -4,6 +4,7 @@ mod names;
 
 pub use self::names::OptionNames;
 use crate::FeatureLevel;
+use crate::placement::types::LeaderPlacement;
 
 /// Settings of a [`Replica`](crate::Replica). Durations are in microseconds.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,6 +50,9 @@ pub struct Options {
     /// The maximum number of learners that wait for a manual promotion. As in etcd, the number is
     /// limited because each learner costs the leader as much as a voter.
     pub max_learners: usize,
+    /// The part that the member takes in moving leadership away from slow members, and to members
+    /// with a higher [election priority](crate::MemberInfo::election_priority).
+    pub leader_placement: LeaderPlacement,
     /// The maximum number of pending writes, and separately of pending reads. Further requests are
     /// rejected.
     pub max_requests: usize,
@@ -160,6 +164,7 @@ impl Default for Options {
             max_forwarded_bytes: 16 << 20,
             forward_retry_us: 10_000,
             max_learners: 1,
+            leader_placement: LeaderPlacement::Off,
             max_requests: 1 << 16,
             max_forward_bytes: 1 << 20,
             max_write_bytes: 8 << 20,

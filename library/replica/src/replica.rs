@@ -11,7 +11,7 @@
 //!
 //! # Components
 //!
-//! A [`Replica`] consists of eight components, each in its own module and with private state:
+//! A [`Replica`] consists of nine components, each in its own module and with private state:
 //!
 //! | component | owns |
 //! |---|---|
@@ -21,6 +21,7 @@
 //! | [`Integrity`] | the scrub, repairs, the comparisons of the members' states and logs |
 //! | [`Membership`] | pending membership changes, this member's published attributes |
 //! | [`Peers`] | the member's record, handshakes, the bootstrap, the failure detector |
+//! | [`Placement`] | measured latencies, automatic leadership transfers |
 //! | [`Levels`] | this release's feature level and schema, raising the cluster's level |
 //! | [`Takeover`] | the status of an inherited state, the members' reports of theirs |
 //!
@@ -44,6 +45,7 @@ mod integrity;
 mod levels;
 mod membership;
 mod peers;
+mod placement;
 mod proposal_rules;
 mod requests;
 mod shared;
@@ -67,6 +69,7 @@ use self::integrity::Integrity;
 use self::levels::Levels;
 use self::membership::Membership;
 use self::peers::Peers;
+use self::placement::Placement;
 use self::requests::Requests;
 use self::shared::Shared;
 pub use self::status::{Lag, ReplicaStatus};
@@ -98,6 +101,7 @@ pub struct Replica<M: StateMachine> {
     integrity: Integrity,
     membership: Membership,
     peers: Peers,
+    placement: Placement,
     levels: Levels,
     takeover: Takeover,
     /// The reason why this member must stop, once there is one.
@@ -142,6 +146,7 @@ impl<M: StateMachine> Replica<M> {
             inherit_log(&mut node);
         }
         let requests = Requests::new(&identity, node.current_term());
+        let placement = Placement::new(&node, &options, seed, now);
         let integrity = Integrity::new(now, &options);
         let takeover = Takeover::new(state.cluster.inheritance);
         let mut replica = Replica {
@@ -153,6 +158,7 @@ impl<M: StateMachine> Replica<M> {
             integrity,
             membership: Membership::default(),
             peers,
+            placement,
             levels,
             takeover,
             halt: None,
@@ -278,6 +284,9 @@ impl<M: StateMachine> Replica<M> {
     /// Transfers leadership to `target`, or with `None` to the voter that can take over soonest.
     /// Does nothing if there is no target and no other voter.
     ///
+    /// [Leader placement](Options::leader_placement) respects an explicit target, which may be this
+    /// member: it stays the leader until a priority changes, or it becomes clearly slower.
+    ///
     /// # Errors
     ///
     /// Fails if this member does not lead, or [`Node::transfer_leadership`] rejects the target.
@@ -287,7 +296,11 @@ impl<M: StateMachine> Replica<M> {
         target: Option<NodeId>,
     ) -> Result<(), TransferError> {
         self.shared.observe(now);
-        self.shared.transfer_leadership(target)
+        self.shared.transfer_leadership(target)?;
+        if let Some(target) = target {
+            self.placement.on_chosen(&mut self.shared, target);
+        }
+        Ok(())
     }
 
     /// Reseeds Raft's random number generator: see [`Node::reseed`].

@@ -2,6 +2,7 @@
 //! member stops.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tenure_net::Url;
 use tenure_peer::{HandshakeReply, Lane, Request, Versions};
@@ -43,6 +44,8 @@ pub(crate) enum Input {
     LogDone(LogDone),
     /// A worker thread has completed a request to save the member's metadata (`MemberRecord`).
     RecordSaved,
+    /// A worker thread has measured the scheduling delay.
+    SchedulingDelay(Duration),
     /// The application could not read one of the state machine's files.
     Damaged(FileId),
     /// A new value for the option `max_unsaved_bytes`.

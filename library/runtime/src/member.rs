@@ -269,6 +269,23 @@ impl<M: StateMachine> Member<M> {
         self.change_members(MemberChange::Remove { id }, false, None).await
     }
 
+    /// Sets a member's election priority, which is replicated, and 0 by default. Within seconds,
+    /// leadership moves to the voter with the highest priority among those that are about as fast
+    /// as the fastest. Elections ignore priorities, so any voter can still take over in a failure.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ChangeFailure::Refused`] if there is no such member. After
+    /// [`ChangeFailure::Failed`] the change may still have been made: check [`Member::members`].
+    /// The request times out if the leader runs a release without priorities.
+    pub async fn set_election_priority(
+        &self,
+        id: NodeId,
+        priority: u32,
+    ) -> Result<(), ChangeFailure> {
+        self.change_members(MemberChange::SetPriority { id, priority }, false, None).await
+    }
+
     /// Makes any kind of membership change. With `force`, the change is made even if the reachable
     /// members would no longer form a quorum. The leader passes `credentials` to the state
     /// machine's `may_change_members`.
@@ -288,6 +305,9 @@ impl<M: StateMachine> Member<M> {
     /// Starts a transfer of leadership to `target`, or to the most up-to-date voter if `target` is
     /// `None` (thesis §3.10). Only the leader can start a transfer. Watch [`Member::leadership`]
     /// for the outcome.
+    ///
+    /// [Leader placement](field@crate::Options::leader_placement) respects an explicit target: it
+    /// stays the leader until a priority changes, or it becomes clearly slower.
     ///
     /// # Errors
     ///

@@ -8,7 +8,7 @@ use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_peer::MAX_FRAME_BYTES;
 use tenure_raft::NodeId;
 use tenure_replica::data_dir::{IDENTITY_FILE, MEMBER_DIR};
-use tenure_replica::{FeatureLevel, OptionNames};
+use tenure_replica::{FeatureLevel, LeaderPlacement, OptionNames};
 use tenure_wal::MAX_BATCH_BYTES;
 
 use crate::error::OptionsError;
@@ -92,6 +92,10 @@ pub struct Options {
     /// Whether a member that has just started campaigns after only one or two heartbeat intervals
     /// without a leader, instead of a full election timeout.
     pub campaign_at_start: bool,
+    /// Whether leadership moves automatically away from a member with a slow network, disk or CPU,
+    /// and to one with a higher [priority](crate::Member::set_election_priority); true by default.
+    /// If false, this member is neither the source nor the target of such transfers.
+    pub leader_placement: bool,
     /// The maximum size of an encoded command, in bytes; 16 MiB by default, and at most 48 MiB.
     pub max_command_bytes: usize,
     /// The maximum number of learners that wait for a manual promotion; 1 by default.
@@ -172,6 +176,7 @@ impl Options {
         request_timeout: Duration,
         suspect_silent_leader: bool,
         campaign_at_start: bool,
+        leader_placement: bool,
         max_command_bytes: usize,
         max_learners: usize,
         quota_bytes: Option<u64>,
@@ -215,6 +220,7 @@ impl Options {
             request_timeout: Duration::from_secs(5),
             suspect_silent_leader: true,
             campaign_at_start: true,
+            leader_placement: true,
             max_command_bytes: 16 << 20,
             max_learners: 1,
             quota_bytes: None,
@@ -385,6 +391,8 @@ impl Options {
         options.request_timeout_us = self.request_timeout.as_micros() as u64 + 2 * election_us;
         options.feature_level = FeatureLevel(self.max_feature_level);
         options.max_learners = self.max_learners;
+        options.leader_placement =
+            if self.leader_placement { LeaderPlacement::On } else { LeaderPlacement::MeasureOnly };
         options.checkpoint_entries = staggered(self.snapshot_entries, id);
         options.max_unsaved_bytes = self.max_unsaved_bytes;
         options.scrub_interval_us = u64::try_from(self.scrub_interval.as_micros()).unwrap_or(0);

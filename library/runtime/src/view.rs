@@ -17,6 +17,16 @@ pub struct Leadership {
     pub is_leader: bool,
     /// Whether this member has no vote: it is a learner, or is not in the active configuration.
     pub is_learner: bool,
+    /// Whether no leader is known only because a leadership transfer is in progress.
+    pub awaits_successor: bool,
+}
+
+impl Leadership {
+    /// Whether a leader is known, or is about to take over in a leadership transfer. Health checks
+    /// should use this method, so that a transfer does not look like an outage.
+    pub fn is_available(&self) -> bool {
+        self.leader_id.is_some() || self.awaits_successor
+    }
 }
 
 /// A member of the cluster.
@@ -32,6 +42,8 @@ pub struct ClusterMember {
     /// The addresses that the member has published for clients: see
     /// [`Options::client_urls`](field@crate::Options::client_urls).
     pub client_urls: Vec<String>,
+    /// The member's [election priority](crate::Member::set_election_priority).
+    pub election_priority: u32,
     /// Whether the member is a learner (non-voting).
     pub is_learner: bool,
 }
@@ -39,13 +51,14 @@ pub struct ClusterMember {
 impl ClusterMember {
     pub(crate) fn all(configuration: &Configuration) -> Vec<ClusterMember> {
         let member = |id| {
-            let MemberInfo { name, peer_urls, client_urls, .. } =
+            let MemberInfo { name, peer_urls, client_urls, election_priority, .. } =
                 MemberInfo::from_configuration(configuration, id);
             ClusterMember {
                 id,
                 name,
                 peer_urls,
                 client_urls,
+                election_priority,
                 is_learner: !configuration.is_voter(id),
             }
         };

@@ -14,9 +14,9 @@ use tenure_raft::{
 };
 use tenure_replica::identity::{Hello, Verdict};
 use tenure_replica::{
-    ApplyDone, CheckpointDone, CheckpointFault, CheckpointJob, CheckpointOutcome, CheckpointWorker,
-    Halt, Identity, Job, LogDone, LogJob, MemberChange, MemberInfo, MemberRecord, Notice,
-    PeerMessage, Replica, Reply, RequestId, State, StateMachine,
+    ApplyDone, AutomaticTransfer, CheckpointDone, CheckpointFault, CheckpointJob,
+    CheckpointOutcome, CheckpointWorker, Halt, Identity, Job, LogDone, LogJob, MemberChange,
+    MemberInfo, MemberRecord, Notice, PeerMessage, Replica, Reply, RequestId, State, StateMachine,
 };
 
 /// A replica with its pending checkpoint and apply jobs, whose types depend on the state machine
@@ -49,6 +49,10 @@ pub enum Task {
     Reply(RequestId, AnyReply, Index),
     /// An event of the Raft core.
     Event(Event),
+    /// A leadership transfer that the member has started by itself.
+    AutomaticTransfer(AutomaticTransfer),
+    /// A measurement of the scheduling delay, after a sleep of this many microseconds.
+    MeasureSchedulingDelay(u64),
     /// A notification from the state machine.
     Notice(Notice),
 }
@@ -148,6 +152,8 @@ pub trait AnyReplica: Any {
         now: Time,
         target: Option<NodeId>,
     ) -> Result<(), TransferError>;
+    /// Reports a measured scheduling delay. See [`Replica::on_scheduling_delay`].
+    fn on_scheduling_delay(&mut self, delay_us: u64);
 }
 
 impl<M: StateMachine> Hosted<M> {
@@ -230,6 +236,10 @@ impl<M: StateMachine> AnyReplica for Hosted<M> {
                 Job::Reply { request, reply, index } => {
                     let reply = map_output(reply, |output| Box::new(output) as Box<dyn Any>);
                     return Some(Task::Reply(request, reply, index));
+                }
+                Job::AutomaticTransfer(transfer) => return Some(Task::AutomaticTransfer(transfer)),
+                Job::MeasureSchedulingDelay { sleep_us } => {
+                    return Some(Task::MeasureSchedulingDelay(sleep_us));
                 }
                 Job::Event(event) => return Some(Task::Event(event)),
                 Job::Notice(notice) => return Some(Task::Notice(notice)),
@@ -380,5 +390,9 @@ impl<M: StateMachine> AnyReplica for Hosted<M> {
         target: Option<NodeId>,
     ) -> Result<(), TransferError> {
         self.replica.transfer_leadership(now, target)
+    }
+
+    fn on_scheduling_delay(&mut self, delay_us: u64) {
+        self.replica.on_scheduling_delay(delay_us);
     }
 }

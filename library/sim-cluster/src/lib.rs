@@ -32,6 +32,6 @@ pub use cluster::{Cluster, Launch, Member, Process, Workers, Workload, machine_o
 pub use disks::Disks;
 pub use hosted::{AnyReplica, AnyReply, CheckpointTask, Hosted, Task};
 pub use network::Network;
-pub use plan::{ClusterPlan, DiskPlan, Disturbance, FaultPlan, NetworkPlan};
+pub use plan::{ClusterPlan, DiskPlan, Disturbance, FaultPlan, NetworkPlan, Slowdown};
 pub use random::{CERTAIN_PPM, Random};
 pub use trace::TraceHash;

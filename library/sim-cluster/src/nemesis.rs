@@ -32,10 +32,12 @@ pub(crate) enum FaultKind {
     FullDisk,
     UnknownPeer,
     Replay,
+    Slowdown,
+    PriorityChange,
 }
 
 impl FaultKind {
-    pub(crate) const ALL: [FaultKind; 16] = [
+    pub(crate) const ALL: [FaultKind; 18] = [
         FaultKind::ProcessCrash,
         FaultKind::PowerLoss,
         FaultKind::TotalOutage,
@@ -52,6 +54,8 @@ impl FaultKind {
         FaultKind::FullDisk,
         FaultKind::UnknownPeer,
         FaultKind::Replay,
+        FaultKind::Slowdown,
+        FaultKind::PriorityChange,
     ];
 
     fn interval_us(self, plan: &FaultPlan) -> Option<u64> {
@@ -72,6 +76,8 @@ impl FaultKind {
             FaultKind::FullDisk => plan.full_disk_us,
             FaultKind::UnknownPeer => plan.unknown_peer_us,
             FaultKind::Replay => plan.replay_us,
+            FaultKind::Slowdown => plan.slowdown_us,
+            FaultKind::PriorityChange => plan.priority_change_us,
         }
     }
 }

@@ -99,7 +99,9 @@ pub struct Network {
     /// For each ordered pair of machines whose link is cut, the time at which that began.
     cut_since_us: Vec<u64>,
     disturbances: Vec<Option<Disturbance>>,
-    /// The latest arrival time of any message.
+    /// The additional delay of the links of each machine, in microseconds.
+    machine_delays_us: Vec<u64>,
+    /// The latest arrival time of any message, except for latency probes, which never pause.
     last_arrival_us: u64,
 }
 
@@ -117,6 +119,7 @@ impl Network {
             cuts: vec![0; count],
             cut_since_us: vec![0; count],
             disturbances: vec![None; count],
+            machine_delays_us: vec![0; members],
             last_arrival_us: 0,
         }
     }
@@ -207,7 +210,9 @@ impl Network {
         } else {
             let detour_us = if is_relayed { self.plan.round_trip_us() / 2 } else { 0 };
             let at_us = self.arrival_us(way, next_us) + detour_us;
-            self.last_arrival_us = self.last_arrival_us.max(at_us);
+            if !matches!(message, PeerMessage::Placement(_)) {
+                self.last_arrival_us = self.last_arrival_us.max(at_us);
+            }
             let doubled = self.random.chance(self.plan.duplication_ppm);
             let again_at_us = doubled.then(|| at_us + delay_us(&self.plan, &mut self.random));
             Delivery::Arrives { at_us, again_at_us }
@@ -220,6 +225,10 @@ impl Network {
     pub(crate) fn disturb(&mut self, from: usize, to: usize, how: Option<Disturbance>) -> bool {
         let link = self.link(from, to);
         std::mem::replace(&mut self.disturbances[link], how) != how
+    }
+
+    pub(crate) fn set_machine_delay(&mut self, machine: usize, delay_us: u64) {
+        self.machine_delays_us[machine] = delay_us;
     }
 
     fn disturbed(&mut self, way: LaneId, delivery: Delivery) -> Delivery {
@@ -243,7 +252,8 @@ impl Network {
     }
 
     fn arrival_us(&mut self, way: LaneId, left_us: u64) -> u64 {
-        let at_us = left_us + delay_us(&self.plan, &mut self.random);
+        let slow_us = self.machine_delays_us[way.from].max(self.machine_delays_us[way.to]);
+        let at_us = left_us + slow_us + delay_us(&self.plan, &mut self.random);
         let in_order = self.plan.in_order;
         let link = self.at(way);
         link.last_arrival_us = link.last_arrival_us.max(at_us);
@@ -266,7 +276,7 @@ impl Network {
         self.links[link].iter_mut().flat_map(Link::empty).collect()
     }
 
-    /// Whether no message is queued or in flight.
+    /// Whether no message is queued or in flight, except for latency probes.
     pub fn is_idle(&self, now_us: u64) -> bool {
         self.links.iter().flatten().all(|link| link.lane.is_empty())
             && self.last_arrival_us <= now_us

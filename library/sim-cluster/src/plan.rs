@@ -59,6 +59,22 @@ pub enum Disturbance {
     Reorders,
 }
 
+/// A lasting fault that makes a machine slow, but not slow enough to cause an election.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Slowdown {
+    /// Each message from or to the machine takes a twentieth of the election timeout longer.
+    Links,
+    /// Each log write takes a fifth of the election timeout longer.
+    Disk,
+    /// The process runs for a tenth of the time, ten times per election timeout.
+    Cpu,
+}
+
+impl Slowdown {
+    /// All kinds of slowdown.
+    pub const ALL: [Slowdown; 3] = [Slowdown::Links, Slowdown::Disk, Slowdown::Cpu];
+}
+
 /// The network's properties.
 #[derive(Clone, Debug)]
 pub struct NetworkPlan {
@@ -150,6 +166,10 @@ pub struct FaultPlan {
     pub disk_error_us: Option<u64>,
     /// The mean interval between transfers of leadership that an operator requests.
     pub transfer_us: Option<u64>,
+    /// The mean interval between the times at which a machine becomes slow, or recovers from that.
+    pub slowdown_us: Option<u64>,
+    /// The mean interval between operators' changes of an election priority.
+    pub priority_change_us: Option<u64>,
     /// The mean interval between faults in which all connections of one member break, although its
     /// peers are alive.
     pub connection_loss_us: Option<u64>,

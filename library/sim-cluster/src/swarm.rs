@@ -161,6 +161,8 @@ impl FaultPlan {
             mean_full_disk_us: 0,
             unknown_peer_us: None,
             replay_us: None,
+            slowdown_us: None,
+            priority_change_us: None,
             at_leader_ppm: random.pick(&[0, 500_000, 900_000]),
             targeted_ppm: random.pick(&[0, 0, 0, 200_000, 600_000]),
         }
@@ -175,6 +177,13 @@ impl FaultPlan {
     /// Draws how often a non-member sends forged messages. `timeout_us` is the election timeout.
     pub fn draw_unknown_peers(&mut self, random: &mut Random, timeout_us: u64) {
         self.unknown_peer_us = rate(random, 700_000, timeout_us / 8, 4 * timeout_us);
+    }
+
+    /// Draws how often machines become slow, and priorities change. `timeout_us` is the election
+    /// timeout.
+    pub fn draw_placement(&mut self, random: &mut Random, timeout_us: u64) {
+        self.slowdown_us = rate(random, 200_000, 2 * timeout_us, 16 * timeout_us);
+        self.priority_change_us = rate(random, 400_000, 4 * timeout_us, 30 * timeout_us);
     }
 
     /// Draws how often old messages are delivered again. `timeout_us` is the election timeout.

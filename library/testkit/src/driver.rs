@@ -149,7 +149,7 @@ impl Driver<'_> {
                 self.full_disks.insert(member);
             }
             Fault::DiskHasSpace => drop(self.full_disks.remove(&member)),
-            Fault::Resumed | Fault::Link { .. } => {}
+            Fault::Resumed | Fault::Slowed(_) | Fault::Link { .. } => {}
         }
     }
 

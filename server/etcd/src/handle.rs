@@ -133,7 +133,7 @@ impl Handle {
         }
         let wants_leader =
             metadata.get("hasleader").is_some_and(|value| value.as_bytes() == b"true");
-        if wants_leader && self.service.leadership().borrow().leader_id.is_none() {
+        if wants_leader && !self.service.leadership().borrow().is_available() {
             return Err(ApiError::NoLeader.into());
         }
         Ok(())

@@ -77,6 +77,8 @@ pub struct Config {
     /// Whether a member that has just started waits only one or two heartbeat intervals for a
     /// leader.
     pub initial_election_tick_advance: bool,
+    /// Whether leadership moves automatically, by measured latencies and election priorities.
+    pub leader_placement: bool,
     /// The maximum size of a request, in bytes.
     pub max_request_bytes: usize,
     /// The maximum number of operations in a transaction.
@@ -553,6 +555,7 @@ impl Config {
             .suspect_silent_leader(self.suspect_silent_leader)
             .peer_relay(self.peer_relay)
             .campaign_at_start(self.initial_election_tick_advance)
+            .leader_placement(self.leader_placement)
             .max_command_bytes(MAX_COMMAND_BYTES)
             .max_learners(self.max_learners)
             .quota_bytes(self.quota_backend_bytes)

@@ -119,6 +119,10 @@ pub(crate) struct ServeArguments {
     /// After a start, wait only one or two heartbeat intervals for a leader
     #[arg(long, go_bool = true)]
     initial_election_tick_advance: bool,
+    /// Move leadership away from a member with a slow network, disk or CPU, and to a member with a
+    /// higher election priority
+    #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    leader_placement: bool,
     /// Take a checkpoint after about this many entries
     #[arg(long, value_name = "ENTRIES", default_value_t = DEFAULT_SNAPSHOT_COUNT)]
     snapshot_count: u64,
@@ -295,6 +299,7 @@ impl ServeArguments {
             max_learners: self.max_learners,
             heartbeat_interval_ms: self.heartbeat_interval,
             election_timeout_ms: self.election_timeout,
+            leader_placement: self.leader_placement,
             initial_election_tick_advance: self.initial_election_tick_advance,
             suspect_silent_leader: self.suspect_silent_leader,
             peer_relay: self.peer_relay,

@@ -6,7 +6,7 @@ use std::mem::discriminant;
 
 use tenure_kv::KvReplica;
 use tenure_raft::{AppendReply, Message, SnapshotReply};
-use tenure_replica::{LogJob, PeerMessage};
+use tenure_replica::{LogJob, PeerMessage, PlacementMessage};
 use tenure_sim_cluster::observation::kind_of;
 
 use super::{Activity, Fault, Observation};
@@ -88,6 +88,7 @@ pub(crate) fn hash_observation<H: Hasher>(observation: &Observation<'_>, state: 
         Observation::MembersProposed { member, result, .. } => {
             put(&[member.as_u64(), u64::from(result.is_ok())]);
         }
+        Observation::AutomaticTransfer { transfer, .. } => put(&[transfer.target.as_u64()]),
         Observation::Recycled { member, next } => put(&[member.as_u64(), next.as_u64()]),
         Observation::MachinesHealed { machines, .. } => {
             for &machine in machines {
@@ -160,7 +161,11 @@ fn number_in(fault: Fault<'_>) -> u64 {
         Fault::DiskFails { fault, .. } => fault.after,
         Fault::ClockChanged { rate_ppm, jump_us } => rate_ppm ^ jump_us,
         Fault::Link { to, how } => to.as_u64() << 3 | how.map_or(0, |how| how as u64 + 1),
-        Fault::Resumed | Fault::DiskHasSpace | Fault::DiskRotted { .. } | Fault::Gone => 0,
+        Fault::Resumed
+        | Fault::Slowed(_)
+        | Fault::DiskHasSpace
+        | Fault::DiskRotted { .. }
+        | Fault::Gone => 0,
     }
 }
 
@@ -188,6 +193,9 @@ pub(crate) fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
             [asked.incarnation, asked.number.0, asked.change.id().as_u64()]
         }
         PeerMessage::MembersChanged(changed) => [changed.incarnation, changed.number.0, 0],
+        PeerMessage::Placement(
+            PlacementMessage::Probe { id, .. } | PlacementMessage::Reply { id, .. },
+        ) => [id.incarnation, id.sent_at.0, 0],
         PeerMessage::DiskSpace { is_short } => [u64::from(*is_short), 0, 0],
         PeerMessage::LogHash(report) => [report.term.0, report.applied.index.0, report.hash],
         PeerMessage::StateHash { index, hash } => [*index, *hash, 0],

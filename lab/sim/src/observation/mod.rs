@@ -180,6 +180,10 @@ pub enum Goal {
     Change,
     /// All leases that are not renewed have expired, and all watchers are up to date.
     NobodyWaits,
+    /// Leadership moves away from a slow member, and to the member with the highest priority.
+    LeaderMoves,
+    /// Leadership stays if no other member is better, or an operator has chosen the leader.
+    LeaderStays,
 }
 
 /// The levels of detail of a trace.
@@ -209,6 +213,7 @@ impl Detail {
             | Observation::ChangeAsked { .. }
             | Observation::ChangeCompleted { .. }
             | Observation::MembersProposed { .. }
+            | Observation::AutomaticTransfer { .. }
             | Observation::Recycled { .. }
             | Observation::MachinesHealed { .. }
             | Observation::Workload(Activity::Stuck { .. }) => Detail::Short,

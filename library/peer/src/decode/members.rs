@@ -53,6 +53,9 @@ pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMem
                 replaces: replaces.map(node_id).transpose()?,
             }
         }
+        Change::SetPriority(pb::SetPriority { id, priority }) => {
+            MemberChange::SetPriority { id: node_id(id)?, priority }
+        }
         Change::Publish(publish) => {
             let info =
                 MemberInfo::decode(&publish.info).ok_or(DecodeError::Missing("the member info"))?;

@@ -38,6 +38,9 @@ pub(crate) fn change_members(asked: &ChangeMembers) -> pb::ChangeMembers {
             votes: *votes,
             replaces: replaces.map(tenure_raft::NodeId::as_u64),
         }),
+        MemberChange::SetPriority { id, priority } => {
+            Change::SetPriority(pb::SetPriority { id: id.as_u64(), priority: *priority })
+        }
         MemberChange::Publish { id, info } => {
             Change::Publish(pb::PublishMember { id: id.as_u64(), info: info.encode() })
         }

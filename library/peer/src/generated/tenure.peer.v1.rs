@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 28, 29"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -68,6 +68,10 @@ pub mod frame {
         LinkState(super::LinkState),
         #[prost(message, tag = "25")]
         Packet(super::Packet),
+        #[prost(message, tag = "28")]
+        LatencyProbe(super::LatencyProbe),
+        #[prost(message, tag = "29")]
+        LatencyReply(super::LatencyReply),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -746,7 +750,7 @@ pub struct ChangeMembers {
     /// none.
     #[prost(bytes = "bytes", tag = "10")]
     pub caller: ::prost::bytes::Bytes,
-    #[prost(oneof = "change_members::Change", tags = "4, 5, 6, 7, 8")]
+    #[prost(oneof = "change_members::Change", tags = "4, 5, 6, 7, 8, 12")]
     pub change: ::core::option::Option<change_members::Change>,
 }
 /// Nested message and enum types in `ChangeMembers`.
@@ -763,6 +767,9 @@ pub mod change_members {
         Promote(super::PromoteMember),
         #[prost(message, tag = "8")]
         Publish(super::PublishMember),
+        /// Since version 4.
+        #[prost(message, tag = "12")]
+        SetPriority(super::SetPriority),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -797,6 +804,13 @@ pub struct PromoteMember {
     /// The id of a voter that is removed in the same step.
     #[prost(fixed64, optional, tag = "3")]
     pub replaces: ::core::option::Option<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetPriority {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    #[prost(uint32, tag = "2")]
+    pub priority: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PublishMember {
@@ -907,6 +921,97 @@ pub mod change_refused {
             }
         }
     }
+}
+/// A request for an immediate LatencyReply.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LatencyProbe {
+    #[prost(uint64, tag = "1")]
+    pub incarnation: u64,
+    /// The time on the sender's clock.
+    #[prost(uint64, tag = "2")]
+    pub sent_at_us: u64,
+    /// The sender's latest leadership transfer, if it is recent.
+    #[prost(message, optional, tag = "3")]
+    pub transfer: ::core::option::Option<TransferNotice>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransferNotice {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(fixed64, tag = "2")]
+    pub target: u64,
+    #[prost(enumeration = "transfer_notice::Reason", tag = "3")]
+    pub reason: i32,
+    /// The number of recent automatic transfers to the target.
+    #[prost(uint32, tag = "4")]
+    pub attempts: u32,
+}
+/// Nested message and enum types in `TransferNotice`.
+pub mod transfer_notice {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Reason {
+        Requested = 0,
+        SlowNetwork = 1,
+        SlowDisk = 2,
+        SchedulingDelay = 3,
+        Priority = 4,
+    }
+    impl Reason {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Requested => "REQUESTED",
+                Self::SlowNetwork => "SLOW_NETWORK",
+                Self::SlowDisk => "SLOW_DISK",
+                Self::SchedulingDelay => "SCHEDULING_DELAY",
+                Self::Priority => "PRIORITY",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "REQUESTED" => Some(Self::Requested),
+                "SLOW_NETWORK" => Some(Self::SlowNetwork),
+                "SLOW_DISK" => Some(Self::SlowDisk),
+                "SCHEDULING_DELAY" => Some(Self::SchedulingDelay),
+                "PRIORITY" => Some(Self::Priority),
+                _ => None,
+            }
+        }
+    }
+}
+/// The incarnation and the time from a LatencyProbe, and the responder's measurements.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LatencyReply {
+    #[prost(uint64, tag = "1")]
+    pub incarnation: u64,
+    #[prost(uint64, tag = "2")]
+    pub sent_at_us: u64,
+    /// Two lists of equal length: the peers that respond, and the round-trip time to each.
+    #[prost(fixed64, repeated, tag = "3")]
+    pub peers: ::prost::alloc::vec::Vec<u64>,
+    #[prost(fixed32, repeated, tag = "4")]
+    pub round_trips_us: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint32, tag = "5")]
+    pub disk_us: u32,
+    #[prost(uint32, tag = "6")]
+    pub scheduling_us: u32,
+    #[prost(bool, tag = "7")]
+    pub can_lead: bool,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

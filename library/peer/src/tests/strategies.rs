@@ -5,14 +5,14 @@ use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use tenure_raft::{
     AppendReply, ClusterTime, Configuration, Entry, EntryId, Envelope, Index, Learner, LogSlice,
-    Message, Payload, ReadId, Round, Snapshot, SnapshotChunk, SnapshotReply, Term, Voters,
+    Message, Payload, ReadId, Round, Snapshot, SnapshotChunk, SnapshotReply, Term, Time, Voters,
 };
 use tenure_replica::identity::{Incarnation, Pin};
 use tenure_replica::takeover::{Digest, StateQuery, StateReport, TakeoverMessage};
 use tenure_replica::{
     Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, ExtendTimers, ExtendTimersReply,
-    Forward, ForwardRefusal, ForwardRefused, LogHash, MemberChange, MemberInfo, MembersChanged,
-    Repair, RequestId,
+    Forward, ForwardRefusal, ForwardRefused, LatencyReport, LogHash, MemberChange, MemberInfo,
+    MembersChanged, PlacementMessage, ProbeId, Repair, RequestId, TransferNotice, TransferReason,
 };
 
 use super::node;
@@ -238,6 +238,7 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
     let said = prop_oneof![
         extend,
         extended,
+        any_placement(),
         space,
         acknowledged,
         state_hash,
@@ -245,6 +246,25 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
         repair.prop_map(PeerMessage::Repair)
     ];
     prop_oneof![6 => raft, 1 => forward, 1 => refused, 3 => said, 2 => members]
+}
+
+fn any_placement() -> impl Strategy<Value = PeerMessage> {
+    let id = || {
+        any::<[u64; 2]>().prop_map(|[incarnation, at]| ProbeId { incarnation, sent_at: Time(at) })
+    };
+    let reason = proptest::option::of(proptest::sample::select(&TransferReason::ALL[..]));
+    let notice = (any_term(), any_node(), reason, any::<u32>()).prop_map(
+        |(term, target, reason, attempts)| TransferNotice { term, target, reason, attempts },
+    );
+    let probe = (id(), proptest::option::of(notice))
+        .prop_map(|(id, transfer)| PlacementMessage::Probe { id, transfer });
+    let reply = (id(), vec((any_node(), any::<u32>()), 0..4), any::<(u32, u32, bool)>()).prop_map(
+        |(id, round_trips_us, (disk_us, scheduling_us, can_lead))| {
+            let report = LatencyReport { round_trips_us, disk_us, scheduling_us, can_lead };
+            PlacementMessage::Reply { id, report }
+        },
+    );
+    prop_oneof![probe, reply].prop_map(PeerMessage::Placement)
 }
 
 fn any_urls() -> impl Strategy<Value = Vec<String>> {
@@ -262,6 +282,8 @@ fn any_change_members() -> impl Strategy<Value = PeerMessage> {
             learner
         }),
         any_node().prop_map(|id| MemberChange::Remove { id }),
+        (any_node(), any::<u32>())
+            .prop_map(|(id, priority)| MemberChange::SetPriority { id, priority }),
         (any_node(), any_urls()).prop_map(|(id, client_urls)| {
             let info = MemberInfo { client_urls, directory_id: Some(7), ..MemberInfo::default() };
             MemberChange::Publish { id, info }

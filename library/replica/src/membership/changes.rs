@@ -63,13 +63,20 @@ pub enum MemberChange {
         /// A voter that is removed in the same step, so that the quorum does not grow in between.
         replaces: Option<NodeId>,
     },
+    /// Set a member's [election priority](MemberInfo::election_priority).
+    SetPriority {
+        /// The id of the member.
+        id: NodeId,
+        /// The new priority.
+        priority: u32,
+    },
     /// Publish a member's name, client URLs and other attributes after it has started. Only members
     /// send this change, not clients.
     Publish {
         /// The id of the member that publishes its attributes.
         id: NodeId,
-        /// The member's attributes. The peer URLs are ignored: only [`MemberChange::Update`]
-        /// changes them.
+        /// The member's attributes. The peer URLs and the election priority are ignored: only an
+        /// operator changes them.
         info: MemberInfo,
     },
 }
@@ -161,6 +168,7 @@ impl MemberChange {
             | MemberChange::Remove { id }
             | MemberChange::Update { id, .. }
             | MemberChange::Promote { id, .. }
+            | MemberChange::SetPriority { id, .. }
             | MemberChange::Publish { id, .. } => id,
         }
     }
@@ -171,6 +179,7 @@ impl MemberChange {
             MemberChange::Remove { id } => view.remove(*id),
             MemberChange::Update { id, peer_urls } => view.update(*id, peer_urls),
             MemberChange::Promote { id, votes, replaces } => view.promote(*id, *votes, *replaces),
+            MemberChange::SetPriority { id, priority } => view.set_priority(*id, *priority),
             MemberChange::Publish { id, info } => view.publish(*id, info),
         }?;
         let context_bytes =
@@ -252,6 +261,13 @@ impl LeaderView<'_> {
         }
         next.learners.remove(&id);
         Ok(Some(next))
+    }
+
+    fn set_priority(&self, id: NodeId, election_priority: u32) -> NextConfiguration {
+        self.check_member(id)?;
+        let known = MemberInfo::from_configuration(self.configuration, id);
+        let info = MemberInfo { election_priority, ..known.clone() };
+        Ok((info != known).then(|| self.with_info(id, &info)))
     }
 
     fn publish(&self, id: NodeId, published: &MemberInfo) -> NextConfiguration {

@@ -6,11 +6,11 @@
 //! that entry is appended.
 //!
 //! ```text
-//! level:1 has_directory:1 directory:8 name peer_urls client_urls [schema_hash:4] …
+//! level:1 has_directory:1 directory:8 name peer_urls client_urls [schema_hash:4 [priority:4]] …
 //!     text = length:4 bytes      urls = count:4 text…      numbers are little endian
 //! ```
 //!
-//! A later version may add fields at the end, after a hash of 0 if there is none; this version
+//! A later version may add fields at the end, after zeros for the absent ones; this version
 //! ignores them.
 
 use std::num::NonZeroU32;
@@ -37,6 +37,9 @@ pub struct MemberInfo {
     /// A checksum of the schema of the member's release; `None` if the schema is empty, as with
     /// types that are encoded by hand.
     pub schema_hash: Option<NonZeroU32>,
+    /// The member's election priority; 0 by default. Leadership moves to the voter with the highest
+    /// priority among those that are about as fast as the fastest. Votes do not depend on it.
+    pub election_priority: u32,
 }
 
 impl MemberInfo {
@@ -54,17 +57,29 @@ impl MemberInfo {
     ///
     /// The peer URLs are kept, because the member's flags may be older than the last update of
     /// those URLs. A known directory id is kept too, because a different id would come from a wiped
-    /// disk.
+    /// disk. The election priority is the operator's to change.
     #[must_use]
     pub(crate) fn published(&self, info: &MemberInfo) -> MemberInfo {
         let directory_id = self.directory_id.or(info.directory_id);
-        MemberInfo { peer_urls: self.peer_urls.clone(), directory_id, ..info.clone() }
+        MemberInfo {
+            peer_urls: self.peer_urls.clone(),
+            directory_id,
+            election_priority: self.election_priority,
+            ..info.clone()
+        }
     }
 
     /// Encodes the attributes for [`Configuration::context`].
     pub fn encode(&self) -> Bytes {
-        let MemberInfo { name, peer_urls, client_urls, directory_id, feature_level, schema_hash } =
-            self;
+        let MemberInfo {
+            name,
+            peer_urls,
+            client_urls,
+            directory_id,
+            feature_level,
+            schema_hash,
+            election_priority,
+        } = self;
         let mut out = Vec::new();
         out.put_u8(feature_level.map_or(0, |level| level.0));
         out.put_u8(u8::from(directory_id.is_some()));
@@ -76,8 +91,11 @@ impl MemberInfo {
                 put_text(&mut out, url);
             }
         }
-        if let Some(hash) = schema_hash {
-            out.put_u32_le(hash.get());
+        if schema_hash.is_some() || *election_priority > 0 {
+            out.put_u32_le(schema_hash.map_or(0, NonZeroU32::get));
+        }
+        if *election_priority > 0 {
+            out.put_u32_le(*election_priority);
         }
         out.into()
     }
@@ -95,6 +113,7 @@ impl MemberInfo {
             directory_id: has_directory.then_some(directory_id),
             feature_level: (level > 0).then_some(FeatureLevel(level)),
             schema_hash: input.try_get_u32_le().ok().and_then(NonZeroU32::new),
+            election_priority: input.try_get_u32_le().unwrap_or(0),
         })
     }
 }
@@ -134,7 +153,8 @@ mod tests {
                 client_urls,
                 directory_id,
                 feature_level,
-                schema_hash: NonZeroU32::new(7),
+                schema_hash: feature_level.and(NonZeroU32::new(7)),
+                election_priority: 3,
             },
         )
     }
@@ -144,7 +164,7 @@ mod tests {
         fn member_info_round_trips_and_ignores_trailing_bytes(info in info(), later in ".{0,9}") {
             let bytes = [&info.encode()[..], later.as_bytes()].concat();
             prop_assert_eq!(MemberInfo::decode(&bytes), Some(info.clone()));
-            for length in 0..info.encode().len() - 4 {
+            for length in 0..info.encode().len() - 8 {
                 prop_assert_eq!(MemberInfo::decode(&bytes[..length]), None);
             }
         }

@@ -32,6 +32,16 @@ impl<M: StateMachine> Replica<M> {
         self.membership.expire(&mut self.shared);
         self.requests.expire_extension(&mut self.shared);
         self.storage.expire_space_reports(self.shared.now);
+        if self.placement.next_round(&self.shared) <= self.shared.now {
+            let node = &self.shared.node;
+            let is_active = self.halt.is_none()
+                && node.configuration().is_member(node.id())
+                && !self.peers.is_bootstrapping()
+                && !self.takeover.is_inheriting(node);
+            let is_healthy =
+                self.has_caught_up() && !node.is_apply_paused() && !self.is_low_on_space();
+            self.placement.run_round(&mut self.shared, is_active, is_healthy);
+        }
     }
 
     /// The time by which [`Replica::on_time`] must be called.
@@ -46,6 +56,7 @@ impl<M: StateMachine> Replica<M> {
             self.integrity.next_deadline(&self.shared, &self.slot),
             self.membership.next_deadline(node, options),
             self.peers.next_deadline(&self.shared),
+            self.placement.next_deadline(&self.shared),
             self.takeover.next_deadline(),
         ];
         deadlines.into_iter().min().unwrap_or(Time::NEVER)
@@ -101,11 +112,15 @@ impl<M: StateMachine> Replica<M> {
         if !self.listens_to(now, from, &message) {
             return;
         }
-        self.peers.on_message(self.shared.now, from);
+        // A member goes on probing after it has stopped leading, which must not delay a failover.
+        if !matches!(message, PeerMessage::Placement(_)) {
+            self.peers.on_message(self.shared.now, from);
+        }
         match message {
             PeerMessage::Raft(envelope) => {
                 if envelope.from == from {
                     self.takeover.on_raft_message(&envelope.message);
+                    self.placement.on_raft_message(&self.shared, &envelope);
                     self.shared.node.step(self.shared.now, envelope);
                 }
             }
@@ -156,6 +171,9 @@ impl<M: StateMachine> Replica<M> {
                 self.takeover.on_state_report(&mut self.shared, self.slot.cluster(), from, report);
             }
             PeerMessage::Repair(repair) => self.on_repair(from, repair),
+            PeerMessage::Placement(message) => {
+                self.placement.on_message(&mut self.shared, from, message);
+            }
             PeerMessage::ExtendTimers(message) => {
                 let level = self.levels.allowed_level(self.slot.cluster());
                 self.requests.on_extend_timers(&mut self.shared, level, from, message);
@@ -188,6 +206,7 @@ impl<M: StateMachine> Replica<M> {
         self.shared.observe(now);
         self.peers.update_pins(&self.shared.node);
         self.shared.node.on_unreachable(self.shared.now, peer);
+        self.placement.on_unreachable(peer);
         if self.shared.node.leader_id() == Some(peer) {
             self.requests.on_leader_unreachable();
             self.integrity.on_leader_unreachable();
@@ -228,6 +247,7 @@ impl<M: StateMachine> Replica<M> {
             | PeerMessage::Repair(_)
             | PeerMessage::Takeover(_)
             | PeerMessage::ExtendTimers(_)
+            | PeerMessage::Placement(_)
             | PeerMessage::ExtendTimersReply(_)
             | PeerMessage::StateHash { .. } => {}
         }
@@ -240,6 +260,7 @@ impl<M: StateMachine> Replica<M> {
         self.shared.observe(now);
         match done {
             LogDone::Written(token) => {
+                self.placement.on_written(self.shared.now);
                 for envelope in self.storage.on_written(token) {
                     self.send_raft(envelope);
                 }
@@ -347,6 +368,12 @@ impl<M: StateMachine> Replica<M> {
             Some(ApplyError::Unreadable { .. }) => self.pause_apply(),
             None => {}
         }
+    }
+
+    /// Handles the result of a [`Job::MeasureSchedulingDelay`](crate::Job::MeasureSchedulingDelay),
+    /// in microseconds.
+    pub fn on_scheduling_delay(&mut self, delay_us: u64) {
+        self.placement.on_scheduling_delay(delay_us);
     }
 
     /// Reports that a [`Job::SaveRecord`](crate::Job::SaveRecord) has finished.

@@ -198,6 +198,7 @@ impl Membership {
             }
             MemberChange::Add { .. }
             | MemberChange::Update { .. }
+            | MemberChange::SetPriority { .. }
             | MemberChange::Publish { .. } => false,
         };
         for request in self.change_requests.take_done(applied, is_own_removal) {
@@ -316,6 +317,7 @@ fn is_stale_noop(
         | MemberChange::Remove { .. }
         | MemberChange::Update { .. }
         | MemberChange::Promote { .. }
+        | MemberChange::SetPriority { .. }
         | MemberChange::Publish { .. } => None,
     }
 }

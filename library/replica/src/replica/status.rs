@@ -6,6 +6,7 @@ use super::Replica;
 use crate::identity::{Hello, HistoryId, Incarnation};
 use crate::machine::StateMachine;
 use crate::message::{BackupProgress, PeerMessage};
+use crate::placement::types::LatencyReport;
 use crate::state::Position;
 use crate::{Identity, MemberInfo, MemberRecord};
 
@@ -24,6 +25,8 @@ pub struct ReplicaStatus {
     pub checkpoint_index: Index,
     /// The replication lag of each follower; empty unless this member leads.
     pub lags: Vec<Lag>,
+    /// This member's round-trip times, disk latency and scheduling delay.
+    pub latencies: LatencyReport,
     /// The approximate size of the state in bytes: see
     /// [`Space::size_bytes`](crate::capability::Space::size_bytes).
     pub state_bytes: u64,
@@ -73,6 +76,7 @@ impl<M: StateMachine> Replica<M> {
             configuration: configuration.clone(),
             checkpoint_index: log.snapshot().last_included.index,
             lags: self.shared.node.match_indexes().map(lag).collect(),
+            latencies: self.placement.report(),
             state_bytes: self.slot.size_bytes(),
             quota_bytes: self.shared.options.quota_bytes,
             recent_log_bytes: log.recent_bytes(),
@@ -120,6 +124,12 @@ impl<M: StateMachine> Replica<M> {
     /// its leader since its start.
     pub fn suspicions(&self) -> u64 {
         self.peers.suspicions()
+    }
+
+    /// Whether no leader is known only because a leadership transfer is in progress. That lasts for
+    /// at most an election timeout, and requests wait for the new leader.
+    pub fn awaits_successor(&self) -> bool {
+        self.placement.awaits_successor(&self.shared)
     }
 
     // ---- State ----------------------------------------------------------------------------------

@@ -35,7 +35,11 @@ impl<M: StateMachine> Replica<M> {
             self.storage.begin_install(&mut self.shared, &mut self.slot);
             self.apply_slow_entries();
         }
-        self.shared.pop_job()
+        let job = self.shared.pop_job();
+        if let Some(Job::Log(job)) = &job {
+            self.placement.on_log_job(self.shared.now, job);
+        }
+        job
     }
 
     /// Processes the inputs received so far, and queues the resulting jobs.
@@ -119,6 +123,7 @@ impl<M: StateMachine> Replica<M> {
                 if let Event::BecameLeader { term, .. } = event {
                     self.requests.on_elected(term);
                 }
+                self.placement.on_event(&self.shared, &event);
                 self.shared.push(Job::Event(event));
             }
         }

@@ -1,6 +1,9 @@
 //! Logs Raft events, each as a short message with structured fields.
 
+use std::time::Duration;
+
 use tenure_raft::{Event, NodeId, StepDownReason};
+use tenure_replica::AutomaticTransfer;
 use tracing::{debug, info, trace, warn};
 
 /// Formats a member id in hexadecimal, as `member list` does.
@@ -10,6 +13,18 @@ pub(crate) fn hex(member: NodeId) -> String {
 
 fn list(members: impl Iterator<Item = NodeId>) -> String {
     members.map(hex).collect::<Vec<_>>().join(",")
+}
+
+/// Logs the reason for a transfer that the leader `member` has started by itself.
+pub(crate) fn log_transfer(member: NodeId, transfer: &AutomaticTransfer) {
+    info!(
+        member = hex(member),
+        to = hex(transfer.target),
+        reason = transfer.reason.name(),
+        write_latency = ?Duration::from_micros(transfer.latency_us),
+        expected_latency = ?Duration::from_micros(transfer.target_latency_us),
+        "another member is better placed to lead"
+    );
 }
 
 /// Logs a Raft event. Events that matter to an operator are logged at the level `info` or `warn`,

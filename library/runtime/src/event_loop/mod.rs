@@ -16,6 +16,7 @@ mod clock;
 mod events;
 mod handshakes;
 pub(crate) mod requests;
+mod scheduling;
 pub(crate) mod workers;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ use tenure_replica::{
     RequestId, StateMachine,
 };
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 use self::backups::Backup;
 use self::clock::{Alarm, Clock};
@@ -331,6 +333,13 @@ impl<M: StateMachine> EventLoop<M> {
                 let response = self.response(request, reply).expect("every request has a caller");
                 self.context.callers.batch.push(response);
             }
+            Job::MeasureSchedulingDelay { sleep_us } => {
+                workers.scheduling.submit(Instant::now() + Duration::from_micros(sleep_us));
+            }
+            Job::AutomaticTransfer(transfer) => {
+                events::log_transfer(self.replica.node().id(), &transfer);
+                self.elections.on_automatic_transfer(transfer.reason);
+            }
             Job::Event(event) => {
                 if let Event::BecameLeader { .. } = event {
                     workers.record.submit(RecordJob::Check);
@@ -391,7 +400,13 @@ impl<M: StateMachine> EventLoop<M> {
         let is_learner = !node.configuration().is_voter(node.id());
         publish(
             &self.context.leadership,
-            Leadership { leader_id, raft_term: node.current_term().0, is_leader, is_learner },
+            Leadership {
+                leader_id,
+                raft_term: node.current_term().0,
+                is_leader,
+                is_learner,
+                awaits_successor: self.replica.awaits_successor(),
+            },
         );
         let applied = node.log().last_applied();
         let term = node.current_term();
@@ -486,6 +501,9 @@ impl<M: StateMachine> EventLoop<M> {
                 self.backup.on_entries(entries);
             }
             Input::LogDone(done) => self.replica.on_log_done(now, done),
+            Input::SchedulingDelay(delay) => {
+                self.replica.on_scheduling_delay(delay.as_micros() as u64);
+            }
             Input::Damaged(id) => self.replica.report_damage(id),
             Input::MaxUnsavedBytes(bytes) => self.replica.set_max_unsaved_bytes(bytes),
             Input::Fatal(_) | Input::Stop => unreachable!("`run` handles the inputs that stop it"),

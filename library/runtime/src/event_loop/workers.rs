@@ -1,6 +1,6 @@
 //! The worker threads, which do the blocking work of the event loop. There is one each for the log,
-//! checkpoints, the member record, slow commands, and dropping large values. Each thread runs its
-//! jobs in order.
+//! checkpoints, the member record, slow commands, dropping large values, and measuring the
+//! scheduling delay. Each thread runs its jobs in order.
 //!
 //! A disk failure or a panic ends the thread. That is reported on a separate channel, so that the
 //! event loop's queued inputs cannot delay the report.
@@ -19,6 +19,7 @@ use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, timeout};
 
+use super::scheduling;
 use crate::host::{Host, ThreadWork, Work};
 use crate::input::Input;
 use crate::metrics::Metrics;
@@ -71,6 +72,7 @@ pub(crate) struct Workers<M: StateMachine> {
     pub(crate) checkpoints: Worker<CheckpointJob<M>>,
     pub(crate) apply: Worker<ApplyJob<M>>,
     pub(crate) record: Worker<RecordJob>,
+    pub(crate) scheduling: Worker<Instant>,
     pub(crate) garbage: Dropper,
 }
 
@@ -144,9 +146,20 @@ impl<M: StateMachine> Workers<M> {
         let apply = threads.spawn(Work::Background, "apply", |queue| {
             Box::pin(run_apply(queue, returns, host.clone()))
         })?;
+        let scheduling = threads.spawn(Work::Log, "scheduling", |queue| {
+            Box::pin(scheduling::measure(queue, inputs.clone(), host.clone()))
+        })?;
         let Worker(garbage) =
             threads.spawn(Work::Background, "garbage", |queue| Box::pin(drop_all(queue)))?;
-        Ok(Workers { returned, log, checkpoints, apply, record, garbage: Dropper(garbage) })
+        Ok(Workers {
+            returned,
+            log,
+            checkpoints,
+            apply,
+            record,
+            scheduling,
+            garbage: Dropper(garbage),
+        })
     }
 }
 

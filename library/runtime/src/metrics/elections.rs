@@ -3,6 +3,7 @@
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use tenure_raft::{Event, StepDownReason, Time};
+use tenure_replica::TransferReason;
 
 /// The time window, in microseconds, in which a pre-vote is attributed to a preceding sign of
 /// leader failure (a broken connection, or missed heartbeats).
@@ -19,6 +20,8 @@ pub struct Elections {
     pub campaigns: ByCause,
     /// The number of times that this member has stepped down as leader, by cause.
     pub step_downs: ByCause,
+    /// The number of leadership transfers that this member has started by itself, by cause.
+    pub automatic_transfers: ByCause,
     hint: Option<(Time, &'static str)>,
     /// The cause of this member's current campaign, recorded at its pre-vote. Only a leadership
     /// transfer starts an election without a pre-vote.
@@ -37,7 +40,14 @@ impl Elections {
         for cause in ["higher_term", "lost_quorum", "disk_stalled", "removed"] {
             drop(step_downs.get_or_create(&[("cause", cause)]));
         }
+        for reason in TransferReason::ALL {
+            drop(elections.automatic_transfers.get_or_create(&[("cause", reason.name())]));
+        }
         elections
+    }
+
+    pub(crate) fn on_automatic_transfer(&self, reason: TransferReason) {
+        self.automatic_transfers.get_or_create(&[("cause", reason.name())]).inc();
     }
 
     pub(crate) fn on_leader_unreachable(&mut self, now: Time) {

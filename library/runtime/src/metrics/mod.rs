@@ -90,6 +90,11 @@ impl Metrics {
         raft.register("leader_changes", "Leaders that were seen", all.elections.leader_changes);
         raft.register("elections", "Elections that this member has begun", all.elections.campaigns);
         raft.register(
+            "automatic_transfers",
+            "Leadership transfers that this member has begun by itself",
+            all.elections.automatic_transfers,
+        );
+        raft.register(
             "step_downs",
             "How often this member has stopped leading",
             all.elections.step_downs,

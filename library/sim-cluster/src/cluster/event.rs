@@ -29,6 +29,8 @@ pub(crate) enum Event<E> {
     Crash { member: usize, generation: u64, crash: Crash },
     /// A member that is down starts.
     Start { member: usize, generation: u64 },
+    /// A period begins in which a process that is short of CPU time is mostly paused.
+    Throttle { member: usize },
     /// A paused process continues.
     Resume { member: usize, generation: u64 },
     /// A member's disks have free space again, unless they were filled again after this event was
@@ -59,6 +61,8 @@ pub(crate) enum Input {
     CheckpointDone,
     /// The apply worker has executed its entries.
     ApplyDone,
+    /// The thread that measures the scheduling delay wakes up, which was due at `due_us`.
+    WakeUp { due_us: u64 },
     /// The connection to this peer is reported as broken, whether or not the peer is alive.
     Unreachable(NodeId),
 }

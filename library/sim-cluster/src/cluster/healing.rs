@@ -92,6 +92,7 @@ impl<W: Workload> Cluster<W> {
     }
 
     fn heal_member(&mut self, member: usize) {
+        self.slow_down(member, None);
         self.members[member].disks.checkpoints.set_bad_sectors_ppm(0);
         if self.members[member].disks.has_power_failed() {
             self.crash(member, Crash::Power);

@@ -43,6 +43,7 @@ impl<W: Workload> Cluster<W> {
             Input::LogRetry => return self.on_log_retry(member),
             Input::CheckpointDone => process.replica.finish_checkpoint_job(now),
             Input::ApplyDone => process.replica.finish_apply_job(now),
+            Input::WakeUp { due_us } => process.replica.on_scheduling_delay(self.now_us - due_us),
             Input::Unreachable(peer) => {
                 process.replica.on_unreachable(now, peer);
                 process.heard_leader.take_if(|(leader, _)| *leader == peer);
@@ -118,6 +119,15 @@ impl<W: Workload> Cluster<W> {
                 _ => self.process(member).replica.on_record_saved(),
             },
             Task::Reply(request, reply, index) => self.on_reply(member, request, reply, index),
+            Task::MeasureSchedulingDelay(sleep_us) => {
+                let generation = self.members[member].generation;
+                let input = Input::WakeUp { due_us: self.now_us + sleep_us };
+                self.add_in(sleep_us, Event::To { member, generation, input });
+            }
+            Task::AutomaticTransfer(transfer) => {
+                let Some(member) = self.members[member].view(self.now_us) else { return };
+                emit!(self, Observation::AutomaticTransfer { member, transfer });
+            }
             Task::Event(event) => {
                 self.process(member).note(&event);
                 self.on_raft_event(member, &event);

@@ -11,7 +11,7 @@ use crate::cluster::process::{Launch, Process};
 use crate::disks::Disks;
 use crate::hosted::AnyReplica;
 use crate::observation::{MemberError, MemberView};
-use crate::plan::ClusterPlan;
+use crate::plan::{ClusterPlan, Slowdown};
 use crate::random::Random;
 
 const CLUSTER_ID: u64 = 0x51_4d;
@@ -51,6 +51,11 @@ pub struct Member<W: Workload> {
 /// The current and planned faults of a machine.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct FaultState {
+    pub(super) slowdown: Option<Slowdown>,
+    /// The time that a slow disk adds to each log write, in microseconds.
+    pub(super) extra_sync_us: u64,
+    /// Whether an `Event::Throttle` is scheduled.
+    pub(super) is_throttled: bool,
     /// The simulated time until which the log's disk stalls. A log job that begins earlier does not
     /// finish before this time.
     pub(super) log_stalled_until_us: u64,

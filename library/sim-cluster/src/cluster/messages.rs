@@ -187,6 +187,7 @@ fn is_question(message: &PeerMessage) -> bool {
         | PeerMessage::Repair(_)
         | PeerMessage::Takeover(_)
         | PeerMessage::ExtendTimers(_)
+        | PeerMessage::Placement(_)
         | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::LogHash(_)
         | PeerMessage::StateHash { .. }

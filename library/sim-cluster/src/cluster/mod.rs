@@ -335,6 +335,7 @@ impl<W: Workload> Cluster<W> {
             Event::Crash { member, crash, .. } => self.crash(member, crash),
             Event::Start { member, .. } => self.start_member(member),
             Event::Resume { member, .. } => self.resume(member),
+            Event::Throttle { member } => self.throttle(member),
             Event::Emptied { member, fillings } => self.free_disk_space(member, fillings),
             Event::Mend(cut) => self.heal_cut(&cut),
             Event::Flap { cut, every_us, left } => self.flap(&cut, every_us, left),
@@ -355,6 +356,7 @@ impl<W: Workload> Cluster<W> {
             | Event::Start { .. }
             | Event::Resume { .. }
             | Event::Emptied { .. }
+            | Event::Throttle { .. }
             | Event::Mend(_)
             | Event::Flap { .. } => None,
         }
@@ -378,6 +380,7 @@ impl<W: Workload> Cluster<W> {
             | Event::Wire(_)
             | Event::Fault(_)
             | Event::Emptied { .. }
+            | Event::Throttle { .. }
             | Event::Mend(_)
             | Event::Flap { .. }
             | Event::Workload(_) => false,

@@ -36,7 +36,7 @@ impl<W: Workload> Cluster<W> {
         let is_overtaking = workers.log.is_waiting();
         let takes_us = match &job {
             LogJob::Write { .. } | LogJob::Reset { .. } => {
-                sync_us(&self.plan.disks, &mut self.random)
+                sync_us(&self.plan.disks, &mut self.random) + it.faults.extra_sync_us
             }
             LogJob::Read { .. } | LogJob::Compact { .. } | LogJob::GiveUpSpares => {
                 self.random.below(MAX_CPU_US)

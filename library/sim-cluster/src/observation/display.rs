@@ -58,6 +58,9 @@ impl<M: StateMachine, A: fmt::Display> fmt::Display for Observation<'_, Hosted<M
             | Observation::RecoveryInterrupted { .. }
             | Observation::DamageFound { .. }
             | Observation::Crashed { .. } => fmt_process(self, f),
+            Observation::AutomaticTransfer { member, transfer } => {
+                write!(f, "{member:?} decides on {transfer:?}")
+            }
             Observation::Cut { name, .. } => write!(f, "the network is cut: {name}"),
             Observation::Healed { name, .. } => write!(f, "the network is mended: {name}"),
             Observation::Fault { member, fault } => write!(f, "{member} {fault}"),
@@ -157,6 +160,8 @@ impl fmt::Display for Fault<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Fault::Paused { lasts_us } => write!(f, "is paused for {lasts_us} us"),
+            Fault::Slowed(Some(how)) => write!(f, "is slow: {how:?}"),
+            Fault::Slowed(None) => write!(f, "is no longer slow"),
             Fault::Resumed => write!(f, "goes on"),
             Fault::DiskStalled { disk, lasts_us } => {
                 write!(f, "disk stalls: {disk:?} for {lasts_us} us")

@@ -96,6 +96,7 @@ impl fmt::Display for ShownMessage<'_> {
                     self.from, self.to
                 )
             }
+            PeerMessage::Placement(message) => write!(f, "{} → {} {message:?}", self.from, self.to),
             PeerMessage::LogHash(report) => {
                 write!(
                     f,
@@ -145,5 +146,6 @@ pub fn kind_of(message: &PeerMessage) -> isize {
         PeerMessage::Repair(_) => 13,
         PeerMessage::ExtendTimers(_) => 14,
         PeerMessage::ExtendTimersReply(_) => 15,
+        PeerMessage::Placement(_) => 28,
     }
 }

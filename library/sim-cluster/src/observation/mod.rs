@@ -13,11 +13,12 @@ use std::collections::VecDeque;
 use tenure_disk::{Crash, Fault as DiskFault};
 use tenure_raft::{ChangeError, Configuration, EntryId, Event, NodeId};
 use tenure_replica::{
-    ChangeApplied, ChangeFailure, CheckpointDone, LogJob, MemberChange, PeerMessage, RequestId,
+    AutomaticTransfer, ChangeApplied, ChangeFailure, CheckpointDone, LogJob, MemberChange,
+    PeerMessage, RequestId,
 };
 
 use crate::hosted::CheckpointTask;
-use crate::plan::Disturbance;
+use crate::plan::{Disturbance, Slowdown};
 
 pub use message::{ShownMessage, kind_of};
 pub use views::{DiskPart, MemberError, MemberView, Recovered};
@@ -301,6 +302,13 @@ pub enum Observation<'a, R: ?Sized, A> {
         /// The entry that begins the change, or the reason of the refusal.
         result: &'a Result<EntryId, ChangeError>,
     },
+    /// A leader has started a transfer by itself, as an operator might.
+    AutomaticTransfer {
+        /// The leader.
+        member: MemberView<'a, R>,
+        /// The target of the transfer, and its reason.
+        transfer: AutomaticTransfer,
+    },
     /// The disks of a removed member's machine are wiped, so that a new member can use the machine.
     Recycled {
         /// The removed member.
@@ -363,6 +371,8 @@ pub enum Fault<'a> {
         /// The size of the forward jump, in microseconds.
         jump_us: u64,
     },
+    /// The member's machine becomes slow or, with `None`, as fast as usual.
+    Slowed(Option<Slowdown>),
     /// The member's link to a peer starts or stops losing, delaying, duplicating or reordering
     /// messages.
     Link {

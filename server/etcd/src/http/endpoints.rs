@@ -62,7 +62,7 @@ pub(crate) fn is_for_probes(path: &str) -> bool {
 }
 
 async fn version(State(handle): State<Handle>) -> Response {
-    let has_leader = handle.service.leadership().borrow().leader_id.is_some();
+    let has_leader = handle.service.leadership().borrow().is_available();
     let downgrade = handle.status().await.ok().and_then(|status| status.downgrade);
     let storage = storage_version(downgrade);
     let cluster = if has_leader { &storage } else { "not_decided" };
@@ -87,7 +87,7 @@ async fn health(
             Some("ALARM NOSPACE".to_owned())
         } else if !excludes("CORRUPT") && status.as_ref().is_some_and(alarms::is_corrupt) {
             Some("ALARM CORRUPT".to_owned())
-        } else if handle.service.leadership().borrow().leader_id.is_none() && !is_serializable {
+        } else if !handle.service.leadership().borrow().is_available() && !is_serializable {
             Some("RAFT NO LEADER".to_owned())
         } else {
             let read = async {

@@ -1,5 +1,6 @@
 //! Metrics that are computed from the member's status at each scrape.
 
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
@@ -42,6 +43,7 @@ pub(super) fn collect(moment: &ScrapeInput, watches: &WatchGauges, local_ranges:
     let mut gauges = Gauges::default();
     gauges.identity(&moment.status);
     gauges.consensus(&moment.status);
+    gauges.placement(&moment.status.replica);
     gauges.space(moment);
     gauges.state(moment);
     gauges.storage(&moment.status);
@@ -127,6 +129,31 @@ impl Gauges {
             "The cluster's version of the API",
         );
         self.by("tenure_version", "version", [(VERSION, 1)], "The version of Tenure");
+    }
+
+    fn placement(&mut self, status: &tenure_replica::ReplicaStatus) {
+        let seconds = |us: u32| f64::from(us) / 1e6;
+        let own =
+            tenure_replica::MemberInfo::from_configuration(&status.configuration, status.raft.id);
+        self.one(
+            "tenure_election_priority",
+            own.election_priority,
+            "This member's election priority",
+        );
+        let round_trips = Family::<[(&str, String); 1], Gauge<f64, AtomicU64>>::default();
+        for &(peer, us) in &status.latencies.round_trips_us {
+            round_trips.get_or_create(&[("To", hex(peer))]).set(seconds(us));
+        }
+        self.0.register(
+            "tenure_peer_round_trip_seconds",
+            "Median of the latest round trips to a member that responds",
+            round_trips,
+        );
+        self.0.register(
+            "tenure_scheduling_delay_seconds",
+            "Median of the latest waits for a CPU",
+            ConstGauge::new(seconds(status.latencies.scheduling_us)),
+        );
     }
 
     fn consensus(&mut self, status: &tenure_kv::Status) {

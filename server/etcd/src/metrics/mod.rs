@@ -186,6 +186,11 @@ impl Metrics {
             elections.campaigns,
         );
         registry.register(
+            "tenure_automatic_transfers",
+            "Leadership transfers that this member has begun by itself",
+            elections.automatic_transfers,
+        );
+        registry.register(
             "tenure_step_downs",
             "How often this member has stopped leading",
             elections.step_downs,

@@ -33,6 +33,7 @@ fn capture(cluster: &mut Cluster, copies: usize) -> Captured {
         | PeerMessage::Repair(_)
         | PeerMessage::Takeover(_)
         | PeerMessage::ExtendTimers(_)
+        | PeerMessage::Placement(_)
         | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::LogHash(_)
         | PeerMessage::StateHash { .. }
@@ -92,6 +93,7 @@ fn a_duplicate_forward_is_not_rejected_if_the_original_is_in_a_log() {
         | PeerMessage::Repair(_)
         | PeerMessage::Takeover(_)
         | PeerMessage::ExtendTimers(_)
+        | PeerMessage::Placement(_)
         | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::LogHash(_)
         | PeerMessage::StateHash { .. }

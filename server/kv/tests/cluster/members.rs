@@ -346,6 +346,7 @@ fn a_lost_membership_request_is_retried() {
         | PeerMessage::Repair(_)
         | PeerMessage::Takeover(_)
         | PeerMessage::ExtendTimers(_)
+        | PeerMessage::Placement(_)
         | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::LogHash(_)
         | PeerMessage::StateHash { .. }

@@ -185,6 +185,7 @@ fn replace_forwards(cluster: &mut Cluster, with: impl Fn(NodeId, u64, u64) -> By
         | PeerMessage::Repair(_)
         | PeerMessage::Takeover(_)
         | PeerMessage::ExtendTimers(_)
+        | PeerMessage::Placement(_)
         | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::LogHash(_)
         | PeerMessage::StateHash { .. }

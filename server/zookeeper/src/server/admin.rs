@@ -27,7 +27,7 @@ pub(super) async fn respond(server: &Server, word: [u8; 4]) -> Option<String> {
     {
         return Some(format!("{word} is not executed because it is not in the whitelist.\n"));
     }
-    let is_serving = server.service.leadership().borrow().leader_id.is_some();
+    let is_serving = server.service.leadership().borrow().is_available();
     Some(match word {
         "ruok" => "imok".to_owned(),
         "isro" => if is_serving { "rw" } else { "null" }.to_owned(),

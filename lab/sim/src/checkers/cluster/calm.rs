@@ -62,7 +62,7 @@ impl Checker for Calm {
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         match observation {
-            Observation::Sent { message, .. } => {
+            Observation::Sent { message, .. } if !matches!(message, PeerMessage::Placement(_)) => {
                 self.said.messages += 1;
                 if let PeerMessage::Raft(envelope) = message {
                     self.on_send(envelope);

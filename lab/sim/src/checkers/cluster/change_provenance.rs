@@ -242,10 +242,10 @@ impl ChangeProvenance {
     fn publishes(&self, before: &Configuration, next: &Configuration) -> bool {
         let known = infos(before);
         let is_told = |(id, info): (&NodeId, &MemberInfo)| {
-            let MemberInfo { peer_urls, directory_id, .. } = known[id].clone();
+            let MemberInfo { peer_urls, directory_id, election_priority, .. } = known[id].clone();
             let told = self.said.get(id).map(|said| {
                 let directory_id = directory_id.or(said.directory_id);
-                MemberInfo { peer_urls, directory_id, ..said.clone() }
+                MemberInfo { peer_urls, directory_id, election_priority, ..said.clone() }
             });
             *info == known[id] || Some(info) == told.as_ref()
         };
@@ -300,6 +300,10 @@ impl Wanted {
             Wanted::Change(MemberChange::Update { id, peer_urls }) => {
                 let Some(info) = known.get_mut(id) else { return false };
                 info.peer_urls.clone_from(peer_urls);
+            }
+            Wanted::Change(MemberChange::SetPriority { id, priority }) => {
+                let Some(info) = known.get_mut(id) else { return false };
+                info.election_priority = *priority;
             }
             // Every leader publishes the members' information about themselves: no request is
             // needed.

@@ -168,9 +168,10 @@ fn is_noop(
     match change {
         MemberChange::Remove { id } => was_member(*id) && !current.is_member(*id),
         MemberChange::Promote { id, .. } => current.voters.contains(*id),
-        MemberChange::Add { .. } | MemberChange::Update { .. } | MemberChange::Publish { .. } => {
-            false
-        }
+        MemberChange::Add { .. }
+        | MemberChange::Update { .. }
+        | MemberChange::SetPriority { .. }
+        | MemberChange::Publish { .. } => false,
     }
 }
 
@@ -212,6 +213,7 @@ fn is_taken(past: &[(Index, Configuration)], change: &MemberChange) -> bool {
         }
         MemberChange::Remove { .. }
         | MemberChange::Promote { .. }
+        | MemberChange::SetPriority { .. }
         | MemberChange::Publish { .. } => false,
     }
 }
@@ -226,6 +228,9 @@ fn holds(change: &MemberChange) -> impl Fn(&Configuration) -> bool + '_ {
         }
         MemberChange::Update { id, peer_urls } => {
             MemberInfo::from_configuration(configuration, *id).peer_urls == *peer_urls
+        }
+        MemberChange::SetPriority { id, priority } => {
+            MemberInfo::from_configuration(configuration, *id).election_priority == *priority
         }
         // Operators never request this change.
         MemberChange::Publish { .. } => false,
@@ -282,6 +287,7 @@ fn check_refusal(
             ChangeRefusal::MemberNotFound,
             MemberChange::Remove { id }
             | MemberChange::Update { id, .. }
+            | MemberChange::SetPriority { id, .. }
             | MemberChange::Publish { id, .. },
         ) => was(&|then| !then.is_member(*id)),
         (ChangeRefusal::NotALearner, MemberChange::Promote { id, .. }) => {

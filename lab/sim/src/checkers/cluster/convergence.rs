@@ -10,13 +10,15 @@ const PROGRESS: &str = "progress";
 const CONVERGENCE: &str = "convergence";
 const CHANGE: &str = "change-completes";
 const WAITING: &str = "waiting-ends";
+const MOVES: &str = "leader-moves";
+const STAYS: &str = "leader-stays";
 
 /// Reports goals that a healed cluster fails to reach, and compares the members' final states.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Convergence;
 
 impl Checker for Convergence {
-    const RULES: &'static [&'static str] = &[PROGRESS, CONVERGENCE, CHANGE, WAITING];
+    const RULES: &'static [&'static str] = &[PROGRESS, CONVERGENCE, CHANGE, WAITING, MOVES, STAYS];
 
     #[inline]
     fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
@@ -27,6 +29,8 @@ impl Checker for Convergence {
                     Goal::Convergence => CONVERGENCE,
                     Goal::Change => CHANGE,
                     Goal::NobodyWaits => WAITING,
+                    Goal::LeaderMoves => MOVES,
+                    Goal::LeaderStays => STAYS,
                 };
                 require(rule, false, || observation.to_string())
             }

@@ -179,6 +179,7 @@ fn changes_keep_a_voter_and_intersecting_quorums() {
 fn published_info_is_merged_into_the_member_info() {
     let mut leader = Leader::new();
     let says = |name: &str, directory_id| MemberInfo {
+        election_priority: 0,
         name: name.to_owned(),
         peer_urls: url(9),
         client_urls: url(8),

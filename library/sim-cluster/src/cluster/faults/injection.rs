@@ -45,6 +45,8 @@ impl<W: Workload> Cluster<W> {
             }
             FaultKind::DiskError => self.inject_disk_error(leader),
             FaultKind::Transfer => self.transfer(leader),
+            FaultKind::Slowdown => self.toggle_slowdown(leader),
+            FaultKind::PriorityChange => self.change_priority(),
             FaultKind::ConnectionLoss => {
                 let member = self.nemesis.victim(leader);
                 self.break_connections(member);

@@ -1,0 +1,54 @@
+//! Decodes the messages of leader placement.
+
+use tenure_raft::Time;
+use tenure_replica::{
+    LatencyReport, PeerMessage, PlacementMessage, ProbeId, TransferNotice, TransferReason,
+};
+
+use super::{DecodeError, node_id, term};
+use crate::pb::transfer_notice::Reason;
+use crate::{MAX_ITEMS, pb};
+
+pub(crate) fn parse_latency_probe(probe: pb::LatencyProbe) -> Result<PeerMessage, DecodeError> {
+    Ok(PeerMessage::Placement(PlacementMessage::Probe {
+        id: ProbeId { incarnation: probe.incarnation, sent_at: Time(probe.sent_at_us) },
+        transfer: probe.transfer.map(parse_notice).transpose()?,
+    }))
+}
+
+fn parse_notice(notice: pb::TransferNotice) -> Result<TransferNotice, DecodeError> {
+    let reason = match Reason::try_from(notice.reason) {
+        Ok(Reason::Requested) => None,
+        Ok(Reason::SlowNetwork) => Some(TransferReason::SlowNetwork),
+        Ok(Reason::SlowDisk) => Some(TransferReason::SlowDisk),
+        Ok(Reason::SchedulingDelay) => Some(TransferReason::SchedulingDelay),
+        Ok(Reason::Priority) => Some(TransferReason::Priority),
+        Err(_) => return Err(DecodeError::Missing("the reason for a transfer")),
+    };
+    Ok(TransferNotice {
+        term: term(notice.term)?,
+        target: node_id(notice.target)?,
+        reason,
+        attempts: notice.attempts,
+    })
+}
+
+pub(crate) fn parse_latency_reply(reply: pb::LatencyReply) -> Result<PeerMessage, DecodeError> {
+    if reply.peers.len() > MAX_ITEMS {
+        return Err(DecodeError::TooMany("round trips"));
+    }
+    if reply.peers.len() != reply.round_trips_us.len() {
+        return Err(DecodeError::Missing("a round trip"));
+    }
+    let pairs = reply.peers.into_iter().zip(reply.round_trips_us);
+    let round_trips = pairs.map(|(peer, us)| node_id(peer).map(|peer| (peer, us)));
+    Ok(PeerMessage::Placement(PlacementMessage::Reply {
+        id: ProbeId { incarnation: reply.incarnation, sent_at: Time(reply.sent_at_us) },
+        report: LatencyReport {
+            round_trips_us: round_trips.collect::<Result<_, _>>()?,
+            disk_us: reply.disk_us,
+            scheduling_us: reply.scheduling_us,
+            can_lead: reply.can_lead,
+        },
+    }))
+}

@@ -1,0 +1,43 @@
+//! Encodes the messages of leader placement.
+
+use tenure_replica::{PlacementMessage, TransferNotice, TransferReason};
+
+use crate::pb;
+use crate::pb::transfer_notice::Reason;
+
+pub(crate) fn placement(message: &PlacementMessage) -> pb::frame::Body {
+    match message {
+        PlacementMessage::Probe { id, transfer } => {
+            pb::frame::Body::LatencyProbe(pb::LatencyProbe {
+                incarnation: id.incarnation,
+                sent_at_us: id.sent_at.0,
+                transfer: transfer.map(notice),
+            })
+        }
+        PlacementMessage::Reply { id, report } => pb::frame::Body::LatencyReply(pb::LatencyReply {
+            incarnation: id.incarnation,
+            sent_at_us: id.sent_at.0,
+            peers: report.round_trips_us.iter().map(|(peer, _)| peer.as_u64()).collect(),
+            round_trips_us: report.round_trips_us.iter().map(|&(_, us)| us).collect(),
+            disk_us: report.disk_us,
+            scheduling_us: report.scheduling_us,
+            can_lead: report.can_lead,
+        }),
+    }
+}
+
+fn notice(notice: TransferNotice) -> pb::TransferNotice {
+    let reason = match notice.reason {
+        None => Reason::Requested,
+        Some(TransferReason::SlowNetwork) => Reason::SlowNetwork,
+        Some(TransferReason::SlowDisk) => Reason::SlowDisk,
+        Some(TransferReason::SchedulingDelay) => Reason::SchedulingDelay,
+        Some(TransferReason::Priority) => Reason::Priority,
+    };
+    pb::TransferNotice {
+        term: notice.term.0,
+        target: notice.target.as_u64(),
+        reason: reason.into(),
+        attempts: notice.attempts,
+    }
+}

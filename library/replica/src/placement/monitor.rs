@@ -1,0 +1,248 @@
+//! A member's measurements, taken in rounds, and the latest reports of its peers.
+//!
+//! The event loop times round trips and log writes, so both include its *lag*: the time for which
+//! an input waits to be handled. A leader has more work than its followers, and so more lag, which
+//! any other leader would have too. The lag therefore counts against a leader only as far as an
+//! idle thread is delayed as well. That part is the *scheduling delay*.
+
+use std::collections::BTreeMap;
+
+use tenure_raft::{NodeId, Time};
+
+use super::latency::MARGIN_US;
+use super::types::LatencyReport;
+use super::window::{SAMPLES, Window};
+
+/// The number of rounds per election timeout while measurements change. Otherwise there is one.
+const FAST_RATE: u64 = 4;
+/// The number of election timeouts without a reply after which a peer's measurements are dropped.
+const EXPIRY_TIMEOUTS: u64 = 4;
+/// The lag, in microseconds, below which the scheduling delay is too small to be worth measuring.
+const NEGLIGIBLE_LAG_US: u64 = MARGIN_US / 5;
+/// The multiple of the lag that a measurement may include. A timer waits for half a turn of the
+/// event loop on average, and a round trip for up to two turns.
+const LAGS_PER_SAMPLE: u32 = 4;
+/// The fractional part of the golden ratio, in 16 bits. Its multiples are evenly spread, so rounds
+/// do not fall into step with a periodic pause.
+const JITTER_STEP: u16 = 40_503;
+
+/// The measurements of one member.
+#[derive(Clone, Debug)]
+pub(crate) struct Monitor {
+    election_timeout_us: u64,
+    next_round: Time,
+    /// The number of further rounds at the fast rate.
+    fast_rounds: usize,
+    jitter: u16,
+    links: BTreeMap<NodeId, Link>,
+    lag: Window,
+    scheduling: Window,
+    is_measuring_scheduling: bool,
+    disk: Window,
+    /// The start of the log write in flight.
+    write_began: Option<Time>,
+    /// The fastest log write of this round, which depends least on the size of the writes.
+    fastest_write_us: Option<u64>,
+}
+
+/// The results of the probes to one peer.
+#[derive(Clone, Default, Debug)]
+struct Link {
+    round_trips: Window,
+    /// The time at which the latest probe with a reply was sent.
+    probed_at: Time,
+    report: LatencyReport,
+}
+
+impl Monitor {
+    pub(crate) fn new(now: Time, seed: u64, election_timeout_us: u64) -> Monitor {
+        Monitor {
+            election_timeout_us,
+            next_round: now.after(election_timeout_us / FAST_RATE),
+            fast_rounds: SAMPLES,
+            jitter: seed as u16,
+            links: BTreeMap::new(),
+            lag: Window::default(),
+            scheduling: Window::default(),
+            is_measuring_scheduling: false,
+            // In an idle cluster, nothing would replace the slow writes of a start.
+            disk: Window::ZEROS,
+            write_began: None,
+            fastest_write_us: None,
+        }
+    }
+
+    // ---- Rounds ---------------------------------------------------------------------------------
+
+    pub(crate) fn next_round(&self) -> Time {
+        self.next_round
+    }
+
+    /// Begins the round that is due. If the scheduling delay must be measured, returns the time for
+    /// which an idle thread is to sleep, in microseconds.
+    pub(crate) fn begin_round(&mut self, now: Time) -> Option<u64> {
+        let lag_us = now.since_us(self.next_round);
+        self.jitter = self.jitter.wrapping_add(JITTER_STEP);
+        self.fast_rounds = self.fast_rounds.saturating_sub(1);
+        self.next_round = now.after(self.interval_us());
+        let expiry_us = EXPIRY_TIMEOUTS * self.election_timeout_us;
+        self.links.retain(|_, link| now.since_us(link.probed_at) < expiry_us);
+
+        // A write that is still running counts as soon as it is known to be slow.
+        let running_us = self.write_began.map(|began| now.since_us(began));
+        let overdue_us = running_us.filter(|&us| us > self.disk.median().into());
+        if let Some(write_us) = self.fastest_write_us.take().or(overdue_us) {
+            let deviation_us = self.disk.push(write_us);
+            self.on_deviation(now, deviation_us);
+        }
+        let deviation_us = self.lag.push(lag_us);
+        self.on_deviation(now, deviation_us);
+        if lag_us.max(self.lag.high().into()) < NEGLIGIBLE_LAG_US {
+            self.scheduling.push(0);
+            return None;
+        }
+        let is_in_flight = std::mem::replace(&mut self.is_measuring_scheduling, true);
+        (!is_in_flight).then(|| self.fraction_of(self.election_timeout_us / FAST_RATE))
+    }
+
+    /// Takes the next few rounds at the fast rate.
+    pub(crate) fn speed_up(&mut self, now: Time) {
+        self.fast_rounds = self.fast_rounds.max(SAMPLES / 2);
+        self.next_round = self.next_round.min(now.after(self.interval_us()));
+    }
+
+    fn on_deviation(&mut self, now: Time, deviation_us: u64) {
+        if deviation_us > MARGIN_US / 2 {
+            self.speed_up(now);
+        }
+    }
+
+    fn interval_us(&self) -> u64 {
+        let mean_us = self.election_timeout_us / if self.fast_rounds > 0 { FAST_RATE } else { 1 };
+        (mean_us / 2 + self.fraction_of(mean_us)).max(1)
+    }
+
+    fn fraction_of(&self, duration_us: u64) -> u64 {
+        duration_us.saturating_mul(self.jitter.into()) >> u16::BITS
+    }
+
+    // ---- Samples --------------------------------------------------------------------------------
+
+    /// Records the reply to the probe that was sent at `sent_at`, unless it is a duplicate or was
+    /// overtaken.
+    pub(crate) fn on_reply(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        sent_at: Time,
+        report: LatencyReport,
+    ) {
+        if sent_at > now || self.links.get(&from).is_some_and(|link| sent_at <= link.probed_at) {
+            return;
+        }
+        let link = self.links.entry(from).or_default();
+        link.probed_at = sent_at;
+        link.report = report;
+        let deviation_us = link.round_trips.push(now.since_us(sent_at));
+        self.on_deviation(now, deviation_us);
+    }
+
+    pub(crate) fn on_scheduling_delay(&mut self, delay_us: u64) {
+        self.is_measuring_scheduling = false;
+        self.scheduling.push(delay_us);
+    }
+
+    pub(crate) fn on_write_began(&mut self, now: Time) {
+        self.write_began = Some(now);
+    }
+
+    pub(crate) fn on_written(&mut self, now: Time) {
+        if let Some(began) = self.write_began.take() {
+            let fastest_us = self.fastest_write_us.unwrap_or(u64::MAX);
+            self.fastest_write_us = Some(fastest_us.min(now.since_us(began)));
+        }
+    }
+
+    // ---- Estimates ------------------------------------------------------------------------------
+
+    pub(crate) fn report_of(&self, peer: NodeId) -> Option<&LatencyReport> {
+        self.links.get(&peer).map(|link| &link.report)
+    }
+
+    /// The medians of this member's measurements.
+    pub(crate) fn typical(&self) -> LatencyReport {
+        self.summarize(Window::median, self.scheduling.median())
+    }
+
+    /// The latencies that neither noise nor this member's own load can explain.
+    pub(crate) fn optimistic(&self) -> LatencyReport {
+        let lag_us = self.lag.high().saturating_mul(LAGS_PER_SAMPLE);
+        self.summarize(|window| window.low().saturating_sub(lag_us), self.scheduling.median())
+    }
+
+    /// The upper quartiles of this member's measurements.
+    pub(crate) fn pessimistic(&self) -> LatencyReport {
+        self.summarize(Window::high, self.scheduling.high())
+    }
+
+    fn summarize(&self, estimate: impl Fn(&Window) -> u32, scheduling_us: u32) -> LatencyReport {
+        let links = self.links.iter();
+        LatencyReport {
+            round_trips_us: links.map(|(&id, link)| (id, estimate(&link.round_trips))).collect(),
+            disk_us: estimate(&self.disk),
+            scheduling_us: scheduling_us.min(self.lag.high()),
+            can_lead: false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PEER: NodeId = NodeId(std::num::NonZeroU64::MIN);
+
+    /// Returns a monitor after 20 rounds in which a log write and a round trip take `takes_us`.
+    fn after(lag_us: u64, idle_delay_us: u64, takes_us: u64) -> Monitor {
+        let mut monitor = Monitor::new(Time(0), 0, 750_000);
+        for _ in 0..20 {
+            let now = monitor.next_round().after(lag_us);
+            if monitor.begin_round(now).is_some() {
+                monitor.on_scheduling_delay(idle_delay_us);
+            }
+            monitor.on_write_began(now);
+            monitor.on_written(now.after(takes_us));
+            monitor.on_reply(now.after(takes_us), PEER, now, LatencyReport::default());
+        }
+        monitor
+    }
+
+    #[test]
+    fn a_busy_event_loop_is_not_mistaken_for_a_slow_machine() {
+        let parts = |monitor: Monitor| {
+            let report = monitor.optimistic();
+            [report.round_trip_us(PEER).unwrap(), report.disk_us, report.scheduling_us]
+        };
+        assert_eq!(parts(after(20_000, 0, 80_000)), [0, 0, 0]);
+        assert_eq!(parts(after(20_000, 20_000, 80_000)), [0, 0, 20_000]);
+        assert_eq!(parts(after(0, 0, 80_000)), [80_000, 80_000, 0]);
+    }
+
+    #[test]
+    fn steady_measurements_are_taken_at_the_slow_rate() {
+        let monitor = after(0, 0, 80_000);
+        assert!(monitor.interval_us() >= 375_000);
+    }
+
+    #[test]
+    fn repeated_replies_are_ignored_and_a_silent_peer_is_dropped() {
+        let mut monitor = after(0, 0, 1_000);
+        let now = monitor.next_round();
+        for _ in 0..SAMPLES {
+            monitor.on_reply(now, PEER, Time(1), LatencyReport::default());
+        }
+        assert_eq!(monitor.typical().round_trip_us(PEER), Some(1_000));
+        monitor.begin_round(now.after(3_000_000));
+        assert_eq!(monitor.typical().round_trip_us(PEER), None);
+    }
+}

@@ -1,0 +1,220 @@
+//! Decides when a leader transfers its leadership, and to whom.
+//!
+//! A *candidate* is a voter that could take over now. The leader *prefers* a candidate that is
+//! clearly faster, or that has a higher priority and is about as fast as the fastest member. It
+//! transfers once it has preferred the candidate for that member's *hold time*.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use tenure_raft::{NodeId, Time};
+
+use super::latency::{is_clearly_slower, is_comparable};
+use super::types::{AutomaticTransfer, TransferReason};
+
+/// The factor by which each recent transfer to a member extends its hold time.
+const BACKOFF_FACTOR: u64 = 4;
+/// The number of transfers after which the hold time grows no further: 8 minutes by default.
+const MAX_BACKOFFS: u32 = 4;
+
+// The following durations are in minimum election timeouts, of 750 ms by default.
+
+/// The time after which the transfers to a member are forgotten, unless it is preferred again.
+pub(crate) const MEMORY_TIMEOUTS: u64 = 800;
+/// The time after a transfer in which the same slowness at the new leader is blamed on the load.
+const TRIAL_TIMEOUTS: u64 = 5;
+/// The time after which a leader whose slowness was attributed to the load tries another transfer.
+const OVERLOAD_TIMEOUTS: u64 = 4_800;
+/// The time for which a slow leader must have been fast before its slowness is no longer accepted.
+const RECOVERY_TIMEOUTS: u64 = 80;
+
+/// The leader's estimates in one round. Latencies are those of a write, in microseconds.
+#[derive(Clone, Debug)]
+pub(crate) struct Estimates {
+    pub(crate) priority: u32,
+    /// The leader's latency without noise and without the effects of its own load.
+    pub(crate) optimistic_us: u64,
+    pub(crate) typical_us: u64,
+    pub(crate) pessimistic_us: u64,
+    /// The largest part of `optimistic_us`.
+    pub(crate) cause: TransferReason,
+    pub(crate) candidates: Vec<Candidate>,
+}
+
+/// A voter that could take over now.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Candidate {
+    pub(crate) id: NodeId,
+    pub(crate) priority: u32,
+    pub(crate) latency_us: u64,
+}
+
+/// The state that gives leader placement its hysteresis.
+#[derive(Clone, Debug)]
+pub(crate) struct Policy {
+    election_timeout_us: u64,
+    /// The recent automatic transfers to each member, by any leader.
+    backoffs: BTreeMap<NodeId, Backoff>,
+    leading: Leading,
+}
+
+#[derive(Clone, Copy, Default, Debug)]
+struct Backoff {
+    attempts: u32,
+    until: Time,
+}
+
+/// The state that lasts for one term as the leader.
+#[derive(Clone, Default, Debug)]
+struct Leading {
+    preferred: BTreeMap<NodeId, Preference>,
+    last_round: Time,
+    /// Whether an operator has chosen this leader, which overrides the priorities.
+    is_chosen: bool,
+    /// Whether the latency at the time of the operator's choice is still to be recorded.
+    needs_baseline: bool,
+    /// The reason why the previous leader gave way, and the end of the time in which the same
+    /// slowness shows that the transfer has not helped.
+    trial: Option<(TransferReason, Time)>,
+    accepted: Option<Accepted>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Preference {
+    total_us: u64,
+    last_at: Time,
+}
+
+/// A latency of the leader that is high, but no reason for a transfer.
+#[derive(Clone, Copy, Debug)]
+struct Accepted {
+    latency_us: u64,
+    last_slow_at: Time,
+    until: Time,
+}
+
+impl Policy {
+    pub(crate) fn new(election_timeout_us: u64) -> Policy {
+        Policy { election_timeout_us, backoffs: BTreeMap::new(), leading: Leading::default() }
+    }
+
+    pub(crate) fn on_elected(&mut self) {
+        self.leading = Leading::default();
+    }
+
+    /// Records that a transfer has made this member the leader. `reason` is `None` if an operator
+    /// has chosen it.
+    pub(crate) fn on_transferred_here(&mut self, now: Time, reason: Option<TransferReason>) {
+        self.leading = Leading {
+            is_chosen: reason.is_none(),
+            needs_baseline: reason.is_none(),
+            trial: reason.map(|reason| (reason, self.after(now, TRIAL_TIMEOUTS))),
+            ..Leading::default()
+        };
+    }
+
+    /// Discards all hysteresis, because the operator's latest instruction takes precedence.
+    pub(crate) fn on_priorities_changed(&mut self) {
+        *self = Policy::new(self.election_timeout_us);
+    }
+
+    pub(crate) fn on_unreachable(&mut self, peer: NodeId) {
+        self.leading.preferred.remove(&peer);
+    }
+
+    /// Records that there have been `attempts` recent automatic transfers to `target`.
+    pub(crate) fn back_off(&mut self, now: Time, target: NodeId, attempts: u32) {
+        self.backoffs.retain(|_, backoff| now < backoff.until);
+        let attempts = attempts.max(self.attempts(target)).min(MAX_BACKOFFS);
+        self.backoffs.insert(target, Backoff { attempts, until: self.after(now, MEMORY_TIMEOUTS) });
+    }
+
+    pub(crate) fn attempts(&self, target: NodeId) -> u32 {
+        self.backoffs.get(&target).map_or(0, |backoff| backoff.attempts)
+    }
+
+    /// Whether a transfer is being considered, so that the next estimates are needed soon.
+    pub(crate) fn has_preference(&self) -> bool {
+        !self.leading.preferred.is_empty()
+    }
+
+    /// Takes the estimates of one round, and returns the transfer that is due, if any.
+    pub(crate) fn decide(&mut self, now: Time, own: &Estimates) -> Option<AutomaticTransfer> {
+        // Noise may interrupt a preference briefly. After a longer gap, the hold time starts again.
+        self.leading.preferred.retain(|_, it| now.since_us(it.last_at) <= self.election_timeout_us);
+        let round_us = now.since_us(std::mem::replace(&mut self.leading.last_round, now));
+        let best_us = own.candidates.iter().map(|candidate| candidate.latency_us).min()?;
+        self.update_accepted(now, own, best_us);
+
+        let mut due = Vec::new();
+        for candidate in &own.candidates {
+            let Some(reason) = self.reason_to_prefer(candidate, own, best_us) else { continue };
+            // A flapping member keeps its backoff for as long as it flaps.
+            self.back_off(now, candidate.id, 0);
+            let preference = self.leading.preferred.get(&candidate.id);
+            let total_us = preference.map_or(0, |it| it.total_us + round_us);
+            self.leading.preferred.insert(candidate.id, Preference { total_us, last_at: now });
+            if total_us >= self.hold_us(candidate.id) {
+                due.push((candidate, reason));
+            }
+        }
+        let (target, reason) =
+            due.into_iter().max_by_key(|(it, _)| (it.priority, Reverse(it.latency_us)))?;
+        self.leading.preferred.clear();
+        self.back_off(now, target.id, self.attempts(target.id) + 1);
+        Some(AutomaticTransfer {
+            target: target.id,
+            reason,
+            latency_us: own.typical_us,
+            target_latency_us: target.latency_us,
+        })
+    }
+
+    fn reason_to_prefer(
+        &self,
+        candidate: &Candidate,
+        own: &Estimates,
+        best_us: u64,
+    ) -> Option<TransferReason> {
+        let Leading { is_chosen, accepted, .. } = self.leading;
+        let is_accepted =
+            accepted.is_some_and(|it| !is_clearly_slower(own.optimistic_us, it.latency_us));
+        if is_accepted || !is_comparable(candidate.latency_us, best_us.min(own.typical_us)) {
+            return None;
+        }
+        if is_clearly_slower(own.optimistic_us, candidate.latency_us) {
+            return Some(own.cause);
+        }
+        (candidate.priority > own.priority && !is_chosen).then_some(TransferReason::Priority)
+    }
+
+    /// Accepts the leader's high latency if an operator has chosen this leader in spite of it, or
+    /// if it has moved here together with the leadership.
+    fn update_accepted(&mut self, now: Time, own: &Estimates, best_us: u64) {
+        let is_slow = !is_comparable(own.optimistic_us, best_us);
+        let is_overloaded = is_clearly_slower(own.optimistic_us, best_us)
+            && self.leading.trial.is_some_and(|(reason, end)| reason == own.cause && now < end);
+        let accept = |until| Accepted { latency_us: own.pessimistic_us, last_slow_at: now, until };
+        if std::mem::take(&mut self.leading.needs_baseline) {
+            let is_chosen_anyway = !is_comparable(own.typical_us, best_us);
+            self.leading.accepted = is_chosen_anyway.then(|| accept(Time::NEVER));
+        } else if is_overloaded {
+            self.leading.accepted = Some(accept(self.after(now, OVERLOAD_TIMEOUTS)));
+        } else if is_slow && let Some(accepted) = &mut self.leading.accepted {
+            accepted.last_slow_at = now;
+        }
+        let recovery_us = RECOVERY_TIMEOUTS * self.election_timeout_us;
+        self.leading.accepted.take_if(|it| it.until.min(it.last_slow_at.after(recovery_us)) <= now);
+    }
+
+    fn hold_us(&self, target: NodeId) -> u64 {
+        self.election_timeout_us * 5 / 2 * BACKOFF_FACTOR.pow(self.attempts(target))
+    }
+
+    fn after(&self, now: Time, timeouts: u64) -> Time {
+        now.after(self.election_timeout_us.saturating_mul(timeouts))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,323 @@
+//! Connects [leader placement](crate::placement) to Raft and to the peers: exchanges probes, gives
+//! the policy its estimates, and starts and announces transfers.
+
+use std::collections::BTreeMap;
+
+use tenure_raft::{
+    Configuration, Envelope, Event, Index, Message, Node, NodeId, RoleKind, Term, Time,
+};
+
+use super::shared::Shared;
+use crate::job::Job;
+use crate::log::job::LogJob;
+use crate::machine::StateMachine;
+use crate::message::PeerMessage;
+use crate::placement::latency::{main_cause, write_latency_us};
+use crate::placement::monitor::Monitor;
+use crate::placement::policy::{Candidate, Estimates, MEMORY_TIMEOUTS, Policy};
+use crate::placement::types::{
+    LatencyReport, LeaderPlacement, PlacementMessage, ProbeId, TransferNotice, TransferReason,
+};
+use crate::{MemberInfo, Options};
+
+/// The component of a replica that measures latencies, and moves leadership to the right member.
+#[derive(Clone, Debug)]
+pub(super) struct Placement {
+    monitor: Monitor,
+    policy: Policy,
+    /// The election priorities in the latest configuration, except those that are 0.
+    priorities: BTreeMap<NodeId, u32>,
+    can_lead: bool,
+    /// The last entry that could be applied at the previous round.
+    applicable: Index,
+    /// This member's latest transfer, and the time until which its probes announce it.
+    announced: Option<(TransferNotice, Time)>,
+    /// The latest transfer that each peer has announced, and the first probe that carried it.
+    notices: BTreeMap<NodeId, (ProbeId, TransferNotice)>,
+    /// The previous leader's term, while this leader has not learned why it has taken over.
+    previous_term: Option<Term>,
+    /// The term that a transfer in progress ends, and the time at which the transfer has failed.
+    transfer: Option<(Term, Time)>,
+}
+
+impl Placement {
+    pub(super) fn new(node: &Node, options: &Options, seed: u64, now: Time) -> Placement {
+        Placement {
+            monitor: Monitor::new(now, seed, options.raft.election_timeout_us),
+            policy: Policy::new(options.raft.election_timeout_us),
+            priorities: priorities(node.configuration()),
+            can_lead: false,
+            applicable: Index(0),
+            announced: None,
+            notices: BTreeMap::new(),
+            previous_term: None,
+            transfer: None,
+        }
+    }
+
+    pub(super) fn next_deadline<M: StateMachine>(&self, shared: &Shared<M>) -> Time {
+        let transfer = self.transfer.filter(|_| self.awaits_successor(shared));
+        self.next_round(shared).min(transfer.map_or(Time::NEVER, |(_, until)| until))
+    }
+
+    pub(super) fn next_round<M: StateMachine>(&self, shared: &Shared<M>) -> Time {
+        let Configuration { voters, learners, .. } = shared.node.configuration();
+        let is_off = shared.options.leader_placement == LeaderPlacement::Off;
+        if is_off || voters.len() + learners.len() < 2 {
+            Time::NEVER
+        } else {
+            self.monitor.next_round()
+        }
+    }
+
+    pub(super) fn report(&self) -> LatencyReport {
+        LatencyReport { can_lead: self.can_lead, ..self.monitor.typical() }
+    }
+
+    // ---- Measurements ---------------------------------------------------------------------------
+
+    /// Takes the round of measurements that is due, and as the leader acts on them. Nothing is sent
+    /// unless the member `is_active`. `is_healthy` says whether its state and disk let it lead.
+    pub(super) fn run_round<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        is_active: bool,
+        is_healthy: bool,
+    ) {
+        if let Some(sleep_us) = self.monitor.begin_round(shared.now) {
+            shared.push(Job::MeasureSchedulingDelay { sleep_us });
+        }
+        let status = shared.node.status();
+        let keeps_up = status.last_applied >= self.applicable;
+        self.applicable = status.commit_index.min(status.persisted_index);
+        let is_on = is_active && shared.options.leader_placement == LeaderPlacement::On;
+        self.can_lead = is_on && is_healthy && keeps_up;
+        self.announced.take_if(|(_, until)| *until <= shared.now);
+        if is_on && status.role == RoleKind::Leader && !self.is_transferring(shared.now) {
+            self.transfer_if_due(shared);
+        }
+        if is_active {
+            self.probe(shared);
+        }
+    }
+
+    fn probe<M: StateMachine>(&self, shared: &mut Shared<M>) {
+        let id = ProbeId { incarnation: shared.identity.incarnation, sent_at: shared.now };
+        let transfer = self.announced.map(|(notice, _)| notice);
+        shared.broadcast(&PeerMessage::Placement(PlacementMessage::Probe { id, transfer }));
+    }
+
+    pub(super) fn on_message<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        from: NodeId,
+        message: PlacementMessage,
+    ) {
+        match message {
+            _ if shared.options.leader_placement == LeaderPlacement::Off => {}
+            PlacementMessage::Probe { id, transfer } => {
+                let reply = PlacementMessage::Reply { id, report: self.report() };
+                shared.send(from, PeerMessage::Placement(reply));
+                if let Some(notice) = transfer {
+                    self.on_notice(shared, from, id, notice);
+                }
+            }
+            PlacementMessage::Reply { id, report } => {
+                if id.incarnation == shared.identity.incarnation {
+                    self.monitor.on_reply(shared.now, from, id.sent_at, report);
+                }
+            }
+        }
+    }
+
+    /// Starts timing a job of the log worker, if it syncs the log.
+    pub(super) fn on_log_job(&mut self, now: Time, job: &LogJob) {
+        if let LogJob::Write { hard_state, entries, .. } = job
+            && (hard_state.is_some() || !entries.is_empty())
+        {
+            self.monitor.on_write_began(now);
+        }
+    }
+
+    pub(super) fn on_written(&mut self, now: Time) {
+        self.monitor.on_written(now);
+    }
+
+    pub(super) fn on_scheduling_delay(&mut self, delay_us: u64) {
+        self.monitor.on_scheduling_delay(delay_us);
+    }
+
+    pub(super) fn on_unreachable(&mut self, peer: NodeId) {
+        self.policy.on_unreachable(peer);
+    }
+
+    // ---- Decisions ------------------------------------------------------------------------------
+
+    fn transfer_if_due<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+        let Some(estimates) = self.estimates(&shared.node) else { return };
+        if let Some(transfer) = self.policy.decide(shared.now, &estimates)
+            && shared.transfer_leadership(Some(transfer.target)).is_ok()
+        {
+            shared.push(Job::AutomaticTransfer(transfer));
+            self.announce(shared, transfer.target, Some(transfer.reason));
+        }
+        if self.policy.has_preference() {
+            self.monitor.speed_up(shared.now);
+        }
+    }
+
+    /// Returns the leader's estimates. There are none while the voters change, or while a working
+    /// voter reports nothing, as an older release does: it may be what makes this leader fast.
+    fn estimates(&self, node: &Node) -> Option<Estimates> {
+        let configuration = node.configuration();
+        if configuration.is_joint() || !configuration.is_voter(node.id()) {
+            return None;
+        }
+        let typical = self.monitor.typical();
+        let report_of =
+            |id| if id == node.id() { Some(&typical) } else { self.monitor.report_of(id) };
+        let latency_us =
+            |id, report: &LatencyReport| write_latency_us(configuration, id, report, report_of);
+        let priority = |id| self.priorities.get(&id).copied().unwrap_or(0);
+        let followers =
+            || configuration.voters.iter().map(|(id, _)| id).filter(|&id| node.is_caught_up(id));
+
+        let mut candidates = Vec::new();
+        for id in followers() {
+            let report = report_of(id)?;
+            let reaches_all = followers().all(|to| to == id || report.round_trip_us(to).is_some());
+            if report.can_lead
+                && reaches_all
+                && let Some(latency_us) = latency_us(id, report)
+            {
+                candidates.push(Candidate { id, priority: priority(id), latency_us });
+            }
+        }
+        let optimistic = self.monitor.optimistic();
+        let optimistic_us = latency_us(node.id(), &optimistic)?;
+        Some(Estimates {
+            priority: priority(node.id()),
+            optimistic_us,
+            typical_us: latency_us(node.id(), &typical)?,
+            pessimistic_us: latency_us(node.id(), &self.monitor.pessimistic())?,
+            cause: main_cause(&optimistic, optimistic_us),
+            candidates,
+        })
+    }
+
+    // ---- Transfers ------------------------------------------------------------------------------
+
+    /// Records that this leader has accepted a request to make `target` the leader.
+    pub(super) fn on_chosen<M: StateMachine>(&mut self, shared: &mut Shared<M>, target: NodeId) {
+        if target == shared.node.id() {
+            self.previous_term = None;
+            self.policy.on_transferred_here(shared.now, None);
+        } else if shared.options.leader_placement != LeaderPlacement::Off {
+            self.begin_transfer(shared);
+            self.announce(shared, target, None);
+            self.probe(shared);
+        }
+    }
+
+    fn announce<M: StateMachine>(
+        &mut self,
+        shared: &Shared<M>,
+        target: NodeId,
+        reason: Option<TransferReason>,
+    ) {
+        let attempts = reason.map_or(0, |_| self.policy.attempts(target));
+        let notice = TransferNotice { term: shared.node.current_term(), target, reason, attempts };
+        let memory_us = MEMORY_TIMEOUTS * shared.options.raft.election_timeout_us;
+        self.announced = Some((notice, shared.now.after(memory_us)));
+        self.monitor.speed_up(shared.now);
+    }
+
+    fn on_notice<M: StateMachine>(
+        &mut self,
+        shared: &Shared<M>,
+        from: NodeId,
+        id: ProbeId,
+        notice: TransferNotice,
+    ) {
+        let is_new = self.notices.get(&from).is_none_or(|&(at, known)| id >= at && notice != known);
+        if is_new && shared.node.knows(notice.target) {
+            self.notices.insert(from, (id, notice));
+            self.policy.back_off(shared.now, notice.target, notice.attempts);
+            self.adopt_notice(shared);
+        }
+    }
+
+    /// Tells the policy why this member leads, once it has both the leadership and the previous
+    /// leader's notice. They can arrive in either order.
+    fn adopt_notice<M: StateMachine>(&mut self, shared: &Shared<M>) {
+        for (_, notice) in self.notices.values() {
+            if notice.target == shared.node.id() && self.previous_term == Some(notice.term) {
+                self.previous_term = None;
+                self.policy.on_transferred_here(shared.now, notice.reason);
+            }
+        }
+    }
+
+    pub(super) fn on_event<M: StateMachine>(&mut self, shared: &Shared<M>, event: &Event) {
+        match event {
+            Event::BecameLeader { last, .. } => {
+                self.transfer = None;
+                // The target of a transfer has the previous leader's whole log.
+                self.previous_term = Some(last.term);
+                self.policy.on_elected();
+                self.adopt_notice(shared);
+                self.monitor.speed_up(shared.now);
+            }
+            Event::BecameFollower { term, leader_id: Some(_) } => {
+                self.transfer.take_if(|(ended, _)| *ended < *term);
+            }
+            Event::TransferStarted { .. } => self.begin_transfer(shared),
+            Event::ConfigurationChanged { configuration } => {
+                self.notices.retain(|&id, _| configuration.is_member(id));
+                let before = std::mem::replace(&mut self.priorities, priorities(configuration));
+                if before != self.priorities {
+                    self.previous_term = None;
+                    self.policy.on_priorities_changed();
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Notices a transfer by its messages, before Raft handles them.
+    pub(super) fn on_raft_message<M: StateMachine>(
+        &mut self,
+        shared: &Shared<M>,
+        envelope: &Envelope,
+    ) {
+        let is_transfer = match envelope.message {
+            Message::TimeoutNow => envelope.term == shared.node.current_term(),
+            Message::RequestVote { leadership_transfer, .. } => {
+                leadership_transfer && envelope.term > shared.node.current_term()
+            }
+            _ => false,
+        };
+        if is_transfer {
+            self.begin_transfer(shared);
+        }
+    }
+
+    fn begin_transfer<M: StateMachine>(&mut self, shared: &Shared<M>) {
+        let until = shared.now.after(shared.options.raft.election_timeout_us);
+        self.transfer = Some((shared.node.current_term(), until));
+    }
+
+    fn is_transferring(&self, now: Time) -> bool {
+        self.transfer.is_some_and(|(_, until)| now < until)
+    }
+
+    /// Whether no leader is known only because a transfer is in progress.
+    pub(super) fn awaits_successor<M: StateMachine>(&self, shared: &Shared<M>) -> bool {
+        self.is_transferring(shared.now) && shared.node.leader_id().is_none()
+    }
+}
+
+fn priorities(configuration: &Configuration) -> BTreeMap<NodeId, u32> {
+    let priority = |id| (id, MemberInfo::from_configuration(configuration, id).election_priority);
+    configuration.members().map(priority).filter(|&(_, priority)| priority > 0).collect()
+}
