@@ -6,6 +6,7 @@
 
 pub mod error;
 pub mod pb;
+pub mod priority;
 pub mod session;
 
 pub use error::ApiError;

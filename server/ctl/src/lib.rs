@@ -254,6 +254,8 @@ pub enum MemberCommand {
     Remove(WithOptions<commands::members::RemoveArguments>),
     /// Change the peer URLs of a member
     Update(WithOptions<commands::members::UpdateArguments>),
+    /// Set the election priority of a member: the healthy voter with the highest one leads
+    SetPriority(WithOptions<commands::members::PriorityArguments>),
     /// Promote a learner that has caught up to a voter
     Promote(WithOptions<commands::members::PromoteArguments>),
     /// Replace a voter by a learner that has caught up, in one step
@@ -358,6 +360,9 @@ async fn run(command: ClientCommand, restore: Restore) -> Result<(), Failure> {
         }
         ClientCommand::Member(MemberCommand::Update(update)) => {
             commands::members::update(&update.options, &update.arguments).await
+        }
+        ClientCommand::Member(MemberCommand::SetPriority(set)) => {
+            commands::members::set_priority(&set.options, &set.arguments).await
         }
         ClientCommand::Member(MemberCommand::Promote(promote)) => {
             commands::members::promote(&promote.options, &promote.arguments).await

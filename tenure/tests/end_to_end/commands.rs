@@ -26,7 +26,7 @@ fn run(mut command: Command, input: &str) -> String {
 
 /// Runs a client command against `endpoints` with `input` on standard input. Asserts that it
 /// succeeds, and returns its standard output.
-fn tenure_at(endpoints: &str, words: &[&str], input: &str) -> String {
+pub(crate) fn tenure_at(endpoints: &str, words: &[&str], input: &str) -> String {
     let mut command = tenure();
     command.args(words).args(["--endpoints", endpoints]);
     run(command, input)

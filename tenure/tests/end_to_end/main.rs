@@ -53,6 +53,7 @@ mod observing;
 mod overload;
 mod passwords;
 mod pings;
+mod placement;
 mod ports;
 mod process;
 mod quotas;

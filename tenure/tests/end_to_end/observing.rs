@@ -37,8 +37,11 @@ async fn at_leader(cluster: &Cluster, what: &str, is_expected: impl Fn(&Scrape) 
 #[cfg_attr(not(target_os = "linux"), ignore = "some metrics are read from /proc")]
 async fn every_etcd_metric_is_exported_or_omitted_with_a_reason() {
     let cluster = Cluster::with_flags(3, &["--metrics=extensive"]).await;
-    let scrape =
-        at_leader(&cluster, "it leads", |it| it.sum("etcd_server_is_leader", "") == 1).await;
+    let scrape = at_leader(&cluster, "it leads", |it| {
+        it.sum("etcd_server_is_leader", "") == 1
+            && it.families().contains_key("tenure_peer_round_trip_seconds")
+    })
+    .await;
     let mut ours = scrape.families();
     let mut table = String::new();
     for (name, (kind, labels, help)) in &ours {

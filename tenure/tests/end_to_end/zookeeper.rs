@@ -34,7 +34,7 @@ fn request(opcode: i32, fields: &[&[u8]]) -> Vec<u8> {
     buffer(&[&[0; 4], &opcode.to_be_bytes()[..], &fields.concat()].concat())
 }
 
-fn create(path: &str, data: &[u8], flags: i32) -> Vec<u8> {
+pub(crate) fn create(path: &str, data: &[u8], flags: i32) -> Vec<u8> {
     let acl = [&[0, 0, 0, 1, 0, 0, 0, 31][..], &buffer(b"world"), &buffer(b"anyone")].concat();
     request(CREATE, &[&buffer(path.as_bytes()), &buffer(data), &acl, &flags.to_be_bytes()])
 }
@@ -43,7 +43,7 @@ fn read(opcode: i32, path: &str) -> Vec<u8> {
     request(opcode, &[&buffer(path.as_bytes()), &[0]])
 }
 
-struct Session {
+pub(crate) struct Session {
     stream: TcpStream,
     /// The session id and the password, in wire format.
     credentials: Bytes,
@@ -51,7 +51,7 @@ struct Session {
 }
 
 impl Session {
-    async fn open(port: u16, timeout_ms: i32, resumes: Option<&Session>) -> Session {
+    pub(crate) async fn open(port: u16, timeout_ms: i32, resumes: Option<&Session>) -> Session {
         let credentials =
             resumes.map_or_else(|| Bytes::from(vec![0; 12]), |it| it.credentials.clone());
         eventually("a handshake", async || {
@@ -82,7 +82,7 @@ impl Session {
         (response.get_i32(), response)
     }
 
-    async fn call(&mut self, request: &[u8]) -> i32 {
+    pub(crate) async fn call(&mut self, request: &[u8]) -> i32 {
         self.send(request).await;
         self.response().await.0
     }
@@ -104,7 +104,7 @@ fn command(cluster: &Cluster, position: usize, port: u16) -> Command {
     command
 }
 
-async fn start(cluster: &mut Cluster, port: u16) {
+pub(crate) async fn start(cluster: &mut Cluster, port: u16) {
     for position in 0..cluster.members.len() {
         let command = command(cluster, position, port);
         cluster.members[position].launch(command);

@@ -11,7 +11,9 @@ use tenure_api::pb::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, HashKvRequest, HashKvResponse, MemberListRequest,
     MemberListResponse, RangeRequest, StatusRequest, StatusResponse,
 };
+use tenure_api::priority::Priorities;
 use tokio::task::LocalSet;
+use tonic::Response;
 
 use crate::connection::{self, Kind};
 use crate::operations::Consistency;
@@ -160,13 +162,18 @@ pub(crate) async fn members(
 ) -> Result<(), Failure> {
     let printer = MembersPrinter::new(options);
     let linearizable = arguments.consistency == Consistency::Linearizable;
-    print(&printer.members(&member_list(options, linearizable).await?))
+    let response = member_list(options, linearizable).await?;
+    let priorities = Priorities::from_metadata(response.metadata()).unwrap_or_default();
+    print(&printer.members(response.get_ref(), &priorities))
 }
 
-async fn member_list(options: &Options, linearizable: bool) -> Result<MemberListResponse, Failure> {
+pub(super) async fn member_list(
+    options: &Options,
+    linearizable: bool,
+) -> Result<Response<MemberListResponse>, Failure> {
     let request = MemberListRequest { linearizable };
     let call = async |channel| ClusterClient::new(channel).member_list(request).await;
-    Ok(connection::request(options, Kind::Read, call).await?.into_inner())
+    connection::request(options, Kind::Read, call).await
 }
 
 /// Returns the endpoints to query: those in the options, or with `of_cluster` (`--cluster`) the
@@ -175,6 +182,6 @@ pub(crate) async fn endpoints(options: &Options, of_cluster: bool) -> Result<Vec
     if !of_cluster {
         return Ok(options.endpoints()?.to_vec());
     }
-    let members = member_list(options, true).await?.members;
+    let members = member_list(options, true).await?.into_inner().members;
     Ok(members.into_iter().flat_map(|member| member.client_urls).collect())
 }

@@ -1,5 +1,5 @@
-//! The commands `member add|remove|update|promote|replace`, which change the membership, and
-//! `move-leader`, which transfers the leadership.
+//! The commands `member add|remove|update|promote|replace|set-priority`, which change the
+//! membership, and `move-leader`, which transfers the leadership.
 //!
 //! Options for which etcd's requests have no field are sent as gRPC metadata, which etcd ignores.
 
@@ -11,9 +11,11 @@ use tenure_api::pb::etcdserverpb::{
     Member, MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
     MoveLeaderRequest, ResponseHeader, StatusRequest,
 };
+use tenure_api::priority::{Priorities, SET_PRIORITY};
 use tonic::Request;
 use tonic::metadata::{Ascii, MetadataValue};
 
+use super::cluster::member_list;
 use crate::connection::{self, Kind};
 use crate::options::Options;
 use crate::output::ChangePrinter;
@@ -72,6 +74,15 @@ pub struct UpdateArguments {
         action = clap::ArgAction::Set
     )]
     peer_urls: Vec<String>,
+}
+
+/// Arguments of `member set-priority`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct PriorityArguments {
+    /// The id of the member, as in `member list`
+    id: String,
+    /// The new priority; every member begins with 0
+    priority: u32,
 }
 
 /// Arguments of `member promote`.
@@ -203,6 +214,32 @@ pub(crate) async fn update(options: &Options, arguments: &UpdateArguments) -> Re
     };
     let response = connection::request(options, Kind::Write, call).await?.into_inner();
     done(printer, "updated in", id, response.header, &response.members)
+}
+
+/// Runs `tenure member set-priority`.
+pub(crate) async fn set_priority(
+    options: &Options,
+    arguments: &PriorityArguments,
+) -> Result<(), Failure> {
+    let printer = ChangePrinter::new(options)?;
+    let id = parse_id(&arguments.id)?;
+    let priority = arguments.priority;
+    let unsupported =
+        || Failure::new(exit::ERROR, "the server has no election priorities: upgrade all members");
+    let listed = member_list(options, true).await?;
+    Priorities::from_metadata(listed.metadata()).ok_or_else(unsupported)?;
+    // The update may reach another server, which ignores the metadata and sets the peer URLs.
+    let member = listed.into_inner().members.into_iter().find(|member| member.id == id);
+    let peer_urls = member.unwrap_or_default().peer_urls;
+    let call = async |channel| {
+        let message = MemberUpdateRequest { id, peer_urls: peer_urls.clone() };
+        let request = with_metadata(message, &[(SET_PRIORITY, Some(priority.to_string()))]);
+        ClusterClient::new(channel).member_update(request).await
+    };
+    let response = connection::request(options, Kind::Write, call).await?;
+    Priorities::from_metadata(response.metadata()).ok_or_else(unsupported)?;
+    let response = response.into_inner();
+    done(printer, &format!("has priority {priority} in"), id, response.header, &response.members)
 }
 
 /// Runs `tenure member promote`.

@@ -9,6 +9,7 @@ use tenure_api::pb::etcdserverpb::{
     ResponseHeader, ResponseOp, StatusResponse, TxnResponse, WatchResponse,
 };
 use tenure_api::pb::mvccpb::KeyValue;
+use tenure_api::priority::Priorities;
 
 use crate::duration;
 use crate::output::reports::SnapshotStatus;
@@ -112,9 +113,13 @@ impl Writer {
         self
     }
 
-    pub(super) fn members(mut self, response: &MemberListResponse) -> Self {
+    pub(super) fn members(
+        mut self,
+        response: &MemberListResponse,
+        priorities: &Priorities,
+    ) -> Self {
         self.header(response.header.as_ref());
-        response.members.iter().for_each(|member| self.member(member));
+        response.members.iter().for_each(|member| self.member(member, priorities));
         self
     }
 
@@ -160,12 +165,15 @@ impl Writer {
         self
     }
 
-    fn member(&mut self, member: &Member) {
+    fn member(&mut self, member: &Member, priorities: &Priorities) {
         self.id("ID", member.id);
         self.text("Name", &member.name);
         member.peer_urls.iter().for_each(|url| self.text("PeerURL", url));
         member.client_urls.iter().for_each(|url| self.text("ClientURL", url));
         self.field("IsLearner", member.is_learner);
+        if priorities.are_used() {
+            self.field("ElectionPriority", priorities.of(member.id));
+        }
         self.output.push('\n');
     }
 

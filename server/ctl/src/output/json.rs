@@ -15,6 +15,7 @@ use tenure_api::pb::etcdserverpb::{
     ResponseHeader, ResponseOp, StatusResponse, TxnResponse, WatchResponse,
 };
 use tenure_api::pb::mvccpb::{Event, KeyValue};
+use tenure_api::priority::Priorities;
 
 use crate::duration;
 use crate::output::reports::SnapshotStatus;
@@ -127,8 +128,12 @@ pub(super) fn members(
     header: Option<&ResponseHeader>,
     added: Option<&Member>,
     members: &[Member],
+    priorities: &Priorities,
     hex: bool,
 ) -> String {
+    let member = |it: &Member| described(Object::new().number("ID", it.id), it, priorities);
+    let hex_member =
+        |it: &Member| described(Object::new().text("ID", &format!("{:x}", it.id)), it, priorities);
     let object = Object::new();
     let object = if hex {
         let header = header.map_or(Json("null".to_owned()), hex_header);
@@ -395,20 +400,13 @@ fn pair(pair: &KeyValue) -> Json {
         .done()
 }
 
-fn member(member: &Member) -> Json {
-    described(Object::new().number("ID", member.id), member)
-}
-
-fn hex_member(member: &Member) -> Json {
-    described(Object::new().text("ID", &format!("{:x}", member.id)), member)
-}
-
-fn described(object: Object, member: &Member) -> Json {
+fn described(object: Object, member: &Member, priorities: &Priorities) -> Json {
     object
         .text("name", &member.name)
         .list("peerURLs", &member.peer_urls, |url| quoted(url))
         .list("clientURLs", &member.client_urls, |url| quoted(url))
         .flag("isLearner", member.is_learner)
+        .number("electionPriority", priorities.of(member.id))
         .done()
 }
 

@@ -19,6 +19,7 @@ use tenure_api::pb::etcdserverpb::{
     MemberListResponse, MemberRemoveResponse, PutResponse, RangeResponse, ResponseHeader,
     StatusResponse, TxnResponse,
 };
+use tenure_api::priority::Priorities;
 
 use crate::options::{Format, Options};
 use crate::output::reports::{EndpointResponse, Health};
@@ -212,16 +213,25 @@ impl MembersPrinter {
         Self { format: options.write_out, hex: options.hex }
     }
 
-    pub(crate) fn members(self, response: &MemberListResponse) -> Vec<u8> {
+    /// Formats the members. The output is etcdctl's as long as no member has a priority.
+    pub(crate) fn members(self, response: &MemberListResponse, priorities: &Priorities) -> Vec<u8> {
         match self.format {
+            Format::Simple if priorities.are_used() => {
+                simple::rows(&table::priority_rows(response, priorities))
+            }
+            Format::Table if priorities.are_used() => table::render(
+                &table::priority_header(),
+                &table::priority_rows(response, priorities),
+            ),
             Format::Simple => simple::rows(&table::member_rows(response)),
             Format::Json => json::line(&json::members(
                 response.header.as_ref(),
                 None,
                 &response.members,
+                priorities,
                 self.hex,
             )),
-            Format::Fields => fields::Writer::new(self.hex).members(response).done(),
+            Format::Fields => fields::Writer::new(self.hex).members(response, priorities).done(),
             Format::Table => table::render(&table::MEMBERS_HEADER, &table::member_rows(response)),
             Format::Protobuf => response.encode_to_vec(),
         }
@@ -279,9 +289,13 @@ impl ChangePrinter {
                 let cluster_id = header.unwrap_or_default().cluster_id;
                 format!("Member {id:16x} {what} cluster {cluster_id:16x}\n").into_bytes()
             }
-            ChangeFormat::Json => {
-                json::line(&json::members(header.as_ref(), added, members, self.hex))
-            }
+            ChangeFormat::Json => json::line(&json::members(
+                header.as_ref(),
+                added,
+                members,
+                &Priorities::default(),
+                self.hex,
+            )),
             ChangeFormat::Protobuf => {
                 let members = members.to_vec();
                 match added.cloned() {

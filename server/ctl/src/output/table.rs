@@ -1,6 +1,7 @@
 //! The output format `-w table`, and the rows that it shares with `-w simple`.
 
 use tenure_api::pb::etcdserverpb::{HashKvResponse, MemberListResponse, StatusResponse};
+use tenure_api::priority::Priorities;
 
 use crate::duration;
 use crate::output::reports::{EndpointResponse, Health};
@@ -70,6 +71,23 @@ pub(super) fn hash_rows(responses: &[EndpointResponse<HashKvResponse>]) -> Vec<[
         [endpoint.clone(), response.hash.to_string(), response.hash_revision.to_string()]
     };
     responses.iter().map(row).collect()
+}
+
+/// The titles of the member list, with a column for the election priority.
+pub(super) fn priority_header() -> [&'static str; 7] {
+    with_column(&MEMBERS_HEADER, &"PRIORITY")
+}
+
+pub(super) fn priority_rows(
+    response: &MemberListResponse,
+    priorities: &Priorities,
+) -> Vec<[String; 7]> {
+    let rows = member_rows(response).into_iter().zip(&response.members);
+    rows.map(|(row, member)| with_column(&row, &priorities.of(member.id).to_string())).collect()
+}
+
+fn with_column<T: Clone>(row: &[T; 6], last: &T) -> [T; 7] {
+    std::array::from_fn(|column| row.get(column).unwrap_or(last).clone())
 }
 
 pub(super) fn member_rows(response: &MemberListResponse) -> Vec<[String; 6]> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tenure_api::pb::etcdserverpb::response_op::Response;
 use tenure_api::pb::etcdserverpb::{DowngradeInfo, Member, ResponseHeader, ResponseOp};
 use tenure_api::pb::mvccpb::KeyValue;
+use tenure_api::priority::Priorities;
 
 use super::*;
 
@@ -354,7 +355,9 @@ fn members() {
     };
     let header = ResponseHeader { revision: 0, ..HEADER };
     let response = MemberListResponse { header: Some(header), members: vec![member] };
-    let printed = |format, hex| text(MembersPrinter::new(&options(format, hex)).members(&response));
+    let printed = |format, hex| {
+        text(MembersPrinter::new(&options(format, hex)).members(&response, &Priorities::default()))
+    };
     assert_eq!(
         printed(Format::Simple, false),
         "2e1259d415f2a040, started, m1, http://127.0.0.1:23800, http://127.0.0.1:23790, false\n"

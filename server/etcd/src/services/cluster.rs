@@ -5,6 +5,7 @@
 
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
+use tenure_api::priority::{Priorities, SET_PRIORITY};
 use tenure_net::Url;
 use tenure_raft::{Configuration, Learner, NodeId};
 use tenure_replica::{MemberChange, MemberInfo};
@@ -12,6 +13,10 @@ use tonic::{Request, Response, Status};
 
 use crate::convert::{response, to_status};
 use crate::handle::Handle;
+
+/// The feature level that has introduced election priorities. A leader of an older release would
+/// drop a member's priority when it changes the member's other attributes.
+const PRIORITY_LEVEL: u8 = 5;
 
 /// Returns all members of a configuration as protobuf messages, ordered by id.
 fn list(configuration: &Configuration) -> Vec<pb::Member> {
@@ -23,6 +28,16 @@ fn list(configuration: &Configuration) -> Vec<pb::Member> {
         )
     };
     configuration.members().map(member).collect()
+}
+
+/// Returns a response with the members' election priorities in its metadata.
+fn with_priorities<T>(message: T, configuration: &Configuration) -> Response<T> {
+    let priority = |id: NodeId| {
+        (id.as_u64(), MemberInfo::from_configuration(configuration, id).election_priority)
+    };
+    let mut response = Response::new(message);
+    Priorities(configuration.members().map(priority).collect()).add_to(response.metadata_mut());
+    response
 }
 
 /// The handlers of the Cluster service.
@@ -95,6 +110,25 @@ async fn make(
     ))
 }
 
+/// Sets a member's election priority, given in decimal, on behalf of the handle's caller.
+async fn set_priority(
+    handle: &Handle,
+    id: NodeId,
+    priority: &str,
+) -> Result<Response<pb::MemberUpdateResponse>, Status> {
+    let priority = priority.parse().map_err(|_| {
+        Status::invalid_argument(format!("{SET_PRIORITY} must be a number from 0 to {}", u32::MAX))
+    })?;
+    // A member that has just started may not know the cluster's level before this read.
+    handle.read().await?;
+    if handle.service.member().feature_level() < PRIORITY_LEVEL {
+        return Err(ApiError::NotCapable.into());
+    }
+    let (header, members) = make(handle, MemberChange::SetPriority { id, priority }, false).await?;
+    let message = pb::MemberUpdateResponse { header: Some(header), members };
+    Ok(with_priorities(message, &handle.status().await?.replica.configuration))
+}
+
 /// The methods of the gRPC service `Cluster`.
 impl ClusterService {
     pub(crate) async fn member_list(
@@ -107,7 +141,8 @@ impl ClusterService {
         }
         let status = self.handle.status().await?;
         let responder = self.handle.responder(status.replica.raft.hard_state.current_term.0);
-        Ok(Response::new(responder.member_list(list(&status.replica.configuration))))
+        let configuration = &status.replica.configuration;
+        Ok(with_priorities(responder.member_list(list(configuration)), configuration))
     }
 
     pub(crate) async fn member_add(
@@ -151,6 +186,10 @@ impl ClusterService {
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
         self.handle.admit(&request)?;
         let pb::MemberUpdateRequest { id, peer_urls: texts } = request.get_ref().clone();
+        if let Some(priority) = request.metadata().get(SET_PRIORITY) {
+            let priority = priority.to_str().unwrap_or_default();
+            return set_priority(&self.handle.for_request(&request), node_id(id)?, priority).await;
+        }
         // etcd accepts any text here, but a member with an invalid URL would be unreachable for its
         // peers.
         let change = MemberChange::Update { id: node_id(id)?, peer_urls: peer_urls(&texts)? };
