@@ -63,6 +63,7 @@ checkers! {
     addresses: cluster::addresses::AddressesUnique,
     stickiness: raft::stickiness::Stickiness,
     transfers: raft::transfers::Transfers,
+    placement: cluster::placement::TransferRate,
     causality: raft::causality::Causality,
     reads: raft::reads::Reads,
     permissions: kv::permissions::Permissions,

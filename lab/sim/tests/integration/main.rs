@@ -10,6 +10,7 @@ mod forks;
 mod interventions;
 mod members;
 mod persistence;
+mod placement;
 mod recorded;
 mod seeds;
 mod zookeeper;

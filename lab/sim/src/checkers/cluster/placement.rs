@@ -1,0 +1,63 @@
+//! Checks that automatic leadership transfers are rare, whatever fails (ADR 59).
+
+use std::collections::BTreeMap;
+
+use tenure_raft::{Event, NodeId, Time};
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::observation::Observation;
+
+const CHECKER: &str = "transfers-bounded";
+/// The number of election timeouts after which a member may forget a transfer.
+const MEMORY_TIMEOUTS: u64 = 750;
+
+/// Checks that a leader waits for two election timeouts before an automatic transfer, and four
+/// times as long for each recent transfer of its own to the same member.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct TransferRate {
+    members: BTreeMap<NodeId, Past>,
+}
+
+/// The past of one process, on its own clock.
+#[derive(Clone, Default, Debug)]
+struct Past {
+    /// The time of the latest election or automatic transfer.
+    waits_since: Time,
+    transfers: Vec<(NodeId, Time)>,
+}
+
+impl Checker for TransferRate {
+    const RULES: &'static [&'static str] = &[CHECKER];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        match observation {
+            // A new configuration may have other priorities, which end the backoff.
+            Observation::Started { member, .. }
+            | Observation::Raft { member, event: Event::ConfigurationChanged { .. } } => {
+                self.members.entry(member.id()).or_default().transfers.clear();
+            }
+            Observation::Raft { member, event: Event::BecameLeader { .. } } => {
+                self.members.entry(member.id()).or_default().waits_since = member.clock;
+            }
+            Observation::AutomaticTransfer { member, transfer } => {
+                let timeout_us = moment.plan.cluster.replica.raft.election_timeout_us;
+                let now = member.clock;
+                let past = self.members.entry(member.id()).or_default();
+                past.transfers.retain(|&(_, at)| now.since_us(at) < MEMORY_TIMEOUTS * timeout_us);
+                let earlier =
+                    past.transfers.iter().filter(|(to, _)| *to == transfer.target).count();
+                let waited_us = now.since_us(std::mem::replace(&mut past.waits_since, now));
+                past.transfers.push((transfer.target, now));
+                let min_us = 2 * timeout_us * 4_u64.pow(earlier.min(4) as u32);
+                return require(CHECKER, waited_us >= min_us, || {
+                    format!(
+                        "{member:?} waits {waited_us} us after {earlier} attempts: {transfer:?}"
+                    )
+                });
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,173 @@
+//! Tests leader placement at the end of a run, with whatever state the faults have left behind.
+//!
+//! Among random faults, nobody can say which member should lead. So the healed cluster is taken
+//! through a few situations in which that is clear.
+
+use tenure_raft::Term;
+use tenure_replica::{LeaderPlacement, MemberChange};
+use tenure_sim_cluster::Slowdown;
+
+use super::{World, healing, quiescence};
+use crate::coverage::Mark;
+use crate::observation::Goal;
+
+/// The duration of each stage, in steps of half an election timeout.
+const STEPS: u64 = 24;
+
+/// A situation in which leadership must move, or must stay.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    /// Fresh measurements replace those from the time of the faults. Nothing is expected yet.
+    WarmUp,
+    /// A follower, the *favourite*, gets the highest priority, and must become the leader.
+    Priority,
+    /// All members are equally slow.
+    AllSlow,
+    /// Only the favourite is slow, and must lose its leadership in spite of its priority.
+    FavouriteSlow,
+    /// An operator makes the slow favourite the leader again.
+    SlowChosen,
+    /// The favourite recovers, and an operator makes another member the leader.
+    OtherChosen,
+}
+
+/// The progress of the test of leader placement.
+#[derive(Clone, Debug)]
+pub(crate) struct PlacementTest {
+    stage: Stage,
+    steps: u64,
+    favourite: usize,
+    /// The counts at the beginning of the stage.
+    before: Counts,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Counts {
+    term: Term,
+    transfers: u64,
+    automatic_transfers: u64,
+}
+
+impl Counts {
+    fn from_world(world: &World) -> Counts {
+        let members = world.committed_members();
+        let views = members.iter().filter_map(|&at| world.members[at].view(world.now_us));
+        let coverage = world.workload.observers.coverage();
+        Counts {
+            term: views.map(|it| it.node().current_term()).max().unwrap_or_default(),
+            transfers: coverage.count(Mark::TransferStarted),
+            automatic_transfers: coverage.count(Mark::AutomaticTransfer),
+        }
+    }
+}
+
+impl PlacementTest {
+    /// Returns the test, unless a slowdown would not stand out in this cluster, or a quorum would
+    /// need the slow member.
+    pub(crate) fn new(world: &World) -> Option<PlacementTest> {
+        let plan = &world.workload.plan.cluster;
+        let is_fast = plan.network.mean_extra_delay_us <= 1_000
+            && plan.network.bandwidth_bytes_per_s >= 1_000_000
+            && plan.disks.mean_sync_us <= 2_000
+            && plan.mean_apply_us <= 1_000
+            && plan.replica.raft.election_timeout_us >= 1_000_000;
+        let configured = &world.history.configuration().voters;
+        let count = voters(world).len();
+        let is_plain = count >= 3
+            && configured.quorums().is_none()
+            && configured.total_votes() == count as u64;
+        let is_on = plan.replica.leader_placement == LeaderPlacement::On;
+        (is_on && is_fast && is_plain).then(|| PlacementTest {
+            stage: Stage::WarmUp,
+            steps: 0,
+            favourite: 0,
+            before: Counts::from_world(world),
+        })
+    }
+
+    /// Takes the next step. Returns the time until the following one in microseconds, or `None` if
+    /// the test is over.
+    pub(crate) fn step(&mut self, world: &mut World) -> Option<u64> {
+        self.steps += 1;
+        if self.steps.is_multiple_of(STEPS) && self.next_stage(world).is_none() {
+            slow_down_all(world, None, None);
+            return None;
+        }
+        // Disks are measured only while they are written to.
+        healing::send_probes(world, &voters(world)[..1]);
+        Some(world.workload.plan.cluster.replica.raft.election_timeout_us / 2)
+    }
+
+    /// Checks the stage that has ended, and begins the next one, if any.
+    fn next_stage(&mut self, world: &mut World) -> Option<()> {
+        let leader = quiescence::agreed_leader(world)?;
+        let now = Counts::from_world(world);
+        let before = std::mem::replace(&mut self.before, now);
+        if now.term.0 != before.term.0 + now.transfers - before.transfers {
+            // There was an ordinary election, or a transfer has failed.
+            return None;
+        }
+        self.check(world, leader, now.automatic_transfers - before.automatic_transfers);
+
+        let follower = voters(world).into_iter().find(|&voter| voter != leader)?;
+        let slowdown = Slowdown::ALL[(world.workload.plan.cluster.seed % 3) as usize];
+        self.stage = match self.stage {
+            Stage::WarmUp => {
+                self.favourite = follower;
+                let id = world.members[follower].id;
+                world.ask(leader, &MemberChange::SetPriority { id, priority: u32::MAX }, false);
+                Stage::Priority
+            }
+            Stage::Priority => {
+                slow_down_all(world, Some(slowdown), None);
+                Stage::AllSlow
+            }
+            Stage::AllSlow => {
+                slow_down_all(world, None, Some(self.favourite));
+                Stage::FavouriteSlow
+            }
+            Stage::FavouriteSlow => {
+                world.hand_over(leader, Some(world.members[self.favourite].id));
+                Stage::SlowChosen
+            }
+            Stage::SlowChosen => {
+                world.slow_down(leader, None);
+                world.resume(leader);
+                world.hand_over(leader, Some(world.members[follower].id));
+                Stage::OtherChosen
+            }
+            Stage::OtherChosen => return None,
+        };
+        Some(())
+    }
+
+    fn check(&self, world: &mut World, leader: usize, transfers: u64) {
+        let favourite_leads = leader == self.favourite;
+        let (has_moved, max_transfers) = match self.stage {
+            Stage::WarmUp => return,
+            // A transfer for an earlier priority may just have been due.
+            Stage::Priority => (favourite_leads, 2),
+            // The first successor may not have the highest of the remaining priorities.
+            Stage::FavouriteSlow => (!favourite_leads, 2),
+            Stage::AllSlow | Stage::SlowChosen | Stage::OtherChosen => (true, 0),
+        };
+        let stage_us = STEPS * world.workload.plan.cluster.replica.raft.election_timeout_us / 2;
+        if transfers > max_transfers {
+            quiescence::show_stuck(world, Goal::LeaderStays, stage_us);
+        } else if !has_moved {
+            quiescence::show_stuck(world, Goal::LeaderMoves, stage_us);
+        }
+    }
+}
+
+fn voters(world: &World) -> Vec<usize> {
+    let mut members = world.committed_members();
+    members.retain(|&at| world.history.configuration().is_voter(world.members[at].id));
+    members
+}
+
+fn slow_down_all(world: &mut World, how: Option<Slowdown>, except: Option<usize>) {
+    for machine in (0..world.members.len()).filter(|&machine| Some(machine) != except) {
+        world.slow_down(machine, how);
+    }
+}
