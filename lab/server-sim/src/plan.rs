@@ -91,6 +91,8 @@ kinds! {
         RootPassword,
         /// The members' memory limits are raised and lowered while they run.
         Resizes,
+        /// A member is slow throughout each series of faults, and election priorities change.
+        Placement,
         /// Between some members, only one of the two can open connections.
         OneWayLinks,
         /// During and after the other faults, some members reach each other only through a third.
@@ -252,7 +254,7 @@ impl Feature {
             Self::Upgrade | Self::DamagedValues | Self::ShortLogHold | Self::DifferingRetention => {
                 20
             }
-            Self::Learner | Self::RootPassword | Self::Resizes => 25,
+            Self::Learner | Self::RootPassword | Self::Resizes | Self::Placement => 25,
             Self::GreedyClients | Self::BucketTearing | Self::SharedBucket => 15,
             Self::DeletedObjects | Self::DifferingKey | Self::DifferingBucket => 12,
         }
@@ -267,6 +269,7 @@ impl Feature {
             Self::Resizes,
             Self::BucketSlow,
             Self::PartialPartitions,
+            Self::Placement,
         ];
         features.into_iter().zip(1..).find_map(|(it, number)| (it == self).then_some(number))
     }
@@ -293,6 +296,7 @@ impl Feature {
             Self::OneWayLinks,
             Self::PartialPartitions,
             Self::DifferingSnapshots,
+            Self::Placement,
             Self::DifferingKey,
             Self::DifferingRetention,
             Self::DifferingBucket,

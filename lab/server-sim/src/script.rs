@@ -56,6 +56,9 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
     if plan.is_declared {
         declared.converge(&[]).await;
     }
+    if plan.has(Feature::Placement) {
+        Box::pin(faults::placement::check(&cluster)).await;
+    }
     epoch.finish(&cluster).await;
 
     cluster.is_over.set(true);

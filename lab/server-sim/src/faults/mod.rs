@@ -3,6 +3,7 @@
 
 pub(crate) mod lasting;
 mod partial;
+pub(crate) mod placement;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -43,6 +44,9 @@ pub(crate) async fn inject_and_check(cluster: &Cluster, duration: Duration) {
 }
 
 async fn inject_brief_faults(cluster: &Cluster, duration: Duration) {
+    if cluster.uses(Feature::Placement) {
+        Box::pin(placement::disturb(cluster)).await;
+    }
     let until = Instant::now() + duration;
     let mut random = cluster.split_random();
     cluster.control_plane.is_flaky.set(cluster.plan.is_declared && random.percent(30));
@@ -56,6 +60,7 @@ async fn inject_brief_faults(cluster: &Cluster, duration: Duration) {
         cluster.pause(1500).await;
     }
     heal(cluster);
+    placement::end_slowdowns(cluster);
     // Wait until the terminated servers have exited and all downtimes are over.
     sleep(Duration::from_millis(MAX_DOWNTIME_MS)).await;
     while cluster.servers.iter().any(|server| server.is_terminating.get()) {

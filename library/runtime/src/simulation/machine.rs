@@ -119,6 +119,16 @@ impl Machine {
         self.change(|machine| machine.max_delay = max_delay);
     }
 
+    /// Sets a fixed delay that is added to each packet to or from this machine.
+    pub fn set_link_delay(&self, delay: Duration) {
+        self.change(|machine| machine.link_delay = delay);
+    }
+
+    /// Sets a fixed delay that is added to each job of the machine's disk.
+    pub fn set_disk_delay(&self, delay: Duration) {
+        self.change(|machine| machine.disk_delay = delay);
+    }
+
     /// Stalls the machine's disk, or lets it resume.
     pub fn set_disk_stalled(&self, is_stalled: bool) {
         self.change(|machine| machine.is_disk_stalled = is_stalled);

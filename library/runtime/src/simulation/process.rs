@@ -102,7 +102,8 @@ impl Process {
             let random = &mut self.world.lock().random;
             if random.u8(..50) == 0 { random.u64(..40) } else { random.u64(1..4) }
         };
-        sleep(Duration::from_millis(latency_ms)).await;
+        let delay = self.world.lock().machine(self.address).disk_delay;
+        sleep(Duration::from_millis(latency_ms) + delay).await;
         self.world
             .until(|state| !state.machine(self.address).is_disk_stalled || self.has_crashed(state))
             .await;

@@ -64,6 +64,10 @@ pub(super) struct MachineState {
     /// The maximum random delay that is added to the latency of each packet.
     pub(super) max_delay: Duration,
     pub(super) is_disk_stalled: bool,
+    /// The fixed delay that is added to the latency of each packet.
+    pub(super) link_delay: Duration,
+    /// The fixed delay that is added to each disk job.
+    pub(super) disk_delay: Duration,
     /// The offset of the machine's wall clock, in microseconds; positive if the clock is ahead.
     pub(super) clock_offset_us: i64,
 }
@@ -135,7 +139,8 @@ impl State {
     /// the resolution of tokio's timers.
     pub(super) fn latency(&mut self, ends: [IpAddr; 2]) -> Duration {
         let [first, second] = ends.map(|end| self.machine(end).max_delay);
-        Duration::from_millis(1 + self.random.u64(..=first.max(second).as_millis() as u64))
+        let fixed: Duration = ends.iter().map(|&end| self.machine(end).link_delay).sum();
+        fixed + Duration::from_millis(1 + self.random.u64(..=first.max(second).as_millis() as u64))
     }
 
     pub(super) fn trace_hash(&self) -> u64 {
