@@ -5,7 +5,7 @@
 //! rather than those of a local network, where messages would be too fast to watch.
 
 use tenure_lab_models::Protocol;
-use tenure_replica::LaneBounds;
+use tenure_replica::{LaneBounds, LeaderPlacement};
 use tenure_sim::{ClientPlan, DiskPlan, FaultPlan, NetworkPlan, Plan};
 
 const MILLISECOND_US: u64 = 1_000;
@@ -53,6 +53,8 @@ pub struct Settings {
     /// The commit quorum; 0 for a majority. The election quorum is chosen so that the two
     /// intersect.
     pub commit: u64,
+    /// The switch for leader placement: 1 if a slow leader transfers its leadership, otherwise 0.
+    pub placement: u64,
     /// The number of entries after which a member takes a checkpoint and compacts its log; 0 for
     /// never.
     pub checkpoint: u64,
@@ -81,6 +83,7 @@ impl Settings {
         relay: 0,
         batch: 0,
         commit: 0,
+        placement: 0,
         checkpoint: 0,
         clients: 0,
         protocol: None,
@@ -103,7 +106,7 @@ pub struct Setting {
 }
 
 /// The adjustable settings of a Raft scene.
-const SETTINGS: [Setting; 15] = [
+const SETTINGS: [Setting; 16] = [
     Setting::new("seed", "seed", 0, u32::MAX as u64, |it| &mut it.seed),
     Setting::new("members", "members", 1, 7, |it| &mut it.members),
     Setting::new("spares", "spare machines", 0, 4, |it| &mut it.spares),
@@ -117,6 +120,7 @@ const SETTINGS: [Setting; 15] = [
     Setting::new("relay", "relay after, ms", 0, 5_000, |it| &mut it.relay),
     Setting::new("batch", "entries a message", 0, 100, |it| &mut it.batch),
     Setting::new("commit", "members that commit", 0, 7, |it| &mut it.commit),
+    Setting::new("placement", "slow leaders hand over", 0, 1, |it| &mut it.placement),
     Setting::new("checkpoint", "entries between checkpoints", 0, 1_000, |it| &mut it.checkpoint),
     Setting::new("clients", "busy clients", 0, 20, |it| &mut it.clients),
 ];
@@ -233,6 +237,9 @@ impl Settings {
             disk_stall_timeout_us: 2 * self.election * MILLISECOND_US,
             ..tenure_raft::Options::default()
         };
+        if self.placement > 0 {
+            replica.leader_placement = LeaderPlacement::On;
+        }
         if self.batch > 0 {
             // The approximate size of a write in a scene. A message can always carry one entry,
             // whatever the limit.

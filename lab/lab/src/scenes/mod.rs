@@ -52,6 +52,7 @@ mod relay;
 mod sent_again;
 mod session_expiry;
 mod shared_flag;
+mod slow_leader;
 mod slow_members;
 mod small_quorum;
 mod snapshot;
@@ -86,6 +87,7 @@ pub(crate) const CHAPTERS: &[Chapter] = &[
             impatience::SCENE,
             deaf_leader::SCENE,
             hand_over::SCENE,
+            slow_leader::SCENE,
         ],
     },
     Chapter {
