@@ -88,7 +88,16 @@ impl<'a> Reader<'a> {
         Ok(*array)
     }
 
+    #[inline]
     pub(crate) fn varint(&mut self) -> Result<u64, DecodeError> {
+        // Most numbers fit in one byte.
+        let [byte @ ..0x80, rest @ ..] = self.rest else { return self.long_varint() };
+        self.rest = rest;
+        Ok(u64::from(*byte))
+    }
+
+    #[inline(never)]
+    fn long_varint(&mut self) -> Result<u64, DecodeError> {
         let mut value = 0_u64;
         for (at, &byte) in self.rest.iter().enumerate() {
             let bits = u64::from(byte & 0x7f);
@@ -105,6 +114,7 @@ impl<'a> Reader<'a> {
         Err(DecodeError::Truncated("number"))
     }
 
+    #[inline]
     pub(crate) fn signed(&mut self) -> Result<i64, DecodeError> {
         let value = self.varint()?;
         Ok((value >> 1) as i64 ^ -((value & 1) as i64))
@@ -122,6 +132,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a length-prefixed byte string. A length beyond the end of the input fails without
     /// allocating.
+    #[inline]
     pub(crate) fn bytes(&mut self) -> Result<Bytes, DecodeError> {
         let slice = self.slice()?;
         Ok(self
@@ -177,7 +188,8 @@ pub(crate) fn take_list<T>(
     if count > reader.remaining() as u64 {
         return Err(DecodeError::Truncated("list"));
     }
-    let mut list = Vec::new();
+    // Most lists have one item, and a vector's first growth would make room for four.
+    let mut list = Vec::with_capacity(usize::from(count > 0));
     for _ in 0..count {
         list.push(take(reader)?);
     }

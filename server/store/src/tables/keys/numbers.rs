@@ -17,6 +17,7 @@ pub(super) enum Number {
     Version,
     /// The MVCC record's main revision minus the key's create revision.
     SinceCreation,
+    Lease,
     /// The distance in revisions to the key's previous change, plus one; 0 if no previous change is
     /// known.
     SincePrevious,
@@ -27,19 +28,18 @@ pub(super) enum Number {
     SinceMilestone,
     PreviousSub,
     MilestoneSub,
-    Lease,
 }
 
 /// The decoded integer fields of an MVCC record.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Numbers([u64; Number::Lease as usize + 1]);
+pub(super) struct Numbers([u64; Number::MilestoneSub as usize + 1]);
 
 impl Numbers {
     /// The maximum encoded size: six fields have 64 bits, and the other six at most 35.
     pub(super) const MAX_BYTES: usize = 6 * 10 + 6 * 5;
 
-    pub(super) fn decode(mut bytes: &[u8]) -> Numbers {
-        Numbers(std::array::from_fn(|_| take(&mut bytes)))
+    pub(super) fn decode(bytes: &[u8]) -> Numbers {
+        Numbers(leading(bytes))
     }
 
     /// Appends the fields to `out` as varints, and omits trailing fields that are 0. The caller may
@@ -74,9 +74,20 @@ impl Number {
     }
 }
 
+/// Decodes the first `N` fields in one pass, in the order of [`Number`].
+#[inline]
+pub(super) fn leading<const N: usize>(mut bytes: &[u8]) -> [u64; N] {
+    std::array::from_fn(|_| take(&mut bytes))
+}
+
 /// Decodes the next varint and advances `bytes`; returns 0 if `bytes` is empty.
 #[inline]
 fn take(bytes: &mut &[u8]) -> u64 {
+    // Most fields fit in one byte.
+    if let [byte @ ..0x80, rest @ ..] = *bytes {
+        *bytes = rest;
+        return u64::from(*byte);
+    }
     let mut value = 0;
     let mut shift = 0;
     while let Some(&byte) = bytes.split_off_first() {

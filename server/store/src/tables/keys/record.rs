@@ -9,7 +9,7 @@ use std::fmt;
 use bytes::{Buf, Bytes};
 use triomphe::{Arc, ThinArc};
 
-use super::numbers::{Number, Numbers};
+use super::numbers::{Number, Numbers, leading};
 use super::values::Values;
 use crate::hash::Hasher;
 use crate::{KeyValue, Revision, Value, ValueRef, ValueView, is_movable};
@@ -38,7 +38,7 @@ const _: () = assert!(Numbers::MAX_BYTES + PREVIOUS_BYTES < IS_STORED as usize);
 
 /// The number of bytes that an MVCC record reserves for adding its link to the key's previous
 /// change (a [`Previous`]) later. The encoded link seldom needs more.
-const PREVIOUS_BYTES: usize = 11;
+const PREVIOUS_BYTES: usize = 12;
 
 /// A link from one change of a key to the key's previous change, which a compaction may have
 /// dropped. The link only speeds up lookups, and is not covered by the state hash.
@@ -224,9 +224,11 @@ impl Record {
     }
 
     pub(crate) fn revision(&self) -> Revision {
-        Revision { main: self.main(), sub: self.number(Number::Sub) as u32 }
+        let [_, main, sub] = leading(self.parts().0);
+        Revision { main: main as i64, sub: sub as u32 }
     }
 
+    #[inline]
     pub(crate) fn key(&self) -> &[u8] {
         &self.data()[..self.number(Number::KeyBytes) as usize]
     }
@@ -284,12 +286,13 @@ impl Record {
     }
 
     pub(crate) fn change(&self) -> Change<'_> {
-        if self.is_tombstone() {
+        let [_, main, _, version, since_creation, lease] = leading(self.parts().0);
+        let version = version as i64 ^ 1;
+        if version == 0 {
             return Change::Delete;
         }
-        let version = self.version();
-        let lease = self.lease().unwrap_or(0);
-        Change::Put { create_revision: self.create_revision(), version, lease, value: self.value() }
+        let create_revision = main.wrapping_sub(since_creation) as i64;
+        Change::Put { create_revision, version, lease: lease as i64, value: self.value() }
     }
 
     pub(crate) fn previous(&self) -> Option<Previous> {
@@ -368,7 +371,8 @@ impl Record {
 
     /// The revision that created the key; 0 for a tombstone.
     pub(crate) fn create_revision(&self) -> i64 {
-        self.main().wrapping_sub(self.number(Number::SinceCreation) as i64)
+        let [_, main, _, _, since_creation] = leading(self.parts().0);
+        main.wrapping_sub(since_creation) as i64
     }
 
     /// The id of the lease that the key is attached to, if any.

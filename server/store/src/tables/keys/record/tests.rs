@@ -85,7 +85,7 @@ proptest! {
 #[test]
 fn first_put_is_compact_and_can_be_linked_to_a_previous_record() {
     let before = Record::new(Revision { main: 1, sub: u32::MAX }, b"key", Change::Delete, None);
-    for (lease, bytes) in [(0, 11), (7, 21)] {
+    for (lease, bytes) in [(0, 11), (7, 15)] {
         let change = Change::Put {
             create_revision: 2,
             version: 1,

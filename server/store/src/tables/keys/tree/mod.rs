@@ -17,6 +17,7 @@ pub(crate) use by_creation::{ByCreation, Order};
 use node::Child;
 pub(crate) use range::Range;
 pub(super) use sorted::{common_bytes, head};
+use sum::Sum;
 pub(crate) use walk::Walk;
 
 use super::interval::Interval;
@@ -45,11 +46,12 @@ impl Tree {
 
     /// Inserts a record, and returns the record of the same key that it replaces, if any.
     pub(crate) fn insert(&mut self, record: Record) -> Option<Record> {
-        let (old, split) = self.root.insert(record);
+        let added = Sum::from_record(&record);
+        let (old, split) = self.root.insert(record, added);
         if let Some(right) = split {
             self.root.grow(right);
         }
-        old
+        old.map(|old| old.record)
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Record> {

@@ -23,6 +23,13 @@ pub(super) struct Child {
     pub(super) node: Arc<Node>,
 }
 
+/// The record that an insert has replaced.
+pub(super) struct Replaced {
+    pub(super) record: Record,
+    /// The record's summary, which is decoded once for all levels of the tree.
+    sum: Sum,
+}
+
 impl Keyed for Record {
     fn key(&self) -> &[u8] {
         Record::key(self)
@@ -98,14 +105,17 @@ impl Child {
         }
     }
 
-    /// Inserts a record into this subtree. Returns the record that it replaces, and the new right
-    /// sibling if this node was split.
-    pub(super) fn insert(&mut self, record: Record) -> (Option<Record>, Option<Child>) {
-        let added = Sum::from_record(&record);
-        let (old, split) = Arc::make_mut(&mut self.node).insert(record);
+    /// Inserts a record, whose summary is `added`, into this subtree. Returns the record that it
+    /// replaces, and the new right sibling if this node was split.
+    pub(super) fn insert(
+        &mut self,
+        record: Record,
+        added: Sum,
+    ) -> (Option<Replaced>, Option<Child>) {
+        let (old, split) = Arc::make_mut(&mut self.node).insert(record, added);
         match &old {
             None if split.is_none() => self.sum.add(added),
-            Some(old) if Sum::from_record(old) == added => {}
+            Some(old) if old.sum == added => {}
             _ => self.sum = self.node.sum(),
         }
         (old, split)
@@ -189,19 +199,22 @@ impl Node {
         }
     }
 
-    fn insert(&mut self, record: Record) -> (Option<Record>, Option<Child>) {
+    fn insert(&mut self, record: Record, added: Sum) -> (Option<Replaced>, Option<Child>) {
         match self {
             Self::Leaf(records) => match records.search(record.key()) {
-                Ok(at) => (Some(mem::replace(&mut records[at], record)), None),
+                Ok(at) => {
+                    let record = mem::replace(&mut records[at], record);
+                    (Some(Replaced { sum: Sum::from_record(&record), record }), None)
+                }
                 Err(at) => (None, records.insert(at, record).map(|right| after(records, right))),
             },
             Self::Inner(children) => {
-                if *record.key() < *children[0].from {
+                let at = position(children, record.key());
+                if at == 0 && *record.key() < *children[0].from {
                     let from = (*record.key()).into();
                     children.replace_first(Child { from, ..children[0].clone() });
                 }
-                let at = position(children, record.key());
-                let (old, split) = children[at].insert(record);
+                let (old, split) = children[at].insert(record, added);
                 (old, split.and_then(|right| children.insert(at + 1, right)).map(above))
             }
         }

@@ -17,8 +17,9 @@ pub(super) const MIN_WIDTH: usize = MAX_WIDTH / 4;
 /// nodes.
 const GROWTH: usize = 4;
 /// The maximum length of the common prefix that a node stores. A longer prefix is read from the
-/// node's first key.
-const PREFIX_BYTES: usize = 36;
+/// node's first key, which costs a cache miss. Neighbouring keys of Kubernetes share a resource
+/// type, a namespace and much of a name. With this length, a node fills an allocation of 256 bytes.
+const PREFIX_BYTES: usize = 68;
 
 /// An entry of a node, which has a key: a record in a leaf, or a child in an inner node.
 pub(super) trait Keyed {
@@ -89,7 +90,8 @@ impl<T: Keyed> Sorted<T> {
         let all = &self.heads[..self.len()];
         let wanted = short_head(rest);
         // Unlike a binary search, a linear scan does not wait for one cache line after another.
-        let from = all.iter().filter(|&&other| other < wanted).count();
+        // Summing `u32`s lets the compiler compare twice as many heads at once as `count` would.
+        let from = all.iter().map(|&other| u32::from(other < wanted)).sum::<u32>() as usize;
         let alike = all[from..].iter().take_while(|&&other| other == wanted).count();
         let found = self.entries[from..from + alike].binary_search_by(|entry| entry.key().cmp(key));
         found.map(|at| from + at).map_err(|at| from + at)
@@ -201,7 +203,8 @@ pub(in super::super) fn common_bytes(one: &[u8], other: &[u8]) -> usize {
 
 /// Returns the first four bytes of `key` as a big-endian number, padded with zeros like [`head`].
 fn short_head(key: &[u8]) -> u32 {
-    u32::from_be_bytes(std::array::from_fn(|at| key.get(at).copied().unwrap_or(0)))
+    let padded = || std::array::from_fn(|at| key.get(at).copied().unwrap_or(0));
+    u32::from_be_bytes(key.first_chunk().copied().unwrap_or_else(padded))
 }
 
 /// Returns the first eight bytes of `key` as a big-endian number, which preserves the order of

@@ -14,8 +14,8 @@ fn key(number: u16) -> Bytes {
     let text = match number % 4 {
         0 => format!("/registry/pods/{:05}", number / 4),
         1 => format!("/registry/pods/{:05}/status", number / 4),
-        2 if number % 16 == 2 => format!("/about/as/much/as/fits/into/a/node{number:05}"),
-        2 if number % 16 == 6 => format!("/far/more/in/common/than/fits/into/a/node/{number}"),
+        2 if number % 16 == 2 => format!("/about/as/much/as/fits/into/a/node{number:037}"),
+        2 if number % 16 == 6 => format!("/far/more/in/common/than/fits/into/a/node/{number:040}"),
         2 => format!("/{number}"),
         _ => "\0".repeat(usize::from(number / 4 % 40)),
     };

@@ -18,8 +18,12 @@ use crate::{Rejection, RequestOp, TxnRequest};
 /// Checks that neither branch of a transaction, including its nested transactions, changes a key
 /// twice.
 pub(crate) fn check(request: &TxnRequest) -> Result<(), Rejection> {
-    Footprint::from_branch(&request.success)?;
-    Footprint::from_branch(&request.failure)?;
+    for branch in [&request.success, &request.failure] {
+        // Most branches have a single operation, which has nothing to overlap with.
+        if matches!(branch[..], [RequestOp::Txn(_)] | [_, _, ..]) {
+            Footprint::from_branch(branch)?;
+        }
+    }
     Ok(())
 }
 
