@@ -82,10 +82,13 @@ impl Retention {
         slot: &Slot<M>,
         space: &DiskSpace,
     ) {
+        if !self.is_log_held {
+            return;
+        }
         let covered = shared.node.log().snapshot().last_included.index.0;
         let usual = self.usual_start(&shared.options, space, covered);
         let is_needed = shared.node.oldest_needed_index().is_some_and(|needed| needed.0 <= usual);
-        if self.is_log_held && !is_needed {
+        if !is_needed {
             self.compact_log(shared, slot, space, covered);
         }
     }
