@@ -35,7 +35,7 @@ pub(crate) const ZOOKEEPER_PORT: u16 = 2181;
 /// simulated upgrade. That level does not support znodes.
 const OLD_FEATURE_LEVEL: u8 = 2;
 /// The memory limit with which a machine begins.
-const MEMORY_BYTES: u64 = 32 << 20;
+pub(crate) const MEMORY_BYTES: u64 = 32 << 20;
 /// The name and the password of the administrator.
 pub(crate) const ROOT: &str = "root";
 /// The time after which an unused authentication token expires.
@@ -73,6 +73,8 @@ pub(crate) struct Server {
     pub(crate) join_existing: Cell<bool>,
     /// Whether the next process starts with `--force-new-cluster`.
     pub(crate) force_new_cluster: Cell<bool>,
+    /// Whether the server is a read replica.
+    pub(crate) is_read_replica: Cell<bool>,
     /// The `--name` of the next process, if it is not that of the server.
     pub(crate) member_name: RefCell<Option<String>>,
     /// Whether the next process starts with `--keep-leases`.
@@ -119,6 +121,7 @@ impl Server {
             machine: simulation.machine(address(index)),
             join_existing: false.into(),
             force_new_cluster: false.into(),
+            is_read_replica: false.into(),
             member_name: None.into(),
             keep_leases: false.into(),
             has_old_release: plan.has(Feature::Upgrade).into(),
@@ -347,7 +350,13 @@ impl Server {
     pub(crate) fn config(&self) -> Config {
         let own = |port| vec![url(self.index, port)];
         let is_neighbour = self.index > self.plan.members;
-        let founders = if is_neighbour { self.index..self.index + 1 } else { 0..self.plan.members };
+        // A read replica on the spare machine must list itself too.
+        let own_end = if self.is_read_replica.get() { self.index + 1 } else { 0 };
+        let founders = if is_neighbour {
+            self.index..self.index + 1
+        } else {
+            0..self.plan.members.max(own_end)
+        };
         let scale =
             if self.plan.has(Feature::DifferingSnapshots) { 1 + 2 * self.index as u64 } else { 1 };
         let founders: Vec<String> =
@@ -412,6 +421,7 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         force_new_cluster: false,
         keep_leases: false,
         max_learners: 1,
+        max_read_replicas: 1,
         heartbeat_interval_ms: 100,
         election_timeout_ms: 1000,
         leader_placement: true,

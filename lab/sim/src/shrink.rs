@@ -75,6 +75,7 @@ const SETTINGS: &[(&str, Set)] = &[
     ("priority-change-ms", |plan, ms| plan.cluster.faults.priority_change_us = every(ms)),
     ("replay-ms", |plan, ms| plan.cluster.faults.replay_us = every(ms)),
     ("asks-any-member", |plan, yes| plan.cluster.faults.ask_any_member = yes > 0),
+    ("read-replica-ppm", |plan, ppm| plan.cluster.faults.read_replica_ppm = ppm as u32),
     ("targeted-ppm", |plan, ppm| plan.cluster.faults.targeted_ppm = ppm as u32),
     ("mid-job-ppm", |plan, ppm| plan.cluster.faults.mid_job_ppm = ppm as u32),
     ("recovery-crash-ppm", |plan, ppm| plan.cluster.faults.recovery_crash_ppm = ppm as u32),
@@ -210,7 +211,7 @@ fn what_happens(faults: &FaultPlan) -> [(&'static str, Option<u64>); 18] {
 
 /// The name and current value of each setting that shrinking tries to set to zero, apart from the
 /// intervals between faults.
-fn amounts(plan: &Plan) -> [(&'static str, u64); 18] {
+fn amounts(plan: &Plan) -> [(&'static str, u64); 19] {
     [
         ("targeted-ppm", u64::from(plan.cluster.faults.targeted_ppm)),
         ("mid-job-ppm", u64::from(plan.cluster.faults.mid_job_ppm)),
@@ -223,6 +224,7 @@ fn amounts(plan: &Plan) -> [(&'static str, u64); 18] {
         ("batching-us", plan.cluster.max_batching_us),
         ("apply-us", plan.cluster.mean_apply_us),
         ("clock-drift-ppm", plan.cluster.max_clock_drift_ppm),
+        ("read-replica-ppm", u64::from(plan.cluster.faults.read_replica_ppm)),
         ("spares", plan.cluster.spares as u64),
         ("sessions", plan.sessions as u64),
         ("watchers", plan.watchers as u64),

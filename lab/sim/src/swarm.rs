@@ -261,6 +261,8 @@ fn draw_apart(plan: &mut Plan) {
     fill_disks(plan);
     place_leaders(plan);
     values_on_disk(plan);
+    plan.cluster.faults.read_replica_ppm =
+        Random::new(plan.cluster.seed.rotate_left(57)).split().pick(&[0, 0, 0, 500_000, 900_000]);
     let mut random = Random::new(plan.cluster.seed.rotate_left(52)).split();
     let timeout_us = plan.cluster.replica.raft.election_timeout_us;
     plan.cluster.faults.draw_replays(&mut random, timeout_us);
@@ -468,6 +470,7 @@ fn replica_options(
         max_learners: 1,
         // See `place_leaders`.
         leader_placement: LeaderPlacement::Off,
+        max_read_replicas: 2,
         max_requests,
         max_forward_bytes,
         max_write_bytes: random.pick(&[1, 300, 8 << 20]),

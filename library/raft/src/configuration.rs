@@ -188,6 +188,8 @@ pub enum Learner {
         /// The number of votes that the learner gets when it is promoted.
         votes: u32,
     },
+    /// The learner is a *read replica*: it is not meant to vote, so no commit will depend on it.
+    Stays,
 }
 
 /// The reason why a configuration is invalid.
@@ -248,6 +250,11 @@ impl Configuration {
     /// Whether `id` is a voter or a learner.
     pub fn is_member(&self, id: NodeId) -> bool {
         self.is_voter(id) || self.learners.contains_key(&id)
+    }
+
+    /// Whether `id` is a read replica: a learner that [stays](Learner::Stays) one.
+    pub fn is_read_replica(&self, id: NodeId) -> bool {
+        self.learners.get(&id) == Some(&Learner::Stays) && !self.is_voter(id)
     }
 
     /// Whether the configuration has no members. A joining server has the empty configuration until
@@ -323,8 +330,8 @@ impl Configuration {
 }
 
 /// Formats as `{n1 n2×3 & n3 + n4 n5!}`: the voters, the old voters after `&`, and the learners
-/// after `+`. `×3` is a number of votes, and `!` marks a learner that will be promoted. The context
-/// is not shown.
+/// after `+`. `×3` is a number of votes, `!` marks a learner that will be promoted, and `~` a read
+/// replica. The context is not shown.
 impl fmt::Display for Configuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{{{}", self.voters)?;
@@ -336,6 +343,7 @@ impl fmt::Display for Configuration {
             for (id, learner) in &self.learners {
                 match learner {
                     Learner::Waits => write!(f, " {id}")?,
+                    Learner::Stays => write!(f, " {id}~")?,
                     Learner::Joins { votes: 1 } => write!(f, " {id}!")?,
                     Learner::Joins { votes } => write!(f, " {id}!×{votes}")?,
                 }

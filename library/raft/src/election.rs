@@ -455,9 +455,13 @@ impl Node {
     /// Returns the time at which the leader's oldest pending write or log read counts as stalled.
     ///
     /// Reads count because a leader that cannot read its log cannot bring followers up to date,
-    /// which can block commits even if the leader has nothing to write.
+    /// which can block commits even if the leader has nothing to write. Reads for a read replica
+    /// block none, so the caller may postpone them.
     fn disk_deadline(&self, leader: &Leader) -> Time {
-        let reading = leader.progress.values().filter_map(Progress::loading_since).min();
+        let urgent_since = |(&id, progress): (&NodeId, &Progress)| {
+            progress.loading_since().filter(|_| !self.configuration().is_read_replica(id))
+        };
+        let reading = leader.progress.iter().filter_map(urgent_since).min();
         let since = self.outbox.oldest_write_since().into_iter().chain(reading).min();
         since.map_or(Time::NEVER, |since| since.after(self.options.disk_stall_timeout_us))
     }

@@ -152,7 +152,12 @@ impl Node {
     /// `None` if this server is not the leader, or no follower has responded within an election
     /// timeout.
     pub fn oldest_needed_index(&self) -> Option<Index> {
-        let needed = self.responsive_followers().map(|progress| match &progress.state {
+        self.oldest_index_needed_by(|_| true)
+    }
+
+    /// Like [`Node::oldest_needed_index`], for the followers that `filter` accepts.
+    pub fn oldest_index_needed_by(&self, filter: impl Fn(NodeId) -> bool) -> Option<Index> {
+        let needed = self.responsive_followers(filter).map(|progress| match &progress.state {
             ProgressState::Snapshot(stream) => stream.snapshot.last_included.index.next(),
             ProgressState::Probe { .. } | ProgressState::Replicate { .. } => {
                 progress.match_index.next()
@@ -167,16 +172,28 @@ impl Node {
     /// The caller should keep each snapshot until the follower has installed it. Otherwise the
     /// transfer restarts with a newer snapshot.
     pub fn snapshots_sent(&self) -> impl Iterator<Item = EntryId> + '_ {
-        self.responsive_followers().filter_map(|progress| match &progress.state {
+        self.snapshots_sent_to(|_| true)
+    }
+
+    /// Like [`Node::snapshots_sent`], for the followers that `filter` accepts.
+    pub fn snapshots_sent_to(
+        &self,
+        filter: impl Fn(NodeId) -> bool,
+    ) -> impl Iterator<Item = EntryId> {
+        self.responsive_followers(filter).filter_map(|progress| match &progress.state {
             ProgressState::Snapshot(stream) => Some(stream.snapshot.last_included),
             ProgressState::Probe { .. } | ProgressState::Replicate { .. } => None,
         })
     }
 
-    /// The progress of each follower that has responded within the last election timeout.
-    fn responsive_followers(&self) -> impl Iterator<Item = &Progress> + '_ {
+    /// The progress of each accepted follower that has responded within the last election timeout.
+    fn responsive_followers(
+        &self,
+        filter: impl Fn(NodeId) -> bool,
+    ) -> impl Iterator<Item = &Progress> {
         let alive_since = Time(self.now.0.saturating_sub(self.options.election_timeout_us));
-        let followers = self.followers().map(|(_, progress)| progress);
+        let followers =
+            self.followers().filter(move |&(id, _)| filter(id)).map(|(_, progress)| progress);
         followers.filter(move |progress| progress.last_heard >= alive_since)
     }
 

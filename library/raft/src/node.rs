@@ -334,7 +334,12 @@ impl Node {
     fn shrink_log(&mut self) {
         let lacked_after = match &self.role {
             Role::Leader(leader) => {
-                leader.progress.values().map(|follower| follower.match_index).min()
+                // A read replica may stay down for long, and no commit waits for its return.
+                let waiting = leader.progress.iter().filter(|&(&id, follower)| {
+                    follower.has_responded_within(self.now, self.options.election_timeout_us)
+                        || !self.configuration().is_read_replica(id)
+                });
+                waiting.map(|(_, follower)| follower.match_index).min()
             }
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => None,
         };

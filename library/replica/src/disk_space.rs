@@ -120,9 +120,11 @@ impl DiskSpace {
     }
 
     /// Returns the members that are known to lack space, including this member, ascending by id.
-    pub(crate) fn short_members(&self, own_id: NodeId) -> Vec<NodeId> {
-        let own = (!self.has_space()).then_some(own_id);
-        let mut short: Vec<NodeId> = own.into_iter().chain(self.others()).collect();
+    /// Other members that are read replicas are omitted, because no write depends on their space.
+    pub(crate) fn short_members(&self, node: &Node) -> Vec<NodeId> {
+        let own = (!self.has_space()).then_some(node.id());
+        let others = self.others().filter(|&id| !node.configuration().is_read_replica(id));
+        let mut short: Vec<NodeId> = own.into_iter().chain(others).collect();
         short.sort_unstable();
         short
     }

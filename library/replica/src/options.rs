@@ -53,6 +53,9 @@ pub struct Options {
     /// The part that the member takes in moving leadership away from slow members, and to members
     /// with a higher [election priority](crate::MemberInfo::election_priority).
     pub leader_placement: LeaderPlacement,
+    /// The maximum number of [read replicas](tenure_raft::Learner::Stays); 0 allows none. The
+    /// leader sends every entry to each of them.
+    pub max_read_replicas: usize,
     /// The maximum number of pending writes, and separately of pending reads. Further requests are
     /// rejected.
     pub max_requests: usize,
@@ -81,7 +84,7 @@ pub struct Options {
     pub max_dead_checkpoint_bytes: u64,
     /// The factor by which `checkpoint_entries` and `checkpoint_bytes` are multiplied while a
     /// checkpoint is being sent to a follower. Without the delay, the transfer and the next
-    /// checkpoint would slow each other down.
+    /// checkpoint would slow each other down. A transfer to a read replica delays no checkpoint.
     pub max_checkpoint_delay: u64,
     /// The extra disk space that is reserved beyond the size of the next checkpoint, in bytes. It
     /// is for writes that are still accepted when the disk is low on space: deletes, and writes
@@ -104,7 +107,8 @@ pub struct Options {
     /// The number of entries that stay in the log although a checkpoint covers them, for followers
     /// that are slightly behind.
     pub catch_up_entries: u64,
-    /// The maximum total size of the entries that `catch_up_entries` keeps, in bytes.
+    /// The maximum total size of the entries that `catch_up_entries` keeps, in bytes. A lagging
+    /// read replica is never kept more than this.
     pub catch_up_bytes: u64,
     /// The maximum size of the log that is kept for a reachable follower that needs more entries
     /// than `catch_up_entries` keeps, in bytes.
@@ -165,6 +169,7 @@ impl Default for Options {
             forward_retry_us: 10_000,
             max_learners: 1,
             leader_placement: LeaderPlacement::Off,
+            max_read_replicas: 8,
             max_requests: 1 << 16,
             max_forward_bytes: 1 << 20,
             max_write_bytes: 8 << 20,

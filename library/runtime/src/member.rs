@@ -247,6 +247,18 @@ impl<M: StateMachine> Member<M> {
         self.add(peer_url, Learner::Waits).await
     }
 
+    /// Like [`Self::add_member`], but the member is a read replica: a learner that is never
+    /// promoted. It serves reads and subscriptions, and forwards proposals. No commit waits for it,
+    /// and it delays neither the leader's checkpoints nor the compaction of its log.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ChangeFailure::Refused`], with the reason, if the change is rejected. After
+    /// [`ChangeFailure::Failed`] the change may still have been made: check [`Member::members`].
+    pub async fn add_read_replica(&self, peer_url: &str) -> Result<NodeId, ChangeFailure> {
+        self.add(peer_url, Learner::Stays).await
+    }
+
     /// Promotes a learner to a voter. The learner must have caught up with the leader.
     ///
     /// # Errors

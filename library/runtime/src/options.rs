@@ -100,6 +100,8 @@ pub struct Options {
     pub max_command_bytes: usize,
     /// The maximum number of learners that wait for a manual promotion; 1 by default.
     pub max_learners: usize,
+    /// The maximum number of [read replicas](crate::Member::add_read_replica); 8 by default.
+    pub max_read_replicas: usize,
     /// The storage quota, in bytes; none by default. Commands that need space are rejected while
     /// [`Space::size_bytes`](crate::capability::Space::size_bytes) exceeds the quota.
     pub quota_bytes: Option<u64>,
@@ -179,6 +181,7 @@ impl Options {
         leader_placement: bool,
         max_command_bytes: usize,
         max_learners: usize,
+        max_read_replicas: usize,
         quota_bytes: Option<u64>,
         snapshot_entries: u64,
         catch_up_entries: u64,
@@ -223,6 +226,7 @@ impl Options {
             leader_placement: true,
             max_command_bytes: 16 << 20,
             max_learners: 1,
+            max_read_replicas: 8,
             quota_bytes: None,
             snapshot_entries: 10_000,
             catch_up_entries: 5_000,
@@ -393,6 +397,7 @@ impl Options {
         options.max_learners = self.max_learners;
         options.leader_placement =
             if self.leader_placement { LeaderPlacement::On } else { LeaderPlacement::MeasureOnly };
+        options.max_read_replicas = self.max_read_replicas;
         options.checkpoint_entries = staggered(self.snapshot_entries, id);
         options.max_unsaved_bytes = self.max_unsaved_bytes;
         options.scrub_interval_us = u64::try_from(self.scrub_interval.as_micros()).unwrap_or(0);

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 /// election timeout to notice.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Leadership {
     /// The leader, if one is known.
     pub leader_id: Option<NodeId>,
@@ -17,6 +18,8 @@ pub struct Leadership {
     pub is_leader: bool,
     /// Whether this member has no vote: it is a learner, or is not in the active configuration.
     pub is_learner: bool,
+    /// Whether this member is a read replica: a learner that is never promoted.
+    pub is_read_replica: bool,
     /// Whether no leader is known only because a leadership transfer is in progress.
     pub awaits_successor: bool,
 }
@@ -46,6 +49,8 @@ pub struct ClusterMember {
     pub election_priority: u32,
     /// Whether the member is a learner (non-voting).
     pub is_learner: bool,
+    /// Whether the member is a read replica: a learner that is never promoted.
+    pub is_read_replica: bool,
 }
 
 impl ClusterMember {
@@ -60,6 +65,7 @@ impl ClusterMember {
                 client_urls,
                 election_priority,
                 is_learner: !configuration.is_voter(id),
+                is_read_replica: configuration.is_read_replica(id),
             }
         };
         configuration.members().map(member).collect()

@@ -181,6 +181,8 @@ pub struct FaultPlan {
     /// service do. Otherwise they propose arbitrary configurations directly to the leader's Raft
     /// core.
     pub ask_any_member: bool,
+    /// The probability that a learner which an operator adds is a read replica, in millionths.
+    pub read_replica_ppm: u32,
     /// The mean interval between permanent losses of a member and its disk.
     pub disk_loss_us: Option<u64>,
     /// The mean interval between disk corruptions: a bit is flipped or a file is lost while the

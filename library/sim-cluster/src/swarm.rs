@@ -154,6 +154,7 @@ impl FaultPlan {
             clock_change_us: rate(random, 800_000, 4 * timeout_us, 20 * timeout_us),
             member_change_us: rate(random, 600_000, timeout_us, 30 * timeout_us),
             ask_any_member,
+            read_replica_ppm: 0,
             disk_loss_us: rate(random, never_lost_ppm, 10 * timeout_us, 60 * timeout_us),
             rot_us: rate(random, never_lost_ppm, 4 * timeout_us, 60 * timeout_us),
             bad_sectors_ppm: 0,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tenure_raft::ClusterTime;
+use tenure_raft::{ClusterTime, NodeId};
 use tenure_replica::ReplicaStatus;
 use tenure_store::{Alarm, AlarmKind, ApiVersion, OperationCounts, Revision, Snapshot, Store};
 
@@ -115,6 +115,12 @@ impl KvReplica for Replica {
     fn kv_status(&self) -> Status {
         let replica = self.status();
         let store = self.store();
+        // Health checks fail at any alarm, and a read replica that has diverged harms no other.
+        let is_of_replica = |alarm: &Alarm| {
+            alarm.kind == AlarmKind::Diverged
+                && NodeId::new(alarm.member)
+                    .is_some_and(|id| replica.configuration.is_read_replica(id))
+        };
         Status {
             revision: if self.has_caught_up() { store.revision() } else { 0 },
             compact_revision: store.compact_revision(),
@@ -129,7 +135,7 @@ impl KvReplica for Replica {
             values: self.value_status(),
             has_lost_values: self.is_repair_overdue(),
             resident_bytes: store.resident_bytes(),
-            alarms: store.alarms().collect(),
+            alarms: store.alarms().filter(|alarm| !is_of_replica(alarm)).collect(),
             refuses_puts: replica.refuses_puts
                 || store
                     .index_limit_bytes()

@@ -66,6 +66,8 @@ pub struct Config {
     pub keep_leases: bool,
     /// The maximum number of learners awaiting manual promotion.
     pub max_learners: usize,
+    /// The maximum number of read replicas.
+    pub max_read_replicas: usize,
     /// The interval between a leader's heartbeats, in milliseconds.
     pub heartbeat_interval_ms: u64,
     /// The time without contact to a leader after which a follower campaigns, in milliseconds.
@@ -558,6 +560,7 @@ impl Config {
             .leader_placement(self.leader_placement)
             .max_command_bytes(MAX_COMMAND_BYTES)
             .max_learners(self.max_learners)
+            .max_read_replicas(self.max_read_replicas)
             .quota_bytes(self.quota_backend_bytes)
             .snapshot_entries(self.snapshot_count)
             .catch_up_entries(self.snapshot_catchup_entries)

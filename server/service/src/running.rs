@@ -185,6 +185,7 @@ impl Running {
             auth_readiness,
             pool,
             writes: WriteAdmission::new(),
+            replica_index_limit_bytes: u64::MAX.into(),
             refused_proposals: 0.into(),
             lost_values,
             no_space: NoSpaceAlarm::default(),
@@ -204,9 +205,11 @@ impl Running {
             alone_after,
             lost_count.clone(),
         ));
-        tasks.spawn(scrub::run(service.clone(), report_fault, options.corrupt_check_interval));
+        let scrub_interval = options.corrupt_check_interval;
+        tasks.spawn(scrub::run(service.clone(), report_fault.clone(), scrub_interval));
         let budget_bytes = options.memory_budget_bytes;
-        tasks.spawn(memory_budget::run(service.clone(), budget_bytes, options.memory_probe));
+        let probe = options.memory_probe;
+        tasks.spawn(memory_budget::run(service.clone(), budget_bytes, probe, report_fault));
         tasks.spawn(lost_values::run(service.clone(), lost_count, publish_lost_values));
         tasks.spawn(secret::run(service.clone()));
         if let Some(password) = options.root_password {

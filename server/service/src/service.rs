@@ -63,6 +63,9 @@ pub(crate) struct Shared {
     pub(crate) values: ValueReader,
     pub(crate) lost_values: watch::Receiver<Arc<[LostValue]>>,
     pub(crate) writes: WriteAdmission,
+    /// The size of the index for which this member has memory, if it is a read replica; otherwise
+    /// `u64::MAX`.
+    pub(crate) replica_index_limit_bytes: AtomicU64,
     pub(crate) refused_proposals: AtomicU64,
     pub(crate) no_space: NoSpaceAlarm,
     pub(crate) connections: Connections,
@@ -371,7 +374,13 @@ impl Service {
     ///
     /// Fails if the member has stopped.
     pub async fn status(&self) -> Result<Status, Error> {
-        Ok(self.shared.member.inspect(Replica::kv_status).await?)
+        let mut status = self.shared.member.inspect(Replica::kv_status).await?;
+        // A read replica reports its own limit, so that the alerts warn before it must stop.
+        let own_bytes = self.shared.replica_index_limit_bytes.load(Ordering::Relaxed);
+        if own_bytes < status.index_limit_bytes.unwrap_or(u64::MAX) {
+            status.index_limit_bytes = Some(own_bytes);
+        }
+        Ok(status)
     }
 
     /// Requests a membership change on behalf of the caller, and waits for its result. With

@@ -81,10 +81,12 @@ impl RunningMember {
             peer_urls: member.peer_urls,
             is_voter: !member.is_learner,
         };
+        // The operator manages read replicas, so no decision may see them.
+        let managed = member.members().into_iter().filter(|member| !member.is_read_replica);
         View {
             is_leader: service.leadership().borrow().is_leader,
             has_quorum: removed.is_some(),
-            members: member.members().into_iter().map(listed).collect(),
+            members: managed.map(listed).collect(),
             removed: removed.into_iter().flatten().map(NodeId::as_u64).collect(),
         }
     }

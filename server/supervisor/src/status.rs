@@ -107,6 +107,7 @@ pub(crate) struct View {
     pub(crate) is_leader: bool,
     /// Whether a linearizable read succeeded just before the members were listed.
     pub(crate) has_quorum: bool,
+    /// The members, except for read replicas.
     pub(crate) members: Vec<ListedMember>,
     /// The ids of the members whose removal this member has applied.
     pub(crate) removed: Vec<u64>,

@@ -103,6 +103,9 @@ pub(crate) struct ServeArguments {
     /// Maximum number of learners awaiting manual promotion
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     max_learners: usize,
+    /// Maximum number of read replicas
+    #[arg(long, value_name = "COUNT", default_value_t = 8)]
+    max_read_replicas: usize,
     /// How often a leader sends heartbeats, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 100)]
     heartbeat_interval: u64,
@@ -297,6 +300,7 @@ impl ServeArguments {
             force_new_cluster: self.force_new_cluster,
             keep_leases: self.keep_leases,
             max_learners: self.max_learners,
+            max_read_replicas: self.max_read_replicas,
             heartbeat_interval_ms: self.heartbeat_interval,
             election_timeout_ms: self.election_timeout,
             leader_placement: self.leader_placement,

@@ -33,8 +33,11 @@ pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMem
     use pb::change_members::Change;
     let change = match asked.change.ok_or(DecodeError::Missing("the membership change"))? {
         Change::Add(add) => {
-            let learner =
-                if add.votes == 0 { Learner::Waits } else { Learner::Joins { votes: add.votes } };
+            let learner = match add.votes {
+                _ if add.is_read_replica => Learner::Stays,
+                0 => Learner::Waits,
+                votes => Learner::Joins { votes },
+            };
             MemberChange::Add { id: node_id(add.id)?, peer_urls: add.peer_urls, learner }
         }
         Change::Remove(remove) => MemberChange::Remove { id: node_id(remove.id)? },
@@ -99,6 +102,8 @@ fn parse_refusal(refused: pb::ChangeRefused) -> Result<ChangeRefusal, DecodeErro
         Reason::NotALearner => ChangeRefusal::NotALearner,
         Reason::NotCaughtUp => ChangeRefusal::NotCaughtUp,
         Reason::TooManyLearners => ChangeRefusal::TooManyLearners,
+        Reason::TooManyReadReplicas => ChangeRefusal::TooManyReadReplicas,
+        Reason::ReadReplica => ChangeRefusal::ReadReplica,
         Reason::NoVoters => ChangeRefusal::NoVoters,
         Reason::PermissionDenied => ChangeRefusal::PermissionDenied,
         Reason::WouldLoseQuorum => ChangeRefusal::WouldLoseQuorum { needed, of, reachable },

@@ -24,10 +24,15 @@ pub(crate) fn change_members(asked: &ChangeMembers) -> pb::ChangeMembers {
     let change = match &asked.change {
         MemberChange::Add { id, peer_urls, learner } => {
             let votes = match *learner {
-                Learner::Waits => 0,
+                Learner::Waits | Learner::Stays => 0,
                 Learner::Joins { votes } => votes,
             };
-            Change::Add(pb::AddMember { id: id.as_u64(), peer_urls: peer_urls.clone(), votes })
+            Change::Add(pb::AddMember {
+                id: id.as_u64(),
+                peer_urls: peer_urls.clone(),
+                votes,
+                is_read_replica: *learner == Learner::Stays,
+            })
         }
         MemberChange::Remove { id } => Change::Remove(pb::RemoveMember { id: id.as_u64() }),
         MemberChange::Update { id, peer_urls } => {
@@ -85,6 +90,8 @@ fn refusal(why: &ChangeRefusal) -> pb::ChangeRefused {
         ChangeRefusal::NotALearner => only(Reason::NotALearner),
         ChangeRefusal::NotCaughtUp => only(Reason::NotCaughtUp),
         ChangeRefusal::TooManyLearners => only(Reason::TooManyLearners),
+        ChangeRefusal::TooManyReadReplicas => only(Reason::TooManyReadReplicas),
+        ChangeRefusal::ReadReplica => only(Reason::ReadReplica),
         ChangeRefusal::NoVoters => only(Reason::NoVoters),
         ChangeRefusal::PermissionDenied => only(Reason::PermissionDenied),
         &ChangeRefusal::WouldLoseQuorum { needed, of, reachable } => {

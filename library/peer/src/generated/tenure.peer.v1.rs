@@ -782,6 +782,9 @@ pub struct AddMember {
     /// promoted explicitly.
     #[prost(uint32, tag = "3")]
     pub votes: u32,
+    /// Whether the learner is a read replica, which is never promoted. Then `votes` is 0.
+    #[prost(bool, tag = "4")]
+    pub is_read_replica: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveMember {
@@ -884,6 +887,8 @@ pub mod change_refused {
         WouldLoseQuorum = 7,
         Unsafe = 8,
         PermissionDenied = 9,
+        TooManyReadReplicas = 10,
+        ReadReplica = 11,
     }
     impl Reason {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -902,6 +907,8 @@ pub mod change_refused {
                 Self::WouldLoseQuorum => "WOULD_LOSE_QUORUM",
                 Self::Unsafe => "UNSAFE",
                 Self::PermissionDenied => "PERMISSION_DENIED",
+                Self::TooManyReadReplicas => "TOO_MANY_READ_REPLICAS",
+                Self::ReadReplica => "READ_REPLICA",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -917,6 +924,8 @@ pub mod change_refused {
                 "WOULD_LOSE_QUORUM" => Some(Self::WouldLoseQuorum),
                 "UNSAFE" => Some(Self::Unsafe),
                 "PERMISSION_DENIED" => Some(Self::PermissionDenied),
+                "TOO_MANY_READ_REPLICAS" => Some(Self::TooManyReadReplicas),
+                "READ_REPLICA" => Some(Self::ReadReplica),
                 _ => None,
             }
         }

@@ -51,8 +51,11 @@ fn any_voters() -> impl Strategy<Value = Voters> {
 }
 
 fn any_configuration() -> impl Strategy<Value = Configuration> {
-    let learner =
-        prop_oneof![Just(Learner::Waits), (1_u32..4).prop_map(|votes| Learner::Joins { votes })];
+    let learner = prop_oneof![
+        Just(Learner::Waits),
+        Just(Learner::Stays),
+        (1_u32..4).prop_map(|votes| Learner::Joins { votes })
+    ];
     let learners = btree_map(any_node(), learner, 0..3);
     let context = btree_map(any_node(), any_bytes(20), 0..3);
     (any_voters(), proptest::option::of(any_voters()), learners, context).prop_map(
@@ -272,8 +275,11 @@ fn any_urls() -> impl Strategy<Value = Vec<String>> {
 }
 
 fn any_change_members() -> impl Strategy<Value = PeerMessage> {
-    let learner =
-        prop_oneof![Just(Learner::Waits), (1_u32..4).prop_map(|votes| Learner::Joins { votes })];
+    let learner = prop_oneof![
+        Just(Learner::Waits),
+        Just(Learner::Stays),
+        (1_u32..4).prop_map(|votes| Learner::Joins { votes })
+    ];
     let votes = proptest::option::of(1_u32..9);
     let change = prop_oneof![
         (any_node(), any_urls(), learner).prop_map(|(id, peer_urls, learner)| MemberChange::Add {
@@ -315,6 +321,8 @@ fn any_members_changed() -> impl Strategy<Value = PeerMessage> {
         Just(ChangeRefusal::PeerUrlExists),
         Just(ChangeRefusal::NotALearner),
         Just(ChangeRefusal::NotCaughtUp),
+        Just(ChangeRefusal::TooManyReadReplicas),
+        Just(ChangeRefusal::ReadReplica),
         Just(ChangeRefusal::TooManyLearners),
         Just(ChangeRefusal::NoVoters),
         Just(ChangeRefusal::PermissionDenied),

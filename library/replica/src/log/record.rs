@@ -112,6 +112,8 @@ pub(crate) fn entry_id(position: Position) -> EntryId {
 /// - A list of voters is preceded by its quorums, if they are configured. A voter is its id and its
 ///   votes.
 /// - A learner is its id and the votes that it will have, or zero if it waits to be promoted.
+/// - A read replica is listed twice, with zero votes. A release without read replicas reads that as
+///   one learner, and so gets far enough to report that the feature level is too high for it.
 /// - An item of the context is a member's id, a length, and that many bytes.
 pub fn encode_configuration(configuration: &Configuration) -> Vec<u8> {
     let mut out = Vec::new();
@@ -120,11 +122,13 @@ pub fn encode_configuration(configuration: &Configuration) -> Vec<u8> {
     if let Some(old_voters) = &configuration.old_voters {
         put_voters(&mut out, old_voters);
     }
-    out.put_u32_le(configuration.learners.len() as u32);
-    for (id, learner) in &configuration.learners {
+    let replicas = configuration.learners.iter().filter(|&(_, &it)| it == Learner::Stays);
+    let learners = configuration.learners.iter().chain(replicas);
+    out.put_u32_le(learners.clone().count() as u32);
+    for (id, learner) in learners {
         out.put_u64_le(id.as_u64());
         out.put_u32_le(match *learner {
-            Learner::Waits => 0,
+            Learner::Waits | Learner::Stays => 0,
             Learner::Joins { votes } => votes,
         });
     }
@@ -158,6 +162,7 @@ pub fn decode_configuration(mut bytes: &[u8]) -> Result<Configuration, RecordErr
     for _ in 0..take_count(input)? {
         let id = take_id(input)?;
         let learner = match take_u32(input)? {
+            0 if learners.contains_key(&id) => Learner::Stays,
             0 => Learner::Waits,
             number => Learner::Joins { votes: number },
         };

@@ -8,7 +8,7 @@
 //! **Adding a member**: the leader appends a configuration with the new member as a learner,
 //! including its addresses, and begins to replicate to it. Once the learner has caught up, the
 //! leader promotes it with a second configuration, unless it was added to wait for a manual
-//! promotion. The client gets its response after the first configuration.
+//! promotion, or as a read replica. The client gets its response after the first configuration.
 //!
 //! A request names the desired state ("7 is a member", "7 is not a member"), so it is idempotent.
 //! The leader compares it with the configuration in force, and either has nothing to do, appends
@@ -100,6 +100,12 @@ pub enum ChangeRefusal {
     /// `max_learners`.
     #[error("there are too many learners")]
     TooManyLearners,
+    /// The number of read replicas has reached the leader's option `max_read_replicas`.
+    #[error("there are too many read replicas")]
+    TooManyReadReplicas,
+    /// The learner is a read replica, which is never promoted.
+    #[error("a read replica is never promoted: remove it, and add it again as a voter")]
+    ReadReplica,
     /// The last voter cannot be removed.
     #[error("no voter would be left")]
     NoVoters,
@@ -154,6 +160,7 @@ pub(crate) struct LeaderView<'a> {
     /// Whether the member that the change refers to has caught up with the leader.
     pub(crate) is_caught_up: bool,
     pub(crate) max_learners: usize,
+    pub(crate) max_read_replicas: usize,
 }
 
 /// The next configuration on the way to the desired state, `None` if that state is reached, or the
@@ -213,6 +220,10 @@ impl LeaderView<'_> {
         if learner == Learner::Waits && waiting.count() >= self.max_learners {
             return Err(ChangeRefusal::TooManyLearners);
         }
+        let replicas = self.configuration.learners.values().filter(|&&it| it == Learner::Stays);
+        if learner == Learner::Stays && replicas.count() >= self.max_read_replicas {
+            return Err(ChangeRefusal::TooManyReadReplicas);
+        }
         next.learners.insert(id, learner);
         Ok(Some(next))
     }
@@ -244,6 +255,10 @@ impl LeaderView<'_> {
         if self.configuration.is_voter(id) {
             let is_replaced = replaces.is_none_or(|old| self.was_removed(old));
             return if is_replaced { Ok(None) } else { Err(ChangeRefusal::NotALearner) };
+        }
+        // Tools that manage etcd promote every learner that they find.
+        if self.configuration.is_read_replica(id) {
+            return Err(ChangeRefusal::ReadReplica);
         }
         let old_votes = match replaces {
             Some(old) => Some(self.votes_of(old).ok_or(ChangeRefusal::MemberNotFound)?),

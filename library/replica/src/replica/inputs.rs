@@ -267,6 +267,7 @@ impl<M: StateMachine> Replica<M> {
                 self.shared.node.on_persisted(self.shared.now, token);
             }
             LogDone::Read { to, entries } => {
+                self.storage.on_log_read(&mut self.shared, to);
                 self.shared.node.on_entries_loaded(self.shared.now, to, entries);
             }
             LogDone::Compacted => {}

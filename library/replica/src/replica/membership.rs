@@ -341,6 +341,7 @@ fn advance<M: StateMachine>(
         cluster: slot.cluster(),
         is_caught_up: node.is_caught_up(task.change.id()),
         max_learners: shared.options.max_learners,
+        max_read_replicas: shared.options.max_read_replicas,
     };
     let is_permitted = matches!(task.change, MemberChange::Publish { .. })
         || (M::CAPABILITIES.may_change_members)(slot.machine()?, task.caller.as_deref());

@@ -34,7 +34,8 @@ pub struct ReplicaStatus {
     pub quota_bytes: Option<u64>,
     /// The size of the log entries that are held in memory, in bytes.
     pub recent_log_bytes: usize,
-    /// The members that are known to be low on disk space, or to have a state above the quota.
+    /// The members that are known to be low on disk space, or to have a state above the quota. A
+    /// read replica is listed only in its own status.
     pub short: Vec<NodeId>,
     /// Whether commands that need space are rejected, because no quorum has space.
     pub refuses_puts: bool,
@@ -80,7 +81,7 @@ impl<M: StateMachine> Replica<M> {
             state_bytes: self.slot.size_bytes(),
             quota_bytes: self.shared.options.quota_bytes,
             recent_log_bytes: log.recent_bytes(),
-            short: self.storage.space().short_members(self.shared.node.id()),
+            short: self.storage.space().short_members(&self.shared.node),
             refuses_puts: self.storage.space().refuses_puts(&self.shared.node),
             pending_writes,
             pending_reads,

@@ -7,12 +7,14 @@
 
 mod checkpoints;
 mod chunk_reads;
+mod replica_reads;
 mod retention;
 
 use tenure_raft::{EntryId, Envelope, Index, Node, NodeId, Snapshot, Time, Write, WriteToken};
 
 use self::checkpoints::Checkpoints;
 use self::chunk_reads::ChunkReads;
+use self::replica_reads::ReplicaReads;
 use self::retention::Retention;
 use super::shared::Shared;
 use crate::Options;
@@ -32,6 +34,7 @@ use crate::state::{Slot, State};
 #[derive(Clone, Debug)]
 pub(super) struct Storage<M> {
     log: LogQueue,
+    replica_reads: ReplicaReads,
     retention: Retention,
     checkpoints: Checkpoints<M>,
     chunk_reads: ChunkReads<M>,
@@ -68,6 +71,7 @@ impl<M: StateMachine> Storage<M> {
     pub(super) fn new(state: &State<M>, log_size: LogSize, schema: &Schema) -> Self {
         Storage {
             log: LogQueue::default(),
+            replica_reads: ReplicaReads::default(),
             retention: Retention::new(log_size),
             checkpoints: Checkpoints::new(state, schema),
             chunk_reads: ChunkReads::new(),
@@ -96,6 +100,21 @@ impl<M: StateMachine> Storage<M> {
     /// durable.
     pub(super) fn on_written(&mut self, token: WriteToken) -> Vec<Envelope> {
         self.log.complete(token)
+    }
+
+    /// Runs `job`, which reads entries for the follower `to`. A read replica waits for its turn.
+    pub(super) fn read_log(&mut self, shared: &mut Shared<M>, to: NodeId, job: LogJob) {
+        if shared.node.configuration().is_read_replica(to) {
+            self.replica_reads.push(to, job);
+            shared.push_all(self.replica_reads.begin_next().map(Job::Log));
+        } else {
+            shared.push(Job::Log(job));
+        }
+    }
+
+    pub(super) fn on_log_read(&mut self, shared: &mut Shared<M>, to: NodeId) {
+        self.replica_reads.end(to);
+        shared.push_all(self.replica_reads.begin_next().map(Job::Log));
     }
 
     /// Gives the log worker its next write or, when no write is left, the job that empties the log

@@ -98,7 +98,8 @@ impl<M: StateMachine> Replica<M> {
             Effect::ReadReady { read, index } => self.requests.on_read_ready(read, index),
             Effect::ReadFailed { read } => self.requests.on_read_failed(read),
             Effect::LoadEntries { to, first, last, max_bytes } => {
-                self.shared.push(Job::Log(LogJob::Read { to, first, last, max_bytes }));
+                let job = LogJob::Read { to, first, last, max_bytes };
+                self.storage.read_log(&mut self.shared, to, job);
             }
             Effect::LoadSnapshotChunk { to, last_included, above, offset, max_bytes } => {
                 if !self.takeover.may_send_snapshot(&mut self.shared, self.slot.cluster(), to) {

@@ -5,6 +5,7 @@
 //! until a start without the flag. So a flag that is left in place does nothing, and does not
 //! remove members that were added in the meantime.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,8 @@ use tenure_net::socket::Socket;
 use tenure_net::tls::{self, Stream, Tls};
 use tenure_net::{Listener, Url, socket};
 use tenure_peer::{Frame, FrameDecoder, Handshake, decode_frame};
+use tenure_raft::NodeId;
+use tenure_replica::identity::HistoryId;
 use tenure_replica::{Identity, Start, State, StateMachine, recover};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -42,8 +45,26 @@ pub(crate) struct Endpoint {
     pub(crate) tls: Arc<Tls>,
 }
 
+/// The survivor's knowledge of its cluster, by which it judges the servers that it finds.
+#[derive(Clone)]
+struct OldCluster {
+    id: u64,
+    history_id: Option<HistoryId>,
+    read_replicas: BTreeSet<NodeId>,
+}
+
+impl OldCluster {
+    /// Whether a running `member` that reports these ids could commit entries beside the survivor.
+    /// A read replica cannot, unless it was forced itself, which gives it another history.
+    fn is_rival(&self, member: NodeId, cluster_id: u64, history_id: Option<HistoryId>) -> bool {
+        let is_replica = self.read_replicas.contains(&member) && history_id == self.history_id;
+        cluster_id == self.id && !is_replica
+    }
+}
+
 /// Removes all other members from the configuration, and returns `state` with the whole log
-/// applied. Fails with `StartError::OthersRun` if any other member may still be running.
+/// applied. Fails with `StartError::OthersRun` if a member other than a read replica may still be
+/// running.
 pub(super) async fn remove_other_members<M: StateMachine>(
     options: &Options,
     directories: &Directories,
@@ -59,12 +80,16 @@ pub(super) async fn remove_other_members<M: StateMachine>(
     let own_url_count = own
         .map_or(0, |(_, own)| own.peer_urls.len())
         .max(options.initial_advertise_peer_urls.as_ref().map_or(0, Vec::len));
+    let configuration = survivor.configuration();
+    let read_replicas =
+        configuration.members().filter(|&id| configuration.is_read_replica(id)).collect();
+    let cluster = OldCluster { id: cluster_id, history_id: start.record.history_id, read_replicas };
     let mut left = Vec::new();
     let mut running = Vec::new();
     for (id, member) in survivor.members().filter(|(id, _)| *id != member_id) {
         left.push(format!("{:x}", id.as_u64()));
         for url in member.peer_urls.iter().filter_map(|url| url.parse::<Url>().ok()) {
-            let why = sign_of_life(&url, cluster_id, &options.host, endpoint).await;
+            let why = sign_of_life(id, &url, &cluster, &options.host, endpoint).await;
             running.extend(why.map(|why| format!("{} at {url} ({why})", member.name)));
         }
     }
@@ -72,7 +97,7 @@ pub(super) async fn remove_other_members<M: StateMachine>(
     // listen for them even if the log names none.
     let url_count = own_url_count.max(endpoint.listeners.len()).max(1) as u32;
     let listen_time = LISTEN_TIME + (HANDSHAKE_TIMEOUT + LISTEN_TIME) * (url_count - 1);
-    running.extend(dialing_members(endpoint, cluster_id, listen_time).await);
+    running.extend(dialing_members(endpoint, &cluster, listen_time).await);
     if !running.is_empty() {
         running.sort();
         running.dedup();
@@ -98,8 +123,9 @@ pub(super) async fn remove_other_members<M: StateMachine>(
 /// while other members run, they would later learn that they were removed, and their writes would
 /// be lost.
 async fn sign_of_life(
+    member: NodeId,
     url: &Url,
-    cluster_id: u64,
+    cluster: &OldCluster,
     host: &Host,
     endpoint: &Endpoint,
 ) -> Option<String> {
@@ -126,7 +152,9 @@ async fn sign_of_life(
             Err(error) => return Some(error.to_string()),
         };
         match request_members_on(stream).await {
-            Ok(members) => (members.cluster_id == cluster_id).then(|| "it responds".to_owned()),
+            Ok(members) => cluster
+                .is_rival(member, members.cluster_id, members.history_id)
+                .then(|| "it responds".to_owned()),
             // If the members terminate TLS themselves, the server has a certificate of the cluster,
             // and may be a member that rejected ours. If proxies terminate TLS, the server may be
             // just a proxy.
@@ -146,7 +174,7 @@ async fn sign_of_life(
 /// included.
 async fn dialing_members(
     endpoint: &Endpoint,
-    cluster_id: u64,
+    cluster: &OldCluster,
     listen_time: Duration,
 ) -> Vec<String> {
     let mut connections = JoinSet::new();
@@ -158,7 +186,8 @@ async fn dialing_members(
         while connections.len() < max_count
             && let Ok(Ok((stream, remote))) = timeout_at(deadline, socket.accept()).await
         {
-            let identify = timeout(RESPONSE_TIMEOUT, identify(stream, tls.clone(), cluster_id));
+            let identify =
+                timeout(RESPONSE_TIMEOUT, identify(stream, tls.clone(), cluster.clone()));
             let host = remote.host().map_or_else(|| remote.to_string(), |host| host.to_string());
             connections.spawn(async move {
                 Some(format!("{} (it connects from {host})", identify.await.ok()??))
@@ -168,9 +197,9 @@ async fn dialing_members(
     connections.join_all().await.into_iter().flatten().collect()
 }
 
-/// Examines an inbound connection, and describes its remote side if that may be a member of the
-/// cluster `cluster_id`.
-async fn identify(stream: Socket, tls: Option<Arc<Tls>>, cluster_id: u64) -> Option<String> {
+/// Examines an inbound connection, and describes its remote side if that may be a
+/// [rival](OldCluster::is_rival).
+async fn identify(stream: Socket, tls: Option<Arc<Tls>>, cluster: OldCluster) -> Option<String> {
     // The content type of a TLS handshake record (RFC 8446 §5.1).
     const TLS_HANDSHAKE: u8 = 22;
     let mut stream = match tls {
@@ -184,9 +213,9 @@ async fn identify(stream: Socket, tls: Option<Arc<Tls>>, cluster_id: u64) -> Opt
         },
     };
     match decode_frame(read_frame(&mut stream, &mut FrameDecoder::new()).await.ok()?).ok()? {
-        Frame::Handshake(Handshake { hello, .. }) => {
-            (hello.cluster_id == cluster_id).then(|| format!("member {:x}", hello.from.as_u64()))
-        }
+        Frame::Handshake(Handshake { hello, .. }) => cluster
+            .is_rival(hello.from, hello.cluster_id, hello.history_id)
+            .then(|| format!("member {:x}", hello.from.as_u64())),
         Frame::MembersRequest { .. } => {
             Some("a server that has this flag too, or is looking for its cluster".to_owned())
         }

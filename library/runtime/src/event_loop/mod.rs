@@ -406,6 +406,7 @@ impl<M: StateMachine> EventLoop<M> {
                 is_leader,
                 is_learner,
                 awaits_successor: self.replica.awaits_successor(),
+                is_read_replica: node.configuration().is_read_replica(node.id()),
             },
         );
         let applied = node.log().last_applied();

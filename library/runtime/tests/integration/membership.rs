@@ -111,3 +111,17 @@ async fn a_wiped_member_that_was_started_with_its_old_options_joins_without_anot
         eventually(async || members.iter().all(|member| voters(member) == 3).then_some(())).await;
     }
 }
+
+#[tokio::test]
+async fn a_read_replica_serves_and_is_never_promoted() {
+    let mut cluster = Cluster::with_snapshots(1);
+    let voter = cluster.start(0, Counter::default()).await;
+    let sum = propose_until_compacted(&voter, 1).await;
+    let id = voter.add_read_replica(&cluster.url(1)).await.unwrap();
+    let replica = join(&mut cluster).await;
+    assert_eq!(read(&replica, |counter| counter.0).await, sum);
+    assert_eq!(propose(&replica, 1).await, sum + 1);
+    assert!(replica.promote(id).await.unwrap_err().to_string().contains("never promoted"));
+    assert!(replica.leadership().borrow().is_read_replica);
+    assert!(voter.members().iter().all(|member| member.is_read_replica == (member.id == id)));
+}

@@ -36,10 +36,9 @@ impl<W: Workload> Cluster<W> {
             };
             in_question.iter().all(|configuration| {
                 can_decide(configuration, healed)
-                    && configuration
-                        .learners
-                        .iter()
-                        .all(|(&id, learner)| *learner == Learner::Waits || is_there(id))
+                    && configuration.learners.iter().all(|(&id, learner)| {
+                        !matches!(learner, Learner::Joins { .. }) || is_there(id)
+                    })
             })
         };
         let mut machines: Vec<usize> =

@@ -439,7 +439,10 @@ impl<W: Workload> Cluster<W> {
             |id: NodeId| self.members.iter().any(|member| member.is_lost && member.id == id);
         // If a member is lost, there may be too few to promote a learner.
         let awaits_nobody = configuration.members().any(is_lost)
-            || configuration.learners.values().all(|learner| *learner == Learner::Waits);
+            || configuration
+                .learners
+                .values()
+                .all(|learner| !matches!(learner, Learner::Joins { .. }));
         !configuration.is_joint()
             && awaits_nobody
             && self

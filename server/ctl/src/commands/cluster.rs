@@ -13,14 +13,18 @@ use tenure_api::pb::etcdserverpb::{
 };
 use tenure_api::priority::Priorities;
 use tokio::task::LocalSet;
-use tonic::Response;
+use tonic::metadata::MetadataValue;
+use tonic::{Request, Response, Status};
 
-use crate::connection::{self, Kind};
+use crate::connection::{self, Connection, Kind};
 use crate::operations::Consistency;
 use crate::options::Options;
 use crate::output::reports::{EndpointResponse, Health};
 use crate::output::{EndpointPrinter, MembersPrinter};
 use crate::{Failure, exit, print};
+
+/// The metadata key with which a request adds or lists read replicas.
+pub(super) const READ_REPLICA: &str = "tenure-read-replica";
 
 /// Arguments of `status`.
 #[derive(Clone, Debug, clap::Args)]
@@ -47,6 +51,9 @@ pub struct MembersArguments {
     /// Consistency: linearizable (l), or serializable (s), which may be stale
     #[arg(long, value_name = "l|s", default_value = "l")]
     consistency: Consistency,
+    /// List only the read replicas
+    #[arg(long)]
+    read_replicas: bool,
 }
 
 /// Arguments of `endpoint health`.
@@ -162,7 +169,12 @@ pub(crate) async fn members(
 ) -> Result<(), Failure> {
     let printer = MembersPrinter::new(options);
     let linearizable = arguments.consistency == Consistency::Linearizable;
-    let response = member_list(options, linearizable).await?;
+    let response = if arguments.read_replicas {
+        let call = async |channel| list_replicas(channel, linearizable).await;
+        connection::request(options, Kind::Read, call).await?
+    } else {
+        member_list(options, linearizable).await?
+    };
     let priorities = Priorities::from_metadata(response.metadata()).unwrap_or_default();
     print(&printer.members(response.get_ref(), &priorities))
 }
@@ -174,6 +186,20 @@ pub(super) async fn member_list(
     let request = MemberListRequest { linearizable };
     let call = async |channel| ClusterClient::new(channel).member_list(request).await;
     connection::request(options, Kind::Read, call).await
+}
+
+/// Lists the read replicas. Fails if the server does not support them.
+pub(super) async fn list_replicas(
+    channel: Connection,
+    linearizable: bool,
+) -> Result<Response<MemberListResponse>, Status> {
+    let mut request = Request::new(MemberListRequest { linearizable });
+    request.metadata_mut().insert(READ_REPLICA, MetadataValue::from_static("true"));
+    let response = ClusterClient::new(channel).member_list(request).await?;
+    if !response.metadata().contains_key(READ_REPLICA) {
+        return Err(Status::unimplemented("this server does not support read replicas"));
+    }
+    Ok(response)
 }
 
 /// Returns the endpoints to query: those in the options, or with `of_cluster` (`--cluster`) the

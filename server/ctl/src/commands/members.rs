@@ -15,8 +15,8 @@ use tenure_api::priority::{Priorities, SET_PRIORITY};
 use tonic::Request;
 use tonic::metadata::{Ascii, MetadataValue};
 
-use super::cluster::member_list;
-use crate::connection::{self, Kind};
+use super::cluster::{READ_REPLICA, list_replicas, member_list};
+use crate::connection::{self, Connection, Kind};
 use crate::options::Options;
 use crate::output::ChangePrinter;
 use crate::quote::quote;
@@ -40,6 +40,9 @@ pub struct AddArguments {
     /// caught up
     #[arg(long)]
     learner: bool,
+    /// Make it a read replica: a learner that serves clients, and is never promoted
+    #[arg(long, conflicts_with_all = ["learner", "votes"])]
+    read_replica: bool,
     /// The voting weight of the new member, when it is promoted automatically
     #[arg(
         long,
@@ -155,16 +158,24 @@ fn votes(votes: Option<u32>) -> (&'static str, Option<String>) {
 /// Runs `tenure member add`.
 pub(crate) async fn add(options: &Options, arguments: &AddArguments) -> Result<(), Failure> {
     let printer = ChangePrinter::new(options)?;
-    let AddArguments { name, peer_urls, learner, .. } = arguments;
-    let call = async |channel| {
-        let message = MemberAddRequest { peer_urls: peer_urls.clone(), is_learner: *learner };
-        ClusterClient::new(channel)
-            .member_add(with_metadata(message, &[votes(arguments.votes)]))
-            .await
+    let AddArguments { name, peer_urls, learner, read_replica, .. } = arguments;
+    let extras = [votes(arguments.votes), (READ_REPLICA, read_replica.then(|| "true".to_owned()))];
+    let is_learner = *learner || *read_replica;
+    let call = async |channel: Connection| {
+        if *read_replica {
+            // A server that ignores the metadata would add an ordinary learner.
+            list_replicas(channel.clone(), false).await?;
+        }
+        let message = MemberAddRequest { peer_urls: peer_urls.clone(), is_learner };
+        ClusterClient::new(channel).member_add(with_metadata(message, &extras)).await
     };
     let response = connection::request(options, Kind::Write, call).await?.into_inner();
     let added = response.member.clone().unwrap_or_default();
-    let what = if added.is_learner { "added as learner to" } else { "added to" };
+    let what = match (read_replica, added.is_learner) {
+        (true, _) => "added as read replica to",
+        (false, true) => "added as learner to",
+        (false, false) => "added to",
+    };
     let mut output =
         printer.change(what, added.id, response.header, Some(&added), &response.members);
     if printer.is_simple() {

@@ -128,21 +128,29 @@ fn refused(refusal: &ChangeRefusal) -> ApiError {
     match refusal {
         ChangeRefusal::MemberNotFound => ApiError::MemberNotFound,
         ChangeRefusal::PeerUrlExists => ApiError::PeerUrlExist,
-        ChangeRefusal::NotALearner => ApiError::MemberNotLearner,
+        ChangeRefusal::NotALearner | ChangeRefusal::ReadReplica => ApiError::MemberNotLearner,
         ChangeRefusal::NotCaughtUp => ApiError::LearnerNotReady,
-        ChangeRefusal::TooManyLearners => ApiError::TooManyLearners,
+        ChangeRefusal::TooManyLearners | ChangeRefusal::TooManyReadReplicas => {
+            ApiError::TooManyLearners
+        }
         ChangeRefusal::NoVoters => ApiError::MemberNotEnoughStarted,
         ChangeRefusal::PermissionDenied => ApiError::PermissionDenied,
         ChangeRefusal::WouldLoseQuorum { .. } | ChangeRefusal::Unsafe { .. } => ApiError::Unhealthy,
     }
 }
 
-/// Converts a refused membership change to etcd's status. If the change would endanger the quorum,
-/// the metadata has the detailed reason.
+/// Converts a refused membership change to etcd's status. If etcd has no exact error for it, the
+/// metadata has the detailed reason.
 fn refused_change(refusal: &ChangeRefusal) -> Status {
     let mut status = Status::from(refused(refusal));
     match refusal {
-        ChangeRefusal::WouldLoseQuorum { .. } | ChangeRefusal::Unsafe { .. } => {
+        ChangeRefusal::TooManyReadReplicas => {
+            let reason = "remove a read replica, or raise --max-read-replicas on the voters";
+            status.metadata_mut().insert(REASON, MetadataValue::from_static(reason));
+        }
+        ChangeRefusal::ReadReplica
+        | ChangeRefusal::WouldLoseQuorum { .. }
+        | ChangeRefusal::Unsafe { .. } => {
             // The reason is plain ASCII text.
             if let Ok(reason) = refusal.to_string().parse() {
                 status.metadata_mut().insert(REASON, reason);

@@ -26,7 +26,7 @@ enum Check {
     /// Passes if a linearizable read succeeds: there is a leader, and this member has applied the
     /// latest writes.
     LinearizableRead,
-    /// Passes if this member is a voter.
+    /// Passes if this member is a voter or a read replica, and so does not wait for a promotion.
     NonLearner,
 }
 
@@ -84,10 +84,11 @@ impl Check {
             Check::LinearizableRead => {
                 handle.probe_read().await.map_err(|error| error.message().to_owned())
             }
-            Check::NonLearner if handle.service.leadership().borrow().is_learner => {
-                Err("not supported for learner".to_owned())
+            Check::NonLearner => {
+                let own = *handle.service.leadership().borrow();
+                let is_waiting = own.is_learner && !own.is_read_replica;
+                if is_waiting { Err("not supported for learner".to_owned()) } else { Ok(()) }
             }
-            Check::NonLearner => Ok(()),
             Check::DataCorruption => match handle.status().await {
                 Ok(status) if alarms::is_corrupt(&status) => {
                     Err("alarm activated: CORRUPT".to_owned())

@@ -166,6 +166,8 @@ impl Gauges {
             "Whether this member leads",
         );
         self.one("etcd_server_is_learner", is_learner, "Whether this member is a learner");
+        let is_replica = status.replica.configuration.is_read_replica(raft.id);
+        self.one("tenure_is_read_replica", is_replica, "Whether this member is a read replica");
         self.one("etcd_server_proposals_committed_total", raft.commit_index.0, "The commit index");
         self.one(
             "etcd_server_proposals_applied_total",

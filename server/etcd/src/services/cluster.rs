@@ -4,11 +4,14 @@
 //! their names and URLs.
 
 use tenure_api::ApiError;
+use tenure_api::error::REASON;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::priority::{Priorities, SET_PRIORITY};
+use tenure_kv::READ_REPLICA_LEVEL;
 use tenure_net::Url;
 use tenure_raft::{Configuration, Learner, NodeId};
 use tenure_replica::{MemberChange, MemberInfo};
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
 use crate::convert::{response, to_status};
@@ -50,6 +53,7 @@ pub(crate) struct ClusterService {
 const FORCE: &str = "tenure-force";
 const VOTES: &str = "tenure-votes";
 const REPLACES: &str = "tenure-replaces";
+const READ_REPLICA: &str = "tenure-read-replica";
 
 /// Tenure's additional options for a membership change, from the request's metadata.
 struct ChangeOptions {
@@ -76,6 +80,24 @@ impl ChangeOptions {
                 .transpose()?,
         })
     }
+}
+
+/// Whether a request to add or list members is about read replicas.
+fn is_for_replicas<T>(request: &Request<T>) -> bool {
+    request.metadata().get(READ_REPLICA).is_some_and(|value| value == "true")
+}
+
+/// Fails unless all members support read replicas. The cluster's feature level never decreases, so
+/// the result holds for every later leader.
+async fn check_replica_support(handle: &Handle) -> Result<(), Status> {
+    let level = handle.service.member().read_replica(tenure_kv::Replica::feature_level).await;
+    if level.map_err(|failure| to_status(failure.into()))? >= READ_REPLICA_LEVEL {
+        return Ok(());
+    }
+    let mut status = Status::from(ApiError::NotCapable);
+    let reason = "upgrade all members before you add a read replica";
+    status.metadata_mut().insert(REASON, MetadataValue::from_static(reason));
+    Err(status)
 }
 
 /// Validates peer URLs, and returns them sorted, as etcd does. The list must not be empty.
@@ -142,7 +164,15 @@ impl ClusterService {
         let status = self.handle.status().await?;
         let responder = self.handle.responder(status.replica.raft.hard_state.current_term.0);
         let configuration = &status.replica.configuration;
-        Ok(with_priorities(responder.member_list(list(configuration)), configuration))
+        let mut response =
+            with_priorities(responder.member_list(list(configuration)), configuration);
+        if is_for_replicas(&request) {
+            let is_replica = |id| node_id(id).is_ok_and(|id| configuration.is_read_replica(id));
+            response.get_mut().members.retain(|member| is_replica(member.id));
+            // The echo distinguishes this server from one that ignores the key.
+            response.metadata_mut().insert(READ_REPLICA, MetadataValue::from_static("true"));
+        }
+        Ok(response)
     }
 
     pub(crate) async fn member_add(
@@ -156,8 +186,17 @@ impl ClusterService {
         // A random id is unique in practice. etcd derives its ids from a hash that includes the
         // time.
         let id = node_id(self.handle.service.host().random())?;
-        let learner =
-            if is_learner { Learner::Waits } else { Learner::Joins { votes: votes.unwrap_or(1) } };
+        let learner = match (is_learner, is_for_replicas(&request)) {
+            (false, false) => Learner::Joins { votes: votes.unwrap_or(1) },
+            (true, false) => Learner::Waits,
+            (true, true) => {
+                check_replica_support(&self.handle).await?;
+                Learner::Stays
+            }
+            (false, true) => {
+                return Err(Status::invalid_argument(format!("{READ_REPLICA} needs isLearner")));
+            }
+        };
         let change = MemberChange::Add { id, peer_urls: peer_urls.clone(), learner };
         let (header, members) = make(&self.handle.for_request(&request), change, force).await?;
         let member = pb::Member { id: id.as_u64(), peer_urls, is_learner, ..pb::Member::default() };

@@ -1,15 +1,17 @@
 //! Divides this member's memory budget, follows its changes, and publishes it through the log.
 //!
 //! The smallest budget limits the size of the store's in-memory index on all members, so that a
-//! write is rejected everywhere before it exhausts the memory of any member.
+//! write is rejected everywhere before it exhausts the memory of any member. A read replica
+//! publishes no budget, so it limits nothing. It stops if the index outgrows it.
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenure_kv::{KvReplica, Replica};
 use tenure_store::ClusterCommand;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::service::Service;
@@ -61,10 +63,52 @@ pub fn max_unsaved_bytes(budget_bytes: Option<u64>) -> u64 {
     Shares::new(budget_bytes).unsaved as u64
 }
 
-/// Publishes the budget with which the member has started, and then follows `probe`.
-pub(crate) async fn run(service: Service, bytes: Option<u64>, probe: Option<MemoryProbe>) {
+/// Publishes the budget with which the member has started, and then follows `probe`. A read
+/// replica whose budget is exhausted reports that to `faults`, which stops the member.
+pub(crate) async fn run(
+    service: Service,
+    bytes: Option<u64>,
+    probe: Option<MemoryProbe>,
+    faults: mpsc::UnboundedSender<String>,
+) {
     let budget = watch::Sender::new(bytes.unwrap_or(0));
-    tokio::join!(publish(&service, budget.subscribe()), follow(&service, probe, &budget));
+    tokio::join!(
+        publish(&service, budget.subscribe()),
+        follow(&service, probe, &budget),
+        guard_replica(&service, &budget, faults)
+    );
+}
+
+/// Enforces the budget of a read replica, which cannot reject the writes that exceed it.
+async fn guard_replica(
+    service: &Service,
+    budget: &watch::Sender<u64>,
+    faults: mpsc::UnboundedSender<String>,
+) {
+    let mut leadership = service.member().leadership();
+    while leadership.wait_for(|own| own.is_read_replica).await.is_ok() {
+        let bytes = *budget.borrow();
+        if bytes > 0 {
+            service.shared.replica_index_limit_bytes.store(bytes / 3 * 2, Ordering::Relaxed);
+            // The index may slightly exceed two thirds of the voters' budget, and a replica with
+            // that same budget must survive this.
+            let excessive = move |replica: &Replica| {
+                Some(replica.store().index_bytes()).filter(|&it| it > bytes / 6 * 5)
+            };
+            // Only the current state counts, so that a restart helps once keys have been deleted.
+            if let Ok(Some(_)) = service.member().inspect(excessive).await
+                && let Ok(Some(index_bytes)) = service.member().read_replica(excessive).await
+            {
+                let _ = faults.send(format!(
+                    "this read replica has a memory budget of {bytes} bytes, and the cluster's \
+                     data needs {}: give it more memory, or raise --memory-budget-bytes",
+                    index_bytes / 2 * 3
+                ));
+                return;
+            }
+        }
+        sleep(PROBE_INTERVAL).await;
+    }
 }
 
 /// Adjusts this member's own limits to the memory limit, even while there is no quorum.
@@ -110,6 +154,8 @@ async fn publish(service: &Service, mut budget: watch::Receiver<u64>) {
 
 fn correction(replica: &Replica, bytes: u64) -> Option<ClusterCommand> {
     let member = replica.node().id().as_u64();
+    let is_replica = replica.applied_configuration().is_read_replica(replica.node().id());
+    let bytes = if is_replica { 0 } else { bytes };
     let budgets = replica.store().memory_budgets();
     let is_member = |id: u64| replica.applied_configuration().members().any(|it| it.as_u64() == id);
     if is_member(member) && budgets.get(&member).copied().unwrap_or(0) != bytes {

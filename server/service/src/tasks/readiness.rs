@@ -1,9 +1,9 @@
 //! Detects when a member is ready to serve, and reports that to its supervisor and in the log.
 //!
 //! A member that restarts or joins can be far behind, and its clients would have to wait or be
-//! rejected. The member is ready when it has completed a linearizable read, and is either a voter
-//! or a learner that waits for manual promotion. If it requires authentication, that must be
-//! enabled too.
+//! rejected. The member is ready when it has completed a linearizable read, and is a voter, a read
+//! replica, or a learner that waits for manual promotion. If it requires authentication, that must
+//! be enabled too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,8 +70,8 @@ async fn joins(
     leadership.wait_for(|now| now.is_learner && now.leader_id.is_some()).await.map(drop)
 }
 
-/// Waits until the member has completed a linearizable read as a voter, or as a learner that awaits
-/// manual promotion. Returns false if the member stops first.
+/// Waits until the member has completed a linearizable read as a voter, a read replica, or a
+/// learner that awaits manual promotion. Returns false if the member stops first.
 async fn catch_up(service: &Service) -> bool {
     let mut leadership = service.shared.leadership.clone();
     loop {
@@ -79,7 +79,7 @@ async fn catch_up(service: &Service) -> bool {
         else {
             return false;
         };
-        if (!now.is_learner || awaits_manual_promotion(service).await)
+        if (!now.is_learner || now.is_read_replica || awaits_manual_promotion(service).await)
             && service.read().await.is_ok()
             && !service.awaits_auth()
         {
@@ -105,7 +105,7 @@ async fn tell_progress(service: &Service, on_phase: &OnPhase) {
     let Ok(status) = service.status().await else { return };
     let applied = status.replica.raft.last_applied.0;
     let committed = status.replica.raft.commit_index.0;
-    let what = match (now.leader_id, now.is_learner) {
+    let what = match (now.leader_id, now.is_learner && !now.is_read_replica) {
         (None, _) => "waiting for a leader",
         (Some(_), true) => "joining as a learner, which has no vote yet",
         (Some(_), false) if service.knows_users() && service.awaits_auth() => {

@@ -48,27 +48,19 @@ pub fn advertise(
 ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     Box::pin(async move {
         let mut members = service.member().membership();
-        // The format requires two distinct server ports. Nothing connects to them.
-        let line = address.map(|address| {
-            let address = address.url().address();
-            let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-            let for_clients =
-                if lists_client_address { format!(";{address}") } else { String::new() };
-            format!("{host}:0:1:participant{for_clients}")
-        });
         loop {
             // While etcd leads, the command cannot be proposed: etcd's log has no equivalent.
             if service.predecessor().is_some() {
                 sleep(RETRY).await;
                 continue;
             }
-            let line = line.clone();
+            let address = address.clone();
             let now_ms = time_ms(&service);
-            match service
-                .member()
-                .read_replica(move |replica| correction(replica, line.as_deref(), now_ms))
-                .await
-            {
+            let correct = move |replica: &Replica| {
+                let line = address.map(|it| own_line(replica, &it, lists_client_address));
+                correction(replica, line.as_deref(), now_ms)
+            };
+            match service.member().read_replica(correct).await {
                 Ok(Some(command)) if service.execute_on_tree(command.clone(), 0).await.is_ok() => {}
                 Ok(None) => {
                     if let Ok(Err(_)) = timeout(INTERVAL, members.changed()).await {
@@ -79,6 +71,17 @@ pub fn advertise(
             }
         }
     })
+}
+
+/// Returns the value for this member's `server.ID=` line.
+fn own_line(replica: &Replica, address: &Address, lists_client_address: bool) -> String {
+    let address = address.url().address();
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let is_voter = replica.applied_configuration().is_voter(replica.node().id());
+    let role = if is_voter { "participant" } else { "observer" };
+    let for_clients = if lists_client_address { format!(";{address}") } else { String::new() };
+    // The format requires two distinct server ports. Nothing connects to them.
+    format!("{host}:0:1:{role}{for_clients}")
 }
 
 /// Returns the command that corrects `/zookeeper/config`, or `None` if the znode is up to date.

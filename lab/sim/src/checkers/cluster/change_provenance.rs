@@ -290,7 +290,9 @@ impl Wanted {
                 known.remove(id);
             }
             Wanted::Change(MemberChange::Promote { id, votes: wanted, replaces }) => {
-                learners.remove(id);
+                if learners.remove(id) == Some(Learner::Stays) {
+                    return false;
+                }
                 let inherited = replaces.and_then(|old| {
                     known.remove(&old);
                     votes.remove(&old)

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use tenure_kv::KvReplica;
 use tenure_raft::{Configuration, Event, Index, Learner, NodeId, RoleKind};
 use tenure_replica::{
-    ChangeApplied, ChangeFailure, ChangeMembers, ChangeRefusal, MemberChange, MemberInfo,
+    ChangeApplied, ChangeFailure, ChangeMembers, ChangeRefusal, MemberChange, MemberInfo, Options,
     PeerMessage, RequestId,
 };
 use tenure_sim_cluster::history::History;
@@ -193,14 +193,9 @@ fn check_true(
         Err(ChangeFailure::Refused(ChangeRefusal::PeerUrlExists)) if is_taken(past, change) => {
             Ok(())
         }
-        Err(ChangeFailure::Refused(why)) => check_refusal(
-            past,
-            *committed,
-            moment.plan.cluster.replica.max_learners,
-            change,
-            *force,
-            why,
-        ),
+        Err(ChangeFailure::Refused(why)) => {
+            check_refusal(past, *committed, &moment.plan.cluster.replica, change, *force, why)
+        }
         Err(ChangeFailure::Failed(_)) => Ok(()),
     }
 }
@@ -267,7 +262,7 @@ fn check_done(
 fn check_refusal(
     past: &[(Index, Configuration)],
     asked: Index,
-    max_learners: usize,
+    options: &Options,
     change: &MemberChange,
     force: bool,
     refusal: &ChangeRefusal,
@@ -297,7 +292,16 @@ fn check_refusal(
             was(&|then| then.learners.contains_key(id))
         }
         (ChangeRefusal::TooManyLearners, MemberChange::Add { learner: Learner::Waits, .. }) => {
-            was(&|then| waiting(then) >= max_learners)
+            was(&|then| waiting(then) >= options.max_learners)
+        }
+        (ChangeRefusal::TooManyReadReplicas, MemberChange::Add { learner: Learner::Stays, .. }) => {
+            let is_replica = |learner: &&Learner| **learner == Learner::Stays;
+            was(&|then| {
+                then.learners.values().filter(is_replica).count() >= options.max_read_replicas
+            })
+        }
+        (ChangeRefusal::ReadReplica, MemberChange::Promote { id, .. }) => {
+            was(&|then| then.is_read_replica(*id))
         }
         (ChangeRefusal::NoVoters, MemberChange::Remove { id }) => {
             was(&|then| then.voters.iter().all(|(voter, _)| voter == *id))
@@ -313,6 +317,8 @@ fn check_refusal(
             | ChangeRefusal::NotALearner
             | ChangeRefusal::NotCaughtUp
             | ChangeRefusal::TooManyLearners
+            | ChangeRefusal::TooManyReadReplicas
+            | ChangeRefusal::ReadReplica
             | ChangeRefusal::NoVoters
             | ChangeRefusal::PermissionDenied,
             _,
@@ -371,7 +377,7 @@ mod tests {
         let past = [(Index(0), with_voters(&[1])), (Index(5), with_voters(&[1, 2]))];
         let assess_since = |asked, id, refusal| {
             let change = MemberChange::Remove { id: node(id) };
-            check_refusal(&past, Index(asked), 1, &change, false, &refusal)
+            check_refusal(&past, Index(asked), &Options::default(), &change, false, &refusal)
         };
         let checker = |id, refusal| assess_since(5, id, refusal);
         checker(3, ChangeRefusal::MemberNotFound).unwrap();

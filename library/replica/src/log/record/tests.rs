@@ -19,7 +19,11 @@ fn voters() -> impl Strategy<Value = Voters> {
 }
 
 fn learners() -> impl Strategy<Value = Learner> {
-    prop_oneof![Just(Learner::Waits), (1..=u32::MAX).prop_map(|votes| Learner::Joins { votes })]
+    prop_oneof![
+        Just(Learner::Waits),
+        Just(Learner::Stays),
+        (1..=u32::MAX).prop_map(|votes| Learner::Joins { votes })
+    ]
 }
 
 fn configurations() -> impl Strategy<Value = Configuration> {

@@ -31,8 +31,13 @@ impl Leader {
 
     fn next(&self, change: &MemberChange) -> NextConfiguration {
         let Leader { cluster, configuration, is_caught_up } = self;
-        let view =
-            LeaderView { cluster, configuration, is_caught_up: *is_caught_up, max_learners: 1 };
+        let view = LeaderView {
+            cluster,
+            configuration,
+            is_caught_up: *is_caught_up,
+            max_learners: 1,
+            max_read_replicas: 1,
+        };
         change.next_configuration(&view)
     }
 

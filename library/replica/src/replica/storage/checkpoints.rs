@@ -86,8 +86,9 @@ impl<M: StateMachine> Checkpoints<M> {
         if self.needs_feature_level && !state.has_feature_level() {
             return false;
         }
+        let may_vote = |id| !shared.node.configuration().is_read_replica(id);
         let due = ScheduleInputs {
-            is_held: shared.node.snapshots_sent().next().is_some() && !space.is_short(),
+            is_held: shared.node.snapshots_sent_to(may_vote).next().is_some() && !space.is_short(),
             is_urgent: space.is_urgent(shared.now),
             is_short: space.is_short(),
             unsaved_bytes: slot.unsaved_bytes(),

@@ -1,5 +1,8 @@
 //! Decides how much of the log is kept, and compacts the entries that a checkpoint covers and no
 //! follower or continuous backup needs.
+//!
+//! A read replica is never kept more than `catch_up_bytes`, which the log may keep in any case. If
+//! it lags further, it is sent the changes between checkpoints until it is within that distance.
 
 use tenure_raft::{EntryId, Index, Node};
 
@@ -19,12 +22,37 @@ pub(super) struct Retention {
     log_size: LogSize,
     /// Whether more of the log is kept than usual, because a lagging follower needs it.
     is_log_held: bool,
+    /// Whether more entries are kept than usual, because a lagging read replica needs them.
+    is_held_for_replica: bool,
     archived: BackupProgress,
+}
+
+/// The last log indexes that the responsive followers no longer need.
+struct Unneeded {
+    /// The index for the voters, and for the learners that may become voters.
+    by_voters: u64,
+    by_replicas: u64,
+}
+
+impl Unneeded {
+    fn up_to(limit: u64, node: &Node) -> Unneeded {
+        let is_replica = |id| node.configuration().is_read_replica(id);
+        let before = |needed: Option<Index>| needed.map_or(limit, |it| it.previous().0.min(limit));
+        Unneeded {
+            by_voters: before(node.oldest_index_needed_by(|id| !is_replica(id))),
+            by_replicas: before(node.oldest_index_needed_by(is_replica)),
+        }
+    }
 }
 
 impl Retention {
     pub(super) fn new(log_size: LogSize) -> Retention {
-        Retention { log_size, is_log_held: false, archived: BackupProgress::default() }
+        Retention {
+            log_size,
+            is_log_held: false,
+            is_held_for_replica: false,
+            archived: BackupProgress::default(),
+        }
     }
 
     pub(super) fn on_applied(&mut self, index: Index, entry_bytes: u64) {
@@ -35,6 +63,7 @@ impl Retention {
     pub(super) fn reset(&mut self, index: Index, options: &Options) {
         self.log_size = LogSize::new(index.0, options.log_mark_bytes());
         self.is_log_held = false;
+        self.is_held_for_replica = false;
     }
 
     /// Estimates the size of the applied entries after `index`, in bytes.
@@ -53,15 +82,16 @@ impl Retention {
         covered: u64,
     ) {
         let usual = self.usual_start(&shared.options, space, covered);
-        let needed = shared
-            .node
-            .oldest_needed_index()
-            .map_or(usual, |needed| needed.previous().0.min(usual));
+        let Unneeded { by_voters, by_replicas } = Unneeded::up_to(usual, &shared.node);
         let is_short = space.is_short();
         let max_held_bytes =
             if is_short { 0 } else { shared.options.held_log_bytes(slot.size_bytes()) };
-        let through = Index(self.log_size.start_of(covered, max_held_bytes).max(needed));
+        let through = Index(self.log_size.start_of(covered, max_held_bytes).max(by_voters));
         self.is_log_held = through.0 < usual;
+        let replica_bytes = max_held_bytes.min(shared.options.catch_up_bytes);
+        let for_replicas = self.log_size.start_of(covered, replica_bytes).max(by_replicas);
+        self.is_held_for_replica = for_replicas < usual;
+        let through = through.min(Index(for_replicas));
         let through = through.min(self.unneeded_by_archive(&shared.options, space, covered));
         let log = shared.node.log();
         if through <= log.start().index {
@@ -82,13 +112,15 @@ impl Retention {
         slot: &Slot<M>,
         space: &DiskSpace,
     ) {
-        if !self.is_log_held {
+        if !self.is_log_held && !self.is_held_for_replica {
             return;
         }
         let covered = shared.node.log().snapshot().last_included.index.0;
         let usual = self.usual_start(&shared.options, space, covered);
-        let is_needed = shared.node.oldest_needed_index().is_some_and(|needed| needed.0 <= usual);
-        if !is_needed {
+        let Unneeded { by_voters, by_replicas } = Unneeded::up_to(usual, &shared.node);
+        if self.is_log_held && by_voters == usual
+            || self.is_held_for_replica && by_replicas == usual
+        {
             self.compact_log(shared, slot, space, covered);
         }
     }

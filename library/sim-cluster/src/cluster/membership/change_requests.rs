@@ -88,7 +88,9 @@ impl<W: Workload> Cluster<W> {
                 let kinds =
                     [Learner::Joins { votes: 1 }, Learner::Joins { votes: 2 }, Learner::Waits];
                 let peer_urls = draw_urls(id, 1, &ids, random);
-                Some(MemberChange::Add { id, peer_urls, learner: random.pick(&kinds) })
+                let is_replica = random.chance(self.plan.faults.read_replica_ppm);
+                let learner = if is_replica { Learner::Stays } else { random.pick(&kinds) };
+                Some(MemberChange::Add { id, peer_urls, learner })
             }
             // This member may have been removed already, or never added.
             3 if random.chance(CERTAIN_PPM / 4) => {

@@ -132,6 +132,13 @@ impl<W: Workload> Cluster<W> {
         draft.change(&mut self.nemesis.random, &available);
         let Draft { voters, mut learners } = draft;
         learners.retain(|id, _| voters.iter().all(|(voter, _)| voter != id));
+        for (id, learner) in &mut learners {
+            if !current.learners.contains_key(id)
+                && self.nemesis.random.chance(self.plan.faults.read_replica_ppm)
+            {
+                *learner = Learner::Stays;
+            }
+        }
         let voters = Voters::weighted(voters);
         let quorums = self.draw_quorums(voters.total_votes());
         Configuration { voters: voters.with_quorums(quorums), learners, ..Configuration::default() }
