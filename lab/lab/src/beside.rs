@@ -21,11 +21,11 @@ use crate::story;
 
 /// The script commands that only work with Raft, and not with the models of other protocols. The
 /// web page is given this list.
-pub(crate) const UNSUPPORTED_VERBS: [&str; 31] = [
+pub(crate) const UNSUPPORTED_VERBS: [&str; 32] = [
     "stall", "peek", "transfer", "lease", "renew", "revoke", "claim", "look", "use", "release",
     "add", "remove", "delete", "swap", "all", "both", "raise", "send", "again", "lose", "delay",
     "double", "reorder", "fill", "rot", "drift", "snapshot", "compact", "learner", "promote",
-    "replace",
+    "replace", "replica",
 ];
 
 /// Returns the name and title of every other scene that has the same script as `scene`.
@@ -243,6 +243,7 @@ mod tests {
             "learner n1 n2",
             "promote n1 n2",
             "replace n1 n2 n3",
+            "replica n1 n2",
         ];
         let is_unknown = |step: &&str| {
             let steps = script::parse(&format!("1 {step}"), 3, 2_000)

@@ -49,6 +49,7 @@
 //! 700 transfer n1 n2     the leader n1 transfers its leadership to n2
 //! 800 add n1 n4          requests at n1 that n4 is added; `remove n1 n3` removes n3
 //! 800 learner n1 n4      adds n4 as a learner; `promote n1 n4` makes it a voter
+//! 800 replica n1 n4      adds n4 as a read replica
 //! 900 replace n1 n4 n3   promotes the learner n4 in place of n3, which is removed
 //! ```
 //!
@@ -281,6 +282,7 @@ impl Words<'_> {
             }
             "add" => self.add(Learner::Joins { votes: 1 })?,
             "learner" => self.add(Learner::Waits)?,
+            "replica" => self.add(Learner::Stays)?,
             "promote" => {
                 self.change(2, |id| MemberChange::Promote { id, votes: None, replaces: None })?
             }

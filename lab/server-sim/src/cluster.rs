@@ -279,9 +279,9 @@ impl Cluster {
         client.can_read().await && client.put_padding(1).await.is_ok()
     }
 
-    /// Whether a server that has joined the cluster may still be a learner.
+    /// Whether a server that has joined the cluster may still wait for its promotion.
     async fn may_be_learner(&self, server: &Server) -> bool {
-        if !server.join_existing.get() {
+        if !server.join_existing.get() || server.is_read_replica.get() {
             return false;
         }
         let Some(client) = self.dialer.root(server.index, TIMEOUT).await else { return true };

@@ -87,6 +87,9 @@ kinds! {
         DifferingSnapshots,
         /// One member is a learner during the last faults, and clients use it like the others.
         Learner,
+        /// The cluster has a read replica with little memory during further faults, and is
+        /// recovered from a read replica in the disaster `Forced`.
+        ReadReplica,
         /// The members enable authentication themselves, as with `--root-password-file`.
         RootPassword,
         /// The members' memory limits are raised and lowered while they run.
@@ -254,7 +257,11 @@ impl Feature {
             Self::Upgrade | Self::DamagedValues | Self::ShortLogHold | Self::DifferingRetention => {
                 20
             }
-            Self::Learner | Self::RootPassword | Self::Resizes | Self::Placement => 25,
+            Self::Learner
+            | Self::RootPassword
+            | Self::Resizes
+            | Self::Placement
+            | Self::ReadReplica => 25,
             Self::GreedyClients | Self::BucketTearing | Self::SharedBucket => 15,
             Self::DeletedObjects | Self::DifferingKey | Self::DifferingBucket => 12,
         }
@@ -270,6 +277,7 @@ impl Feature {
             Self::BucketSlow,
             Self::PartialPartitions,
             Self::Placement,
+            Self::ReadReplica,
         ];
         features.into_iter().zip(1..).find_map(|(it, number)| (it == self).then_some(number))
     }

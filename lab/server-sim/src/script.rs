@@ -59,6 +59,9 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
     if plan.has(Feature::Placement) {
         Box::pin(faults::placement::check(&cluster)).await;
     }
+    if cluster.uses(Feature::ReadReplica) {
+        Box::pin(operator::run_read_replica(&cluster)).await;
+    }
     epoch.finish(&cluster).await;
 
     cluster.is_over.set(true);

@@ -46,6 +46,7 @@ mod raft_one_dies;
 mod raft_remembers;
 mod raft_split;
 mod raft_two_writers;
+mod read_replicas;
 mod ready_flag;
 mod ready_znode;
 mod relay;
@@ -122,7 +123,7 @@ pub(crate) const CHAPTERS: &[Chapter] = &[
     Chapter {
         title: "Membership changes and log compaction",
         about: "Raft paper §6, §7",
-        scenes: &[new_members::SCENE, joint_split::SCENE, snapshot::SCENE],
+        scenes: &[new_members::SCENE, joint_split::SCENE, read_replicas::SCENE, snapshot::SCENE],
     },
     Chapter {
         title: "Clients",

@@ -20,6 +20,7 @@ use tenure_workload::Client;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use super::read_replica::make_read_replica;
 use super::{
     add_all, announce, await_rejection, despite_faults, force, let_members_meet, replace, start,
     stop, wipe,
@@ -357,6 +358,11 @@ impl Recovery {
     async fn force_one(&self, servers: &[Rc<Server>]) {
         let cluster = &*self.cluster;
         let (survivor, lost) = servers.split_at(1);
+        if !survivor[0].has_old_release.get() && cluster.uses(Feature::ReadReplica) {
+            make_read_replica(cluster, &survivor[0]).await;
+            survivor[0].join_existing.set(false);
+            let_members_meet(cluster).await;
+        }
         stop(survivor).await;
         if cluster.percent(50) {
             // The survivor, which is down, misses both this write and the new member.

@@ -11,6 +11,7 @@ mod declared;
 mod disasters;
 mod learner;
 mod mistakes;
+mod read_replica;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -25,6 +26,7 @@ pub(crate) use self::declared::DeclaredOperator;
 pub(crate) use self::disasters::Recovery;
 pub(crate) use self::learner::with_learner;
 pub(crate) use self::mistakes::{bootstrap, make};
+pub(crate) use self::read_replica::run_read_replica;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, error_of};
 use crate::coverage::Event;
 use crate::faults;
@@ -176,6 +178,7 @@ async fn force(cluster: &Cluster, survivor: &Rc<Server>) {
     tracing::info!("operator: forces {}", survivor.name());
     cluster.servers.iter().for_each(|server| server.is_healthy.set(server.index == survivor.index));
     survivor.force_new_cluster.set(true);
+    survivor.is_read_replica.set(false);
     cluster.forced_clusters.update(|count| count + 1);
     despite_faults(cluster, async { survivor.start() }).await;
     cluster.settle().await;

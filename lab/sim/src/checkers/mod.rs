@@ -61,6 +61,7 @@ checkers! {
     change_provenance: cluster::change_provenance::ChangeProvenance,
     change_responses: cluster::change_responses::ChangeResponses,
     addresses: cluster::addresses::AddressesUnique,
+    read_replicas: cluster::read_replicas::ReadReplicas,
     stickiness: raft::stickiness::Stickiness,
     transfers: raft::transfers::Transfers,
     placement: cluster::placement::TransferRate,

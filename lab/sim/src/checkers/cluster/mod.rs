@@ -7,6 +7,7 @@ pub(super) mod change_responses;
 pub(super) mod convergence;
 pub(super) mod membership;
 pub(super) mod placement;
+pub(super) mod read_replicas;
 pub(super) mod recovery;
 pub(super) mod resources;
 pub(super) mod unknown_peers;

@@ -1,0 +1,87 @@
+//! Checks that read replicas are no burden on the other members, however slow or full they are.
+//!
+//! Other checkers cover the rest: replicas count in no quorum, are never promoted on request, and
+//! give their clients the guarantees of a voter.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use tenure_kv::Replica;
+use tenure_raft::{Index, Learner, Node, NodeId, RoleKind, Term};
+use tenure_replica::{LogJob, Options};
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::observation::Observation;
+
+const HOLDS_NO_LOG: &str = "replica-holds-no-log";
+const RAISES_NO_ALARM: &str = "replica-raises-no-alarm";
+const TAKES_TURNS: &str = "replicas-read-in-turn";
+/// A lower bound on the size of an entry.
+const MIN_ENTRY_BYTES: u64 = 8;
+
+/// Checks the logs, log reads and space reports of the members that know of a read replica.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct ReadReplicas {
+    /// The index of the checkpoint with which each term's leader was first seen. The log before
+    /// that checkpoint may be left over from an earlier start.
+    first_checkpoints: BTreeMap<Term, Index>,
+}
+
+impl Checker for ReadReplicas {
+    const RULES: &'static [&'static str] = &[HOLDS_NO_LOG, RAISES_NO_ALARM, TAKES_TURNS];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        let Observation::Settled { member, log_jobs, .. } = observation else { return Ok(()) };
+        let node = member.node();
+        if !node.configuration().learners.values().any(|&it| it == Learner::Stays) {
+            return Ok(());
+        }
+        check_alarms(member.replica)?;
+        if node.role() != RoleKind::Leader {
+            return Ok(());
+        }
+        // The other operators can make a replica of a member whose read is already queued.
+        if moment.plan.cluster.faults.ask_any_member {
+            check_reads(node, log_jobs)?;
+        }
+        self.check_log(node, &moment.plan.cluster.replica)
+    }
+}
+
+impl ReadReplicas {
+    /// Checks that a leader's log is compacted to `catch_up_bytes`, if only read replicas lag.
+    fn check_log(&mut self, node: &Node, options: &Options) -> Verdict {
+        let covered = node.log().snapshot().last_included.index;
+        let first = *self.first_checkpoints.entry(node.current_term()).or_insert(covered);
+        let may_vote = |id| !node.configuration().is_read_replica(id);
+        let is_needed = node.match_indexes().any(|(id, index)| may_vote(id) && index < covered)
+            || node.snapshots_sent_to(may_vote).next().is_some();
+        if covered == first || is_needed {
+            return Ok(());
+        }
+        let kept = covered.0 - node.log().start().index.0;
+        require(HOLDS_NO_LOG, kept * MIN_ENTRY_BYTES <= options.catch_up_bytes, || {
+            format!("{} keeps {kept} entries before {covered}, which no voter needs", node.id())
+        })
+    }
+}
+
+fn check_alarms(replica: &Replica) -> Verdict {
+    let node = replica.node();
+    let is_other_replica =
+        |&id: &NodeId| id != node.id() && node.configuration().is_read_replica(id);
+    let short = replica.status().short;
+    require(RAISES_NO_ALARM, !short.iter().any(is_other_replica), || {
+        format!("{} reports that {short:?} of {} lack space", node.id(), node.configuration())
+    })
+}
+
+fn check_reads(node: &Node, log_jobs: &VecDeque<LogJob>) -> Verdict {
+    let is_replica = |id| node.configuration().is_read_replica(id);
+    let reads =
+        log_jobs.iter().filter(|job| matches!(job, LogJob::Read { to, .. } if is_replica(*to)));
+    let count = reads.count();
+    require(TAKES_TURNS, count <= 1, || {
+        format!("the next write of {} waits for {count} reads for read replicas", node.id())
+    })
+}
