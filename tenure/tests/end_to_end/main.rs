@@ -57,6 +57,7 @@ mod placement;
 mod ports;
 mod process;
 mod quotas;
+mod read_replicas;
 mod readiness;
 mod recipes;
 mod restarts;

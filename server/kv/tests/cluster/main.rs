@@ -9,6 +9,7 @@ mod full_disks;
 mod harness;
 mod incremental;
 mod members;
+mod read_replicas;
 mod survivors;
 mod three_members;
 mod unknown_peers;

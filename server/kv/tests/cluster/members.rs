@@ -10,7 +10,7 @@ use tenure_store::Command;
 
 use crate::harness::{Cluster, Disks, Reply, id, url};
 
-fn add(number: u64, learner: Learner) -> MemberChange {
+pub(crate) fn add(number: u64, learner: Learner) -> MemberChange {
     MemberChange::Add { id: id(number), peer_urls: url(number), learner }
 }
 
@@ -25,7 +25,7 @@ fn promote(number: u64, replaces: Option<u64>) -> MemberChange {
 const JOINS: Learner = Learner::Joins { votes: 1 };
 
 /// Requests a membership change at member `at`, and waits for the response.
-fn change(
+pub(crate) fn change(
     cluster: &mut Cluster,
     at: u64,
     change: MemberChange,
