@@ -108,11 +108,10 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         pb::frame::Body::ForwardMissing(missing) => {
             Frame::Message(PeerMessage::ForwardMissing(parse_forward_missing(missing)?))
         }
-        pb::frame::Body::MembersRequest(pb::MembersRequest { oldest_version, newest_version }) => {
-            Frame::MembersRequest {
-                versions: Versions { oldest: oldest_version, newest: newest_version },
-            }
-        }
+        pb::frame::Body::MembersRequest(request) => Frame::MembersRequest {
+            versions: Versions { oldest: request.oldest_version, newest: request.newest_version },
+            is_read_replica: request.is_read_replica,
+        },
         pb::frame::Body::Members(members) => Frame::Members(parse_members(members)?),
         pb::frame::Body::ChangeMembers(asked) => {
             Frame::Message(PeerMessage::ChangeMembers(parse_change_members(asked)?))

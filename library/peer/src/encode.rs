@@ -113,11 +113,18 @@ fn repair(message: &Repair) -> pb::Repair {
 }
 
 /// Appends a request for the member list to `out`, as one frame.
-pub fn encode_members_request(versions: crate::Versions, out: &mut BytesMut) {
-    let request =
-        pb::MembersRequest { oldest_version: versions.oldest, newest_version: versions.newest };
+pub fn encode_members_request(
+    versions: crate::Versions,
+    is_read_replica: bool,
+    out: &mut BytesMut,
+) {
+    let request = pb::MembersRequest {
+        oldest_version: versions.oldest,
+        newest_version: versions.newest,
+        is_read_replica,
+    };
     let result = put_frame(pb::frame::Body::MembersRequest(request), MAX_HANDSHAKE_BYTES, out);
-    assert!(result.is_ok(), "two numbers are short");
+    assert!(result.is_ok(), "two numbers and a flag are short");
 }
 
 /// Appends the response to a request for the member list to `out`, as one frame. Fails if the frame

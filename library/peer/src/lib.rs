@@ -114,6 +114,8 @@ pub enum Frame {
     MembersRequest {
         /// The sender's [`VERSIONS`].
         versions: Versions,
+        /// Whether the sender is a running read replica that looks for a leader.
+        is_read_replica: bool,
     },
     /// The response to a request for the member list.
     Members(Members),

@@ -243,6 +243,9 @@ pub struct MembersRequest {
     pub newest_version: u32,
     #[prost(uint32, tag = "2")]
     pub oldest_version: u32,
+    /// Whether the sender is a running read replica that looks for a leader.
+    #[prost(bool, tag = "3")]
+    pub is_read_replica: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Members {

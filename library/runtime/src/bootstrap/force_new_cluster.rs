@@ -151,7 +151,7 @@ async fn sign_of_life(
             }
             Err(error) => return Some(error.to_string()),
         };
-        match request_members_on(stream).await {
+        match request_members_on(stream, false).await {
             Ok(members) => cluster
                 .is_rival(member, members.cluster_id, members.history_id)
                 .then(|| "it responds".to_owned()),
@@ -216,12 +216,13 @@ async fn identify(stream: Socket, tls: Option<Arc<Tls>>, cluster: OldCluster) ->
         Frame::Handshake(Handshake { hello, .. }) => cluster
             .is_rival(hello.from, hello.cluster_id, hello.history_id)
             .then(|| format!("member {:x}", hello.from.as_u64())),
-        Frame::MembersRequest { .. } => {
+        Frame::MembersRequest { is_read_replica: false, .. } => {
             Some("a server that has this flag too, or is looking for its cluster".to_owned())
         }
         Frame::HandshakeReply(_)
         | Frame::Message(_)
         | Frame::Members(_)
+        | Frame::MembersRequest { is_read_replica: true, .. }
         | Frame::Keepalive
         | Frame::Relay(_)
         | Frame::Request(_)

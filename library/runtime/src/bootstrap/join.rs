@@ -50,7 +50,7 @@ pub(crate) async fn find_assignment(
     let mut objection = None;
     while Instant::now() < deadline {
         for url in &urls {
-            match tokio::time::timeout(RESPONSE_TIMEOUT, ask(url, host, tls)).await {
+            match tokio::time::timeout(RESPONSE_TIMEOUT, ask(url, host, tls, false)).await {
                 Ok(Ok(response)) => {
                     match assignment_in(response, founders.own_urls(), advertised, names) {
                         // Retry for a short time: the list may be stale, from before that member
@@ -84,16 +84,24 @@ fn has_started(list: &Members, id: NodeId) -> bool {
     list.members.iter().any(|member| member.id == id && !member.name.is_empty())
 }
 
-/// Connects to `url`, and requests the member list.
-pub(super) async fn ask(url: &Url, host: &Host, tls: &Tls) -> io::Result<Members> {
+/// Connects to `url`, and requests the member list. `is_read_replica` describes this member.
+pub(super) async fn ask(
+    url: &Url,
+    host: &Host,
+    tls: &Tls,
+    is_read_replica: bool,
+) -> io::Result<Members> {
     let stream = host.connect(url).await?;
-    request_members_on(tls::connect(url, stream, tls).await?).await
+    request_members_on(tls::connect(url, stream, tls).await?, is_read_replica).await
 }
 
 /// Requests the member list on a newly opened connection.
-pub(crate) async fn request_members_on(mut stream: tls::Stream) -> io::Result<Members> {
+pub(crate) async fn request_members_on(
+    mut stream: tls::Stream,
+    is_read_replica: bool,
+) -> io::Result<Members> {
     let mut out = BytesMut::new();
-    encode_members_request(VERSIONS, &mut out);
+    encode_members_request(VERSIONS, is_read_replica, &mut out);
     stream.write_all(&out).await?;
     let mut decoder = FrameDecoder::new();
     // Allow a large response: this server opened the connection, to an address that the operator

@@ -34,7 +34,9 @@ pub(crate) async fn discover_members(transport: Arc<TransportContext>) {
             if leadership.borrow().leader_id.is_some() {
                 break;
             }
-            let response = timeout(INTERVAL, ask(&url, &transport.host, &transport.tls)).await;
+            let is_read_replica = leadership.borrow().is_read_replica;
+            let request = ask(&url, &transport.host, &transport.tls, is_read_replica);
+            let response = timeout(INTERVAL, request).await;
             let Ok(Ok(theirs)) = response else { continue };
             dial_members(news(&own, theirs), &transport).await;
         }

@@ -220,7 +220,7 @@ pub(crate) async fn respond(
     let Handshake { versions, hello, lane, peer_urls, is_request } =
         match next_frame(stream, decoder).await? {
             Frame::Handshake(handshake) => handshake,
-            Frame::MembersRequest { versions } => {
+            Frame::MembersRequest { versions, .. } => {
                 check_versions(versions).map_err(invalid)?;
                 encode_members(&transport.member_list.borrow().for_joiners, &mut out)
                     .map_err(invalid)?;
