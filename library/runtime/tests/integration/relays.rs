@@ -158,13 +158,15 @@ async fn a_relay_passes_on_that_the_leader_has_crashed() {
     let cluster = Cluster::new(5, 3);
     let members = start_all(&cluster, 3).await;
     cut(&cluster, 0, 1);
-    sleep(8 * SECOND).await;
+    // The crash comes between two keepalives, whose refusal would close the tunnel too.
+    sleep(Duration::from_millis(8270)).await;
     cluster.machine(1).crash(Crash::Process);
     let mut leadership = members[0].leadership();
     let term = leadership.borrow().raft_term;
+    sleep(SECOND / 100).await;
+    assert!(!members[0].metrics().peers.has_connection(members[1].id()));
     // The failure detector would need three heartbeat intervals.
     timeout(SECOND / 6, leadership.wait_for(|it| it.raft_term > term)).await.unwrap().unwrap();
-    assert!(!members[0].metrics().peers.has_connection(members[1].id()));
 }
 
 #[tokio::test(start_paused = true)]
