@@ -2,17 +2,19 @@
 //!
 //! All waiting reads share one read index request to the leader. Reads that arrive while it is in
 //! flight share the next request, which is sent early if the first takes long. A read has no
-//! effect, so a request that was lost or rejected is simply retried.
+//! effect, so a request that was lost or rejected is simply retried. A request without a response
+//! stays valid meanwhile, because the response may only be slow.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use tenure_raft::{Index, Options, ReadId, Time};
+use tenure_raft::{Index, ReadId, Time};
 
+use crate::Options;
 use crate::request::RequestId;
 
 /// The maximum number of read index requests in flight, which limits the requests to a leader that
-/// does not respond.
-const MAX_IN_FLIGHT: usize = 16;
+/// does not respond. By default, no read waits for a free slot if a response takes up to 64 ms.
+const MAX_IN_FLIGHT: usize = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Read {
@@ -63,24 +65,37 @@ impl PendingReads {
         self.count
     }
 
-    /// The earliest time to send the next read index request: immediately if none is in flight,
-    /// otherwise `read_overlap_us` after the latest request. `Time::NEVER` if no read waits, or too
-    /// many requests are in flight.
+    /// The earliest time to send the next read index request, for waiting reads or as a retry.
+    /// `Time::NEVER` if no read needs an index.
     pub(crate) fn next_request_at(&self, options: &Options) -> Time {
+        let Some(latest) = self.in_flight.back() else {
+            return if self.waiting.is_empty() { Time::NEVER } else { Time(0) };
+        };
+        let mut delay_us = options.read_retry_us;
         // Beyond `max_waiting_reads`, Raft would drop the oldest request for each new request, and
         // none would ever complete.
-        if self.waiting.is_empty()
-            || self.in_flight.len() >= MAX_IN_FLIGHT.min(options.max_waiting_reads)
-        {
-            return Time::NEVER;
+        let has_space = self.in_flight.len() < MAX_IN_FLIGHT.min(options.raft.max_waiting_reads);
+        if has_space && !self.waiting.is_empty() {
+            delay_us = delay_us.min(options.raft.read_overlap_us);
         }
-        self.in_flight.back().map_or(Time(0), |batch| batch.asked_at.after(options.read_overlap_us))
+        latest.asked_at.after(delay_us)
     }
 
     /// Records that the read index request `read` was sent for all waiting reads.
     pub(crate) fn asked(&mut self, now: Time, read: ReadId) {
+        // A retry replaces the latest request, since the older ones get their responses first.
+        if self.in_flight.len() == MAX_IN_FLIGHT
+            && let Some(batch) = self.in_flight.pop_back()
+        {
+            self.ask_again(batch);
+        }
         let reads = std::mem::take(&mut self.waiting);
         self.in_flight.push_back(ReadBatch { read, asked_at: now, reads });
+    }
+
+    /// Forgets the requests whose responses would serve no read, so that they are not retried.
+    fn drop_unneeded_requests(&mut self) {
+        while self.in_flight.pop_front_if(|batch| batch.reads.is_empty()).is_some() {}
     }
 
     /// Records the leader's response to a read index request: its reads may be served once `index`
@@ -91,13 +106,18 @@ impl PendingReads {
         if let Some(at) = self.position(read) {
             let reads = self.in_flight.drain(..=at).flat_map(|batch| batch.reads);
             self.confirmed.entry(index).or_default().extend(reads);
+            self.drop_unneeded_requests();
         }
     }
 
-    /// Records that a read index request has failed. Its reads wait for the next request.
+    /// Records that a read index request has failed. Its reads join the next request, which may
+    /// already be in flight.
     pub(crate) fn on_failed(&mut self, read: ReadId) {
-        if let Some(batch) = self.position(read).and_then(|at| self.in_flight.remove(at)) {
-            self.ask_again(batch);
+        let Some(at) = self.position(read) else { return };
+        let Some(batch) = self.in_flight.remove(at) else { return };
+        match self.in_flight.get_mut(at) {
+            Some(next) => drop(next.reads.splice(..0, batch.reads)),
+            None => self.ask_again(batch),
         }
     }
 
@@ -122,21 +142,13 @@ impl PendingReads {
         ready
     }
 
-    /// The earliest time at which a read may time out, or a read index request must be retried.
-    pub(crate) fn next_deadline(&self, retry_us: u64) -> Time {
-        let retry =
-            self.in_flight.front().map_or(Time::NEVER, |batch| batch.asked_at.after(retry_us));
-        if self.count == 0 { retry } else { self.next_deadline.unwrap_or(Time::NEVER).min(retry) }
+    /// The earliest time at which a read may time out.
+    pub(crate) fn next_deadline(&self) -> Time {
+        self.next_deadline.filter(|_| self.count > 0).unwrap_or(Time::NEVER)
     }
 
-    /// Cancels the read index requests that have been in flight for `retry_us`, so that their reads
-    /// are retried. Removes and returns the reads that have timed out.
-    pub(crate) fn expire(&mut self, now: Time, retry_us: u64) -> Vec<RequestId> {
-        while let Some(batch) =
-            self.in_flight.pop_front_if(|batch| batch.asked_at.after(retry_us) <= now)
-        {
-            self.ask_again(batch);
-        }
+    /// Removes and returns the reads that have timed out.
+    pub(crate) fn expire(&mut self, now: Time) -> Vec<RequestId> {
         if self.next_deadline.is_none_or(|deadline| deadline > now) {
             return Vec::new();
         }
@@ -160,6 +172,7 @@ impl PendingReads {
             reads.retain(&mut sort);
         }
         self.next_deadline = next_deadline;
+        self.drop_unneeded_requests();
         self.count -= expired.len();
         expired
     }

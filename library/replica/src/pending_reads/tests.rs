@@ -10,7 +10,7 @@ const TIMEOUT_US: u64 = 7_000;
 
 impl PendingReads {
     fn wants_to_ask(&self) -> bool {
-        self.next_request_at(&overlap(u64::MAX)) < Time::NEVER
+        self.next_request_at(&overlap(u64::MAX)) == Time(0)
     }
 }
 
@@ -58,19 +58,27 @@ fn read_index_requests_overlap_and_a_reply_confirms_no_later_reads() {
 }
 
 #[test]
-fn reply_to_a_timed_out_read_index_is_ignored() {
+fn slow_response_counts_after_a_retry() {
+    for responded in [10, 11] {
+        let mut reads = with_reads([1]);
+        reads.asked(Time(0), ReadId(10));
+        assert_eq!(reads.next_request_at(&overlap(100)), Time(RETRY_US));
+        assert_eq!(reads.expire(Time(RETRY_US)), []);
+        reads.asked(Time(RETRY_US), ReadId(11));
+        reads.on_ready(ReadId(responded), Index(5));
+        assert_eq!(reads.take_ready(Index(5)), [RequestId(1)]);
+        assert_eq!(reads.next_request_at(&overlap(100)), Time::NEVER);
+    }
+}
+
+#[test]
+fn retries_are_bounded_and_keep_the_oldest_requests() {
     let mut reads = with_reads([1]);
-    reads.asked(Time(0), ReadId(10));
-    assert_eq!(reads.next_deadline(RETRY_US), Time(RETRY_US));
-    assert_eq!(reads.expire(Time(RETRY_US), RETRY_US), []);
-    assert!(reads.wants_to_ask());
-    reads.asked(Time(RETRY_US), ReadId(11));
-    reads.on_ready(ReadId(10), Index(5));
-    assert_eq!(reads.take_ready(Index(100)), []);
-    reads.on_failed(ReadId(10));
-    assert!(!reads.wants_to_ask());
-    reads.on_failed(ReadId(11));
-    assert!(reads.wants_to_ask());
+    (0..1_000).for_each(|number| reads.asked(Time(number), ReadId(number)));
+    assert_eq!(reads.in_flight.len(), MAX_IN_FLIGHT);
+    reads.on_failed(ReadId(0));
+    reads.on_ready(ReadId(1), Index(5));
+    assert_eq!(reads.take_ready(Index(5)), [RequestId(1)]);
 }
 
 #[test]
@@ -82,17 +90,13 @@ fn read_times_out_in_every_stage() {
     reads.asked(Time(TIMEOUT_US - 1), ReadId(11));
     reads.insert(Time(TIMEOUT_US), RequestId(3));
     reads.insert(Time(TIMEOUT_US + 1), RequestId(4));
-    let expired: BTreeSet<RequestId> =
-        reads.expire(Time(TIMEOUT_US), RETRY_US).into_iter().collect();
+    let expired: BTreeSet<RequestId> = reads.expire(Time(TIMEOUT_US)).into_iter().collect();
     assert_eq!(expired, [1, 2, 3].map(RequestId).into());
     assert_eq!(reads.len(), 1);
-    assert_eq!(
-        reads.next_deadline(RETRY_US).min(Time(TIMEOUT_US + 1)),
-        reads.next_deadline(RETRY_US)
-    );
+    assert_eq!(reads.next_deadline(), Time(TIMEOUT_US + 1));
     reads.on_ready(ReadId(11), Index(5));
     assert_eq!(reads.take_ready(Index(9)), [], "a response to nobody");
-    assert_eq!(reads.expire(Time(TIMEOUT_US + 1), RETRY_US), [RequestId(4)]);
+    assert_eq!(reads.expire(Time(TIMEOUT_US + 1)), [RequestId(4)]);
 }
 
 #[test]
@@ -134,18 +138,15 @@ fn every_read_completes_exactly_once() {
                     applied += below(3);
                     reads.take_ready(Index(applied))
                 }
-                _ => reads.expire(now, RETRY_US),
+                _ => reads.expire(now),
             };
             for request in over {
                 assert!(waiting.remove(&request), "seed {seed}: {request:?} was over already");
             }
             assert_eq!(reads.len(), waiting.len(), "seed {seed}");
-            assert!(
-                waiting.is_empty() || reads.next_deadline(RETRY_US) < Time::NEVER,
-                "seed {seed}"
-            );
+            assert!(waiting.is_empty() || reads.next_deadline() < Time::NEVER, "seed {seed}");
         }
-        for request in reads.expire(now.after(TIMEOUT_US), RETRY_US) {
+        for request in reads.expire(now.after(TIMEOUT_US)) {
             assert!(waiting.remove(&request), "seed {seed}");
         }
         assert!(waiting.is_empty(), "seed {seed}: at the latest the deadline ends a read");
@@ -153,5 +154,6 @@ fn every_read_completes_exactly_once() {
 }
 
 fn overlap(read_overlap_us: u64) -> Options {
-    Options { read_overlap_us, ..Options::default() }
+    let raft = tenure_raft::Options { read_overlap_us, ..tenure_raft::Options::default() };
+    Options { raft, read_retry_us: RETRY_US, ..Options::default() }
 }

@@ -82,7 +82,7 @@ impl Requests {
     ) -> Time {
         let deadlines = [
             self.writes.next_deadline(&shared.node, &shared.options, rules),
-            self.reads.next_deadline(shared.options.read_retry_us),
+            self.reads.next_deadline(),
             self.next_read_request(shared),
             self.timers.next_deadline(shared, slot),
             self.extensions.next_deadline(),
@@ -99,7 +99,7 @@ impl Requests {
         is_change: impl Fn(RequestId) -> bool,
     ) {
         self.writes.expire(shared);
-        for request in self.reads.expire(shared.now, shared.options.read_retry_us) {
+        for request in self.reads.expire(shared.now) {
             if is_change(request) {
                 continue;
             }
@@ -236,7 +236,7 @@ impl Requests {
 
     /// Requests a read index for the waiting reads, if that is due.
     pub(super) fn ask_for_reads<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
-        if self.reads.next_request_at(&shared.options.raft) <= shared.now
+        if self.reads.next_request_at(&shared.options) <= shared.now
             && let Ok(read) = shared.node.read_index(shared.now)
         {
             self.reads.asked(shared.now, read);
@@ -246,7 +246,7 @@ impl Requests {
     /// The time at which the next read index request is due. Returns `Time::NEVER` if it is already
     /// due: Raft has then rejected the request, and it is retried after the next input.
     fn next_read_request<M: StateMachine>(&self, shared: &Shared<M>) -> Time {
-        let due = self.reads.next_request_at(&shared.options.raft);
+        let due = self.reads.next_request_at(&shared.options);
         if due > shared.now { due } else { Time::NEVER }
     }
 
