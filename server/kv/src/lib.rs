@@ -15,6 +15,6 @@ pub mod zookeeper;
 
 pub use command::{Proposal, READ_REPLICA_LEVEL};
 pub use machine::{Compacted, Kv, Written};
-pub use renewals::{KeptAlive, Renewals};
+pub use renewals::{KeptAlive, RenewalBatch, Renewals};
 pub use values::{Salvaged, UnreadableValue, ValueCache, ValueOptions, ValueStatus};
 pub use view::{KvReplica, ReadPoint, Replica, Status};

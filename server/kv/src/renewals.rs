@@ -1,8 +1,8 @@
 //! Batches lease renewals, so that renewals that arrive close together share one log entry.
 //!
-//! Clients renew leases far more often than they write. At most one batch is in flight, and batches
-//! are a minimum interval apart. Renewals that arrive in the meantime are collected for the next
-//! batch.
+//! Clients renew leases far more often than they write. Batches are a minimum interval apart, and
+//! renewals that arrive in the meantime are collected for the next batch. Batches overlap, so that
+//! a renewal does not wait for the round trip of the previous batch.
 
 use std::collections::BTreeSet;
 
@@ -14,16 +14,33 @@ use crate::{Proposal, Written};
 
 /// Minimum time between two proposed batches of lease renewals, in microseconds.
 const INTERVAL_US: u64 = 20_000;
+/// Maximum batches in flight, which limits the entries that pile up while nothing is committed.
+const MAX_IN_FLIGHT: usize = 8;
 
 /// A member's pending lease renewals. Each renewal has a `W`, which identifies the request that
 /// waits for it.
 #[derive(Clone, Debug)]
 pub struct Renewals<W> {
     queued: Vec<(W, i64)>,
-    in_flight: Vec<(W, i64)>,
-    /// The lease ids of the batch in flight, sorted and without duplicates.
-    ids: Vec<i64>,
+    /// The number of batches in flight.
+    in_flight: usize,
     not_before: Time,
+}
+
+/// The renewals that share one proposal.
+#[derive(Clone, Debug)]
+#[must_use = "a batch counts as in flight until it is passed to `Renewals::finish`"]
+pub struct RenewalBatch<W> {
+    waiters: Vec<(W, i64)>,
+    /// The lease ids, sorted and without duplicates.
+    ids: Vec<i64>,
+}
+
+impl<W> RenewalBatch<W> {
+    /// Returns the command that renews the batch's leases.
+    pub fn proposal(&self) -> Proposal {
+        Proposal(Command::Leases(LeaseCommand::Renew { ids: self.ids.clone() }))
+    }
 }
 
 /// The result of renewing a lease.
@@ -37,7 +54,7 @@ pub struct KeptAlive {
 
 impl<W> Default for Renewals<W> {
     fn default() -> Self {
-        Renewals { queued: Vec::new(), in_flight: Vec::new(), ids: Vec::new(), not_before: Time(0) }
+        Renewals { queued: Vec::new(), in_flight: 0, not_before: Time(0) }
     }
 }
 
@@ -52,10 +69,10 @@ impl<W> Renewals<W> {
         self.queued.len()
     }
 
-    /// The time at which the next batch is due; `Time::NEVER` if no renewal is queued or a batch is
-    /// in flight.
+    /// The time at which the next batch is due; `Time::NEVER` if no renewal is queued, or too many
+    /// batches are in flight.
     pub fn next_deadline(&self) -> Time {
-        if self.in_flight.is_empty() && !self.queued.is_empty() {
+        if self.in_flight < MAX_IN_FLIGHT && !self.queued.is_empty() {
             self.not_before
         } else {
             Time::NEVER
@@ -65,7 +82,7 @@ impl<W> Renewals<W> {
     /// Returns the next batch, if one is due.
     ///
     /// The caller proposes the batch, and passes the outcome to [`Renewals::finish`].
-    pub fn begin(&mut self, now: Time) -> Option<Proposal> {
+    pub fn begin(&mut self, now: Time) -> Option<RenewalBatch<W>> {
         if self.next_deadline() > now {
             return None;
         }
@@ -74,30 +91,34 @@ impl<W> Renewals<W> {
             ids.contains(lease) || ids.len() < MAX_LEASES_IN_ENTRY && ids.insert(*lease)
         };
         let count = self.queued.iter().take_while(fits).count();
-        self.in_flight.extend(self.queued.drain(..count));
-        self.ids = ids.into_iter().collect();
+        self.in_flight += 1;
         self.not_before = now.after(INTERVAL_US);
-        Some(Proposal(Command::Leases(LeaseCommand::Renew { ids: self.ids.clone() })))
+        Some(RenewalBatch {
+            waiters: self.queued.drain(..count).collect(),
+            ids: ids.into_iter().collect(),
+        })
     }
 
-    /// Completes the batch in flight with the outcome of its proposal, and returns each waiter with
+    /// Completes a batch in flight with the outcome of its proposal, and returns each waiter with
     /// its result. If the proposal failed, every waiter gets that failure.
     pub fn finish(
         &mut self,
+        batch: RenewalBatch<W>,
         outcome: Result<Written, Failure>,
     ) -> Vec<(W, Result<KeptAlive, Failure>)> {
+        self.in_flight -= 1;
         let renewed = outcome.map(|written| match written.result {
             Ok(Response::Leases(LeaseResponse::Renewed(ttls))) => (ttls, written.revision),
             other => panic!("a renewal is executed as one: {other:?}"),
         });
         let result = |(waiter, lease)| {
-            let position = self.ids.binary_search(&lease).expect("the batch has its leases");
+            let position = batch.ids.binary_search(&lease).expect("the batch has its leases");
             let kept = renewed
                 .as_ref()
                 .map(|(ttls, revision)| KeptAlive { ttl_s: ttls[position], revision: *revision });
             (waiter, kept.map_err(|failure| *failure))
         };
-        self.in_flight.drain(..).map(result).collect()
+        batch.waiters.into_iter().map(result).collect()
     }
 }
 
@@ -112,24 +133,39 @@ mod tests {
     #[test]
     fn renewals_within_the_interval_share_an_entry() {
         let mut renewals = Renewals::default();
-        assert_eq!(renewals.begin(Time(0)), None);
+        assert!(renewals.begin(Time(0)).is_none());
         for (waiter, lease) in [('a', 7), ('b', 5), ('c', 7)] {
             renewals.push(waiter, lease);
         }
-        assert_eq!(renewals.begin(Time(0)), Some(renew(&[5, 7])));
+        let batch = renewals.begin(Time(0)).unwrap();
+        assert_eq!(batch.proposal(), renew(&[5, 7]));
         renewals.push('d', 5);
-        assert_eq!(renewals.next_deadline(), Time::NEVER, "one batch at a time");
         let written = Written {
             result: Ok(Response::Leases(LeaseResponse::Renewed(vec![50, 70]))),
             revision: 3,
         };
         let kept = |ttl_s| Ok(KeptAlive { ttl_s, revision: 3 });
         assert_eq!(
-            renewals.finish(Ok(written)),
+            renewals.finish(batch, Ok(written)),
             [('a', kept(70)), ('b', kept(50)), ('c', kept(70))]
         );
-        assert_eq!(renewals.begin(Time(INTERVAL_US - 1)), None);
-        assert_eq!(renewals.begin(Time(INTERVAL_US)), Some(renew(&[5])));
+        assert!(renewals.begin(Time(INTERVAL_US - 1)).is_none());
+        assert_eq!(renewals.begin(Time(INTERVAL_US)).unwrap().proposal(), renew(&[5]));
+    }
+
+    #[test]
+    fn a_bounded_number_of_batches_overlap() {
+        let mut renewals = Renewals::default();
+        let mut batches = Vec::new();
+        for number in 0..100 {
+            renewals.push(number, 7);
+            batches.extend(renewals.begin(Time(number * INTERVAL_US)));
+        }
+        assert_eq!(batches.len(), MAX_IN_FLIGHT);
+        assert_eq!(renewals.next_deadline(), Time::NEVER);
+        let results = renewals.finish(batches.remove(1), Err(Failure::NoLeader));
+        assert_eq!(results, [(1, Err(Failure::NoLeader))]);
+        assert!(renewals.next_deadline() < Time::NEVER);
     }
 
     #[test]
@@ -138,12 +174,10 @@ mod tests {
         (0..2 * MAX_LEASES_IN_ENTRY as i64)
             .chain([-2])
             .for_each(|number| renewals.push((), number / 2));
+        let batch = renewals.begin(Time(0)).unwrap();
+        assert_eq!(batch.proposal(), renew(&(0..MAX_LEASES_IN_ENTRY as i64).collect::<Vec<_>>()));
         assert_eq!(
-            renewals.begin(Time(0)),
-            Some(renew(&(0..MAX_LEASES_IN_ENTRY as i64).collect::<Vec<_>>()))
-        );
-        assert_eq!(
-            (renewals.finish(Err(Failure::NoLeader)).len(), renewals.queued()),
+            (renewals.finish(batch, Err(Failure::NoLeader)).len(), renewals.queued()),
             (2 * MAX_LEASES_IN_ENTRY, 1)
         );
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenure_kv::zookeeper::{Processor, Request};
-use tenure_kv::{Kv, Renewals, Replica, ValueCache};
+use tenure_kv::{Kv, RenewalBatch, Renewals, Replica, ValueCache};
 use tenure_raft::Time;
 use tenure_replica::{FileId, Notice, RequestId};
 use tenure_sim_cluster::Hosted;
@@ -61,8 +61,8 @@ pub(crate) struct FrontEnd {
     /// The clients that wait for a response about a lease, by request id.
     pub(super) leases: BTreeMap<RequestId, LeaseWaiter>,
     pub(super) renewals: Renewals<RequestId>,
-    /// The request id of the batch of lease renewals in flight, if there is one.
-    pub(super) renewing: Option<RequestId>,
+    /// The batches of lease renewals in flight, by the request id of their proposal.
+    pub(super) renewing: BTreeMap<RequestId, RenewalBatch<RequestId>>,
     /// The request id of the latest lease renewal. These ids count down from `u64::MAX`, so that
     /// they differ from the replica's request ids.
     last_renewal: u64,
@@ -82,7 +82,7 @@ impl FrontEnd {
             requests: BTreeMap::new(),
             leases: BTreeMap::new(),
             renewals: Renewals::default(),
-            renewing: None,
+            renewing: BTreeMap::new(),
             last_renewal: u64::MAX,
             watches: None,
             zookeeper: None,
@@ -100,7 +100,7 @@ impl FrontEnd {
     /// Proposes the queued lease renewals as one batch, if a batch is due.
     pub(super) fn renew_leases(&mut self, now: Time, replica: &mut Replica) {
         if let Some(batch) = self.renewals.begin(now) {
-            self.renewing = Some(replica.propose(now, &batch));
+            self.renewing.insert(replica.propose(now, &batch.proposal()), batch);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use prometheus_client::metrics::counter::Counter;
 use tenure_kv::{KeptAlive, Kv, Proposal, Renewals, Written};
@@ -19,8 +20,8 @@ use crate::predecessor::Predecessor;
 /// capacity of the channel on which renewals arrive.
 const MAX_QUEUED: usize = 1 << 16;
 
-/// Maximum concurrent renewal requests to etcd's leader during a migration. Each request renews one
-/// lease.
+/// Maximum concurrent renewal requests to etcd's leader for one batch during a migration. Each
+/// request renews one lease.
 const MAX_FORWARDED: usize = 8;
 
 /// A client's request to renew a lease.
@@ -51,42 +52,53 @@ async fn run(
     renewed: Counter,
 ) {
     let mut renewals = Renewals::default();
+    let mut in_flight = FuturesUnordered::new();
     let started = Instant::now();
     let push = |renewals: &mut Renewals<Renewal>, renewal: Renewal| {
         let lease = renewal.lease;
         renewals.push(renewal, lease);
     };
     loop {
-        if renewals.queued() == 0 {
-            let Some(first) = queue.recv().await else { return };
-            push(&mut renewals, first);
-        }
-        let due = started + Duration::from_micros(renewals.next_deadline().0);
-        if due > Instant::now() {
-            sleep_until(due).await;
-        }
         while renewals.queued() < MAX_QUEUED
             && let Ok(renewal) = queue.try_recv()
         {
             push(&mut renewals, renewal);
         }
-        let Some(batch) = renewals.begin(Time(started.elapsed().as_micros() as u64)) else {
-            continue;
-        };
-        let forwarded = match predecessor.as_deref().filter(|it| it.is_followed()) {
-            Some(predecessor) => forward(&member, predecessor, &batch).await.transpose(),
-            None => None,
-        };
-        let written = match forwarded {
-            Some(written) => written,
-            None => member.propose_guarded(batch, None).await,
-        };
-        for (renewal, result) in renewals.finish(written) {
-            renewed.inc_by(result.is_ok().into());
-            // The client may have disconnected.
-            let _ = renewal.reply.send(result);
+        if let Some(batch) = renewals.begin(Time(started.elapsed().as_micros() as u64)) {
+            let outcome = renew(&member, predecessor.as_deref(), batch.proposal());
+            in_flight.push(async { (batch, outcome.await) });
+        }
+        let deadline = renewals.next_deadline();
+        let due = async { sleep_until(started + Duration::from_micros(deadline.0)).await };
+        tokio::select! {
+            biased;
+            Some((batch, written)) = in_flight.next() => {
+                for (renewal, result) in renewals.finish(batch, written) {
+                    renewed.inc_by(result.is_ok().into());
+                    // The client may have disconnected.
+                    let _ = renewal.reply.send(result);
+                }
+            }
+            () = due, if deadline < Time::NEVER => {}
+            // Only the first renewal of a batch wakes this task.
+            Some(first) = queue.recv(), if renewals.queued() == 0 => push(&mut renewals, first),
+            else => return,
         }
     }
+}
+
+/// Executes a batch of renewals.
+async fn renew(
+    member: &Member<Kv>,
+    predecessor: Option<&dyn Predecessor>,
+    batch: Proposal,
+) -> Result<Written, Failure> {
+    if let Some(predecessor) = predecessor.filter(|it| it.is_followed())
+        && let Some(written) = forward(member, predecessor, &batch).await?
+    {
+        return Ok(written);
+    }
+    member.propose_guarded(batch, None).await
 }
 
 /// Forwards a batch of renewals to etcd's leader during a migration. Returns `None` if the member

@@ -84,13 +84,15 @@ pub(crate) fn on_reply(
     }
     let process = world.process(member);
     let reply = match reply {
-        tenure_replica::Reply::Write(outcome) if process.front_end.renewing == Some(number) => {
-            for (renewal, kept) in process.front_end.renewals.finish(outcome) {
-                deliver(world, member, renewal, Reply::KeepAlive(kept));
+        tenure_replica::Reply::Write(outcome) => {
+            if let Some(batch) = process.front_end.renewing.remove(&number) {
+                for (renewal, kept) in process.front_end.renewals.finish(batch, outcome) {
+                    deliver(world, member, renewal, Reply::KeepAlive(kept));
+                }
+                return;
             }
-            return;
+            Reply::Write(outcome)
         }
-        tenure_replica::Reply::Write(outcome) => Reply::Write(outcome),
         tenure_replica::Reply::Read(outcome) => {
             Reply::Read(outcome.map(|()| process.replica.read_point()))
         }
