@@ -25,6 +25,9 @@ const MAX_POINTS: usize = 64;
 #[derive(Clone, Default, Debug)]
 pub(super) struct ConsistencyCheck {
     points: BTreeMap<u64, BTreeMap<NodeId, u64>>,
+    /// Each peer's hashes for indexes that this member has not applied yet. With early
+    /// commit, a follower usually applies an entry before the leader does.
+    ahead: BTreeMap<NodeId, BTreeMap<u64, u64>>,
 }
 
 /// The result of comparing the members' state hashes at one index.
@@ -44,17 +47,28 @@ impl ConsistencyCheck {
     /// Records this member's own state hash at `index`, and evicts the oldest index if too many are
     /// kept.
     fn note(&mut self, own_id: NodeId, index: u64, hash: u64) {
-        self.points.insert(index, BTreeMap::from([(own_id, hash)]));
+        let mut hashes = BTreeMap::from([(own_id, hash)]);
+        self.ahead.retain(|&id, reports| {
+            hashes.extend(reports.get(&index).map(|&hash| (id, hash)));
+            reports.retain(|&at, _| at > index);
+            !reports.is_empty()
+        });
+        self.points.insert(index, hashes);
         if self.points.len() > MAX_POINTS {
             self.points.pop_first();
         }
     }
 
-    /// Records a peer's state hash at `index`. The hash is ignored unless this member has its own
-    /// hash for that index.
+    /// Records a peer's state hash at `index`. The hash counts once this member has its own hash
+    /// for that index.
     fn hear(&mut self, from: NodeId, index: u64, hash: u64) {
         if let Some(hashes) = self.points.get_mut(&index) {
             hashes.insert(from, hash);
+        } else {
+            let reports = self.ahead.entry(from).or_default();
+            if reports.len() < MAX_POINTS {
+                reports.insert(index, hash);
+            }
         }
     }
 
@@ -102,8 +116,10 @@ impl ConsistencyCheck {
         index: u64,
         hash: u64,
     ) {
-        self.hear(from, index, hash);
-        self.compare(shared, cluster, index);
+        if shared.node.knows(from) {
+            self.hear(from, index, hash);
+            self.compare(shared, cluster, index);
+        }
     }
 
     /// As the leader, compares the members' state hashes at `index`. Proposes an entry that records
@@ -185,6 +201,24 @@ mod tests {
     fn if_all_voters_differ_no_state_has_a_quorum() {
         assert_eq!(verdict_of(&[(1, 5), (2, 6), (4, 5)]), Verdict::Nothing, "the third is missing");
         assert_eq!(verdict_of(&[(1, 5), (2, 6), (3, 7)]), Verdict::Disagreement);
+    }
+
+    #[test]
+    fn hashes_that_arrive_before_the_leaders_own_are_compared() {
+        let configuration = Configuration::from_voters([1, 2, 3].map(id));
+        let mut comparison = ConsistencyCheck::default();
+        for index in [8, 16] {
+            comparison.hear(id(2), index, 5);
+            comparison.hear(id(3), index, 6);
+        }
+        for index in [8, 16] {
+            comparison.note(id(1), index, 5);
+            assert_eq!(
+                comparison.verdict_of(index, &configuration),
+                Verdict::Diverged(vec![id(3)])
+            );
+        }
+        assert!(comparison.ahead.is_empty());
     }
 
     #[test]
