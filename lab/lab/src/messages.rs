@@ -115,6 +115,12 @@ fn describe_raft(message: &Message, names: &Names) -> (&'static str, String) {
         Message::ReadIndexReply { index: None, .. } => {
             ("ReadIndex no", "not the leader".to_owned())
         }
+        Message::DurableNotice { index } => ("DurableNotice", format!("on disk up to {index}")),
+        Message::ProvisionalReadIndex { index, .. } => {
+            ("ReadIndex yes", format!("readIndex={index}, if a quorum is still in this term"))
+        }
+        Message::TermCheck { .. } => ("TermCheck", "asks for the current term".to_owned()),
+        Message::TermCheckReply { .. } => ("TermCheck yes", "still in this term".to_owned()),
     }
 }
 

@@ -232,6 +232,13 @@ fn parse_message(message: pb::raft::Message) -> Result<Message, DecodeError> {
             read: ReadId(message.read),
             index: message.index.map(index).transpose()?,
         },
+        Pb::DurableNotice(message) => Message::DurableNotice { index: index(message.index)? },
+        Pb::ProvisionalReadIndex(message) => Message::ProvisionalReadIndex {
+            read: ReadId(message.read),
+            index: index(message.index)?,
+        },
+        Pb::TermCheck(message) => Message::TermCheck { read: ReadId(message.read) },
+        Pb::TermCheckReply(message) => Message::TermCheckReply { read: ReadId(message.read) },
     })
 }
 

@@ -212,6 +212,12 @@ fn message(message: &Message) -> pb::raft::Message {
             read: read.0,
             index: index.map(|index| index.0),
         }),
+        Message::DurableNotice { index } => Pb::DurableNotice(pb::DurableNotice { index: index.0 }),
+        Message::ProvisionalReadIndex { read, index } => {
+            Pb::ProvisionalReadIndex(pb::ProvisionalReadIndex { read: read.0, index: index.0 })
+        }
+        Message::TermCheck { read } => Pb::TermCheck(pb::TermCheck { read: read.0 }),
+        Message::TermCheckReply { read } => Pb::TermCheckReply(pb::TermCheckReply { read: read.0 }),
     }
 }
 

@@ -42,6 +42,7 @@ pub fn first_version(message: &PeerMessage) -> u32 {
             change: MemberChange::SetPriority { .. },
             ..
         }) => 4,
+        PeerMessage::Raft(envelope) if envelope.message.is_for_early_commit() => 4,
         PeerMessage::Raft(_)
         | PeerMessage::Forward(_)
         | PeerMessage::ForwardRefused(_)

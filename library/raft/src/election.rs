@@ -8,7 +8,7 @@ use crate::read::leader_reads::LeaderReads;
 use crate::replication::progress::Progress;
 use crate::role::{Campaign, Follower, Leader, Role};
 use crate::{
-    EntryId, Envelope, Event, Message, Node, NodeId, Payload, StepDownReason, Term, Time,
+    EntryId, Envelope, Event, Index, Message, Node, NodeId, Payload, StepDownReason, Term, Time,
     VoteRefusal,
 };
 
@@ -230,6 +230,7 @@ impl Node {
             heartbeat_deadline: self.now.after(self.options.heartbeat_interval_us),
             quorum_until: self.now,
             first_index_of_term: next_index,
+            announced_index: Index(0),
             finished_change: None,
             uncommitted_bytes,
             reads: LeaderReads::default(),

@@ -197,6 +197,13 @@ impl Node {
         followers.filter(move |progress| progress.last_heard >= alive_since)
     }
 
+    /// The highest index that this leader has allowed its followers to [commit
+    /// early](Node::set_early_commit). A follower may have applied the entries up to it before the
+    /// leader. Zero unless this server is the leader.
+    pub fn announced_index(&self) -> Index {
+        self.leader().map_or(Index(0), |leader| leader.announced_index)
+    }
+
     /// The match index of each follower. Empty unless this server is the leader.
     pub fn match_indexes(&self) -> impl Iterator<Item = (NodeId, Index)> + '_ {
         self.followers().map(|(id, progress)| (id, progress.match_index))

@@ -6,6 +6,7 @@
 //! `commit ≤ persisted` is *not* required: a quorum can commit an entry before this server's disk
 //! has finished writing it.
 
+use crate::early_commit::follower::MAX_EARLY_READS;
 use crate::persistence::outbox::MAX_AFTER_DISK;
 use crate::replication::progress::{Progress, ProgressState};
 use crate::role::Role;
@@ -124,7 +125,8 @@ fn check_bounds(node: &Node) {
             );
             assert_eq!(kept.bytes(), kept.sum_bytes(), "out-of-order appends are counted exactly");
             assert!(
-                follower.reads.len() <= options.max_waiting_reads,
+                follower.reads.len() <= options.max_waiting_reads
+                    && follower.early_commit.reads.len() <= MAX_EARLY_READS,
                 "a follower's reads are bounded"
             );
         }

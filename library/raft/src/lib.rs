@@ -26,6 +26,7 @@ mod random;
 mod role;
 
 // The node, with one module for each part of the protocol.
+mod early_commit;
 mod election;
 mod inspect;
 mod membership;

@@ -2,7 +2,8 @@
 //!
 //! Every message is sent in an [`Envelope`] that carries the sender's current term (paper §5.1).
 //! Unlike in the paper, Heartbeat is a separate message, and replies are enums. PreVote, ReadIndex
-//! and TimeoutNow come from the thesis.
+//! and TimeoutNow come from the thesis. The last four messages are for
+//! [early commit](crate::Node::set_early_commit).
 
 use std::fmt;
 
@@ -139,6 +140,31 @@ pub enum Message {
         /// leader, or has too many pending reads.
         index: Option<Index>,
     },
+    /// A notification of how much of the leader's log the sender has on disk, for [early
+    /// commit](crate::Node::set_early_commit). The leader's own notice also limits how far
+    /// followers may commit without it.
+    DurableNotice {
+        /// The index up to which the sender's log is durable, and matches the leader's.
+        index: Index,
+    },
+    /// The leader's immediate response to ReadIndex, before it has confirmed its leadership. The
+    /// follower may confirm the read itself, or wait for the `ReadIndexReply`.
+    ProvisionalReadIndex {
+        /// The id from the ReadIndex request.
+        read: ReadId,
+        /// The read index, which may not be committed yet.
+        index: Index,
+    },
+    /// A follower's query whether another follower is still in its term, to confirm a read.
+    TermCheck {
+        /// The sender's id for the read, which the response echoes.
+        read: ReadId,
+    },
+    /// The response to `TermCheck`. Only a server that follows the leader of that term responds.
+    TermCheckReply {
+        /// The id from the request.
+        read: ReadId,
+    },
 }
 
 /// A follower's response to AppendEntries.
@@ -202,7 +228,8 @@ impl Message {
             | Message::Heartbeat { .. }
             | Message::InstallSnapshot { .. }
             | Message::TimeoutNow
-            | Message::ReadIndex { .. } => true,
+            | Message::ReadIndex { .. }
+            | Message::TermCheck { .. } => true,
             Message::CommitNotice { .. }
             | Message::NewerTerm
             | Message::PreVoteReply { .. }
@@ -210,7 +237,10 @@ impl Message {
             | Message::AppendEntriesReply(_)
             | Message::HeartbeatReply { .. }
             | Message::InstallSnapshotReply { .. }
-            | Message::ReadIndexReply { .. } => false,
+            | Message::ReadIndexReply { .. }
+            | Message::DurableNotice { .. }
+            | Message::ProvisionalReadIndex { .. }
+            | Message::TermCheckReply { .. } => false,
         }
     }
 
@@ -234,6 +264,18 @@ impl Message {
                 | Message::CommitNotice { .. }
                 | Message::InstallSnapshot { .. }
                 | Message::TimeoutNow
+        )
+    }
+
+    /// Whether this message exists only for [early commit](crate::Node::set_early_commit). Raft
+    /// works even if all such messages are lost.
+    pub fn is_for_early_commit(&self) -> bool {
+        matches!(
+            self,
+            Message::DurableNotice { .. }
+                | Message::ProvisionalReadIndex { .. }
+                | Message::TermCheck { .. }
+                | Message::TermCheckReply { .. }
         )
     }
 
@@ -297,6 +339,12 @@ impl fmt::Display for Message {
             Message::ReadIndexReply { read, index: None } => {
                 write!(f, "ReadIndexReply r{} refused", read.0)
             }
+            Message::DurableNotice { index } => write!(f, "DurableNotice {index}"),
+            Message::ProvisionalReadIndex { read, index } => {
+                write!(f, "ProvisionalReadIndex r{} at {index}", read.0)
+            }
+            Message::TermCheck { read } => write!(f, "TermCheck r{}", read.0),
+            Message::TermCheckReply { read } => write!(f, "TermCheckReply r{}", read.0),
         }
     }
 }

@@ -119,6 +119,8 @@ pub struct Node {
     pub(crate) is_apply_paused: bool,
     /// Whether this server accepts only full snapshots. See [`Node::require_whole_snapshots`].
     pub(crate) requires_whole_snapshots: bool,
+    /// Whether this server allows early commits while it leads. See [`Node::set_early_commit`].
+    pub(crate) has_early_commit: bool,
     /// Whether another Raft implementation created the cluster. See
     /// [`inherit_log`](crate::takeover::inherit_log).
     pub(crate) has_inherited_log: bool,
@@ -163,6 +165,7 @@ impl Node {
             incoming: None,
             is_apply_paused: false,
             requires_whole_snapshots: false,
+            has_early_commit: false,
             has_inherited_log: false,
             is_switch_allowed: false,
             leader_seen_at: now,
@@ -448,6 +451,7 @@ impl Node {
             now,
             time,
             options,
+            has_early_commit: self.has_early_commit,
             log: &mut self.log,
             outbox: &mut self.outbox,
             leader,
@@ -526,6 +530,12 @@ impl Node {
             }
             Message::ReadIndex { read } => self.on_remote_read(from, read),
             Message::ReadIndexReply { read, index } => self.on_read_index_reply(read, index),
+            Message::DurableNotice { index } => self.counting()?.on_durable_notice(from, index),
+            Message::ProvisionalReadIndex { read, index } => {
+                self.counting()?.on_provisional_read_index(from, read, index);
+            }
+            Message::TermCheck { read } => self.counting()?.on_term_check(from, read),
+            Message::TermCheckReply { read } => self.counting()?.on_term_check_reply(from, read),
         }
         Some(())
     }
@@ -543,7 +553,8 @@ impl Node {
             Message::RequestVote { .. }
             | Message::AppendEntries { .. }
             | Message::Heartbeat { .. }
-            | Message::InstallSnapshot { .. } => Message::NewerTerm,
+            | Message::InstallSnapshot { .. }
+            | Message::TermCheck { .. } => Message::NewerTerm,
             Message::ReadIndex { read } => Message::ReadIndexReply { read: *read, index: None },
             Message::TimeoutNow
             | Message::NewerTerm
@@ -553,7 +564,10 @@ impl Node {
             | Message::HeartbeatReply { .. }
             | Message::CommitNotice { .. }
             | Message::InstallSnapshotReply { .. }
-            | Message::ReadIndexReply { .. } => return,
+            | Message::ReadIndexReply { .. }
+            | Message::DurableNotice { .. }
+            | Message::ProvisionalReadIndex { .. }
+            | Message::TermCheckReply { .. } => return,
         };
         self.send(envelope.from, reply);
     }
@@ -571,9 +585,12 @@ impl Node {
             leading.confirm_reads();
             leading.advance_transfer();
             leading.replicate();
+            leading.announce_durable();
             if leading.finish_change() {
                 self.step_down(StepDownReason::Removed);
             }
+        } else if let Some(mut counting) = self.counting() {
+            counting.advance();
         }
         self.outbox.persist(self.now, &mut self.log);
         self.begin_installing();

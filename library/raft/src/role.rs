@@ -58,6 +58,7 @@ pub(crate) struct Follower {
     pub(crate) out_of_order: OutOfOrderAppends,
     /// Reads for which a read index has been requested from the leader.
     pub(crate) reads: BTreeSet<ReadId>,
+    pub(crate) early_commit: EarlyCommit,
 }
 
 impl Follower {
@@ -71,8 +72,30 @@ impl Follower {
             leader_commit: Index(0),
             out_of_order: OutOfOrderAppends::default(),
             reads: BTreeSet::new(),
+            early_commit: EarlyCommit::default(),
         }
     }
+}
+
+/// A follower's state for [early commit](crate::early_commit). It is valid for one term.
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
+pub(crate) struct EarlyCommit {
+    /// The time from which early commit counts as disabled, unless the leader sends another notice.
+    pub(crate) enabled_until: Time,
+    /// The highest index in a `DurableNotice` from the leader, and from each other voter.
+    pub(crate) durable: BTreeMap<NodeId, Index>,
+    /// The index in this follower's own last `DurableNotice`.
+    pub(crate) notified_index: Index,
+    pub(crate) reads: BTreeMap<ReadId, EarlyRead>,
+}
+
+/// The responses for a read whose quorum a follower counts itself.
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
+pub(crate) struct EarlyRead {
+    /// The leader's provisional read index, once it has arrived.
+    pub(crate) index: Option<Index>,
+    /// The voters that have sent a `TermCheckReply`.
+    pub(crate) confirmed_by: BTreeSet<NodeId>,
 }
 
 /// The state of a candidate's election or a pre-candidate's pre-vote.
@@ -99,6 +122,8 @@ pub(crate) struct Leader {
     pub(crate) quorum_until: Time,
     /// The index of the no-op entry that began the term: reads wait until it is committed.
     pub(crate) first_index_of_term: Index,
+    /// The highest index that followers have been allowed to [commit early](crate::early_commit).
+    pub(crate) announced_index: Index,
     /// The index of the last committed configuration entry for which this leader has finished the
     /// membership change (in `finish_change`), so that each change is finished only once.
     pub(crate) finished_change: Option<Index>,

@@ -302,7 +302,11 @@ impl PeerMessage {
                 | Message::NewerTerm
                 | Message::TimeoutNow
                 | Message::ReadIndex { .. }
-                | Message::ReadIndexReply { .. } => 0,
+                | Message::ReadIndexReply { .. }
+                | Message::DurableNotice { .. }
+                | Message::ProvisionalReadIndex { .. }
+                | Message::TermCheck { .. }
+                | Message::TermCheckReply { .. } => 0,
             },
             PeerMessage::Forward(forward) => forward.commands.iter().map(Bytes::len).sum(),
             PeerMessage::ForwardRefused(ForwardRefused { attempts, .. })

@@ -240,7 +240,11 @@ fn facts_of(message: &Message) -> [u64; 2] {
             SnapshotReply::Installed { match_index } => [match_index.0, u64::MAX],
         },
         Message::NewerTerm | Message::TimeoutNow => [0, 0],
-        Message::ReadIndex { read } => [read.0, 0],
+        Message::ReadIndex { read }
+        | Message::TermCheck { read }
+        | Message::TermCheckReply { read } => [read.0, 0],
+        Message::DurableNotice { index } => [index.0, 0],
+        Message::ProvisionalReadIndex { read, index } => [read.0, index.0],
         Message::ReadIndexReply { read, index } => [read.0, index.map_or(0, |index| index.0)],
     }
 }

@@ -280,7 +280,7 @@ pub struct Raft {
     pub term: u64,
     #[prost(
         oneof = "raft::Message",
-        tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
+        tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22"
     )]
     pub message: ::core::option::Option<raft::Message>,
 }
@@ -318,6 +318,15 @@ pub mod raft {
         CommitNotice(super::CommitNotice),
         #[prost(message, tag = "18")]
         NewerTerm(super::NewerTerm),
+        /// The following messages exist since version 4.
+        #[prost(message, tag = "19")]
+        DurableNotice(super::DurableNotice),
+        #[prost(message, tag = "20")]
+        ProvisionalReadIndex(super::ProvisionalReadIndex),
+        #[prost(message, tag = "21")]
+        TermCheck(super::TermCheck),
+        #[prost(message, tag = "22")]
+        TermCheckReply(super::TermCheckReply),
     }
 }
 /// The term and index of an entry. The position before the first entry is an absent EntryId.
@@ -502,6 +511,31 @@ pub struct ReadIndexReply {
     /// The read index. Absent if the sender is not the leader.
     #[prost(uint64, optional, tag = "2")]
     pub index: ::core::option::Option<u64>,
+}
+/// The index up to which the sender has the leader's log on disk.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DurableNotice {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+}
+/// The leader's response to ReadIndex before it has confirmed its leadership.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProvisionalReadIndex {
+    #[prost(uint64, tag = "1")]
+    pub read: u64,
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+}
+/// A query whether the receiver still follows the leader of the sender's term.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TermCheck {
+    #[prost(uint64, tag = "1")]
+    pub read: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TermCheckReply {
+    #[prost(uint64, tag = "1")]
+    pub read: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Forward {

@@ -146,6 +146,11 @@ fn any_raft_message() -> impl Strategy<Value = Message> {
         any::<u64>().prop_map(|read| Message::ReadIndex { read: ReadId(read) }),
         (any::<u64>(), proptest::option::of(any_index()))
             .prop_map(|(read, index)| Message::ReadIndexReply { read: ReadId(read), index }),
+        any_index().prop_map(|index| Message::DurableNotice { index }),
+        (any::<u64>(), any_index())
+            .prop_map(|(read, index)| Message::ProvisionalReadIndex { read: ReadId(read), index }),
+        any::<u64>().prop_map(|read| Message::TermCheck { read: ReadId(read) }),
+        any::<u64>().prop_map(|read| Message::TermCheckReply { read: ReadId(read) }),
     ]
 }
 

@@ -21,7 +21,7 @@ pub(crate) struct Reader {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Batch {
     pub(crate) round: Round,
-    /// The read index of these reads: the commit index when the round began.
+    /// The read index of these reads, as of the beginning of the round.
     pub(crate) index: Index,
     pub(crate) readers: Vec<Reader>,
     /// The time from which the next heartbeat round may begin, even if this batch's round has not
@@ -70,7 +70,7 @@ impl LeaderReads {
     }
 
     /// Begins a heartbeat round to confirm the waiting reads if one is due, and returns whether it
-    /// did. `index` is the current commit index.
+    /// did. `index` is the current read index.
     pub(crate) fn begin_round(&mut self, now: Time, index: Index, overlap_us: u64) -> bool {
         if self.waiting.is_empty() || !self.confirming.is_empty() && now < self.overlap_deadline() {
             return false;
@@ -86,9 +86,9 @@ impl LeaderReads {
         true
     }
 
-    /// The oldest heartbeat round whose reads are still unconfirmed.
-    pub(crate) fn confirming(&self) -> Option<Round> {
-        self.confirming.front().map(|batch| batch.round)
+    /// The oldest batch of reads that is still unconfirmed.
+    pub(crate) fn confirming(&self) -> Option<&Batch> {
+        self.confirming.front()
     }
 
     /// Removes and returns the reads of the oldest heartbeat round in flight. Call this once a

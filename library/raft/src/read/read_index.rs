@@ -6,6 +6,9 @@
 //! read waits for a round of heartbeats that began after it, and reads that arrive while a round is
 //! in flight share the next round. Slow rounds overlap, so that a read does not wait for two round
 //! trips.
+//!
+//! With [early commit](crate::early_commit), a follower's commit index can be ahead of the
+//! leader's. A read then also waits until all entries that the leader had announced are committed.
 
 use crate::persistence::outbox::Outbox;
 use crate::read::leader_reads::{Batch, Reader};
@@ -60,6 +63,9 @@ impl Node {
                 return Err(ReadError::NoLeader);
             }
         }
+        if let Some(mut counting) = self.counting() {
+            counting.begin_read(read);
+        }
         self.next_read = self.next_read.wrapping_add(1);
         Ok(read)
     }
@@ -68,9 +74,12 @@ impl Node {
     /// too many unconfirmed reads.
     pub(crate) fn on_remote_read(&mut self, from: NodeId, read: ReadId) {
         let limit = self.options.max_waiting_reads;
-        match &mut self.role {
-            Role::Leader(leader) if leader.reads.len() < limit => {
-                leader.reads.push(Reader { follower: Some(from), read });
+        match self.leading() {
+            Some(mut leading) if leading.leader.reads.len() < limit => {
+                leading.leader.reads.push(Reader { follower: Some(from), read });
+                if let Some(index) = leading.read_index().filter(|_| leading.has_early_commit) {
+                    leading.send(from, Message::ProvisionalReadIndex { read, index });
+                }
             }
             _ => self.send(from, Message::ReadIndexReply { read, index: None }),
         }
@@ -82,6 +91,7 @@ impl Node {
         if let Role::Follower(follower) = &mut self.role
             && follower.reads.remove(&read)
         {
+            follower.early_commit.reads.remove(&read);
             respond(&mut self.outbox, &self.log, Reader { follower: None, read }, index);
         }
     }
@@ -116,17 +126,27 @@ impl Leading<'_> {
         }
     }
 
+    /// The index that a read which begins now must see, provided that this server still leads.
+    ///
+    /// Returns `None` until the leader has committed the first entry of its term, because it does
+    /// not know the current commit index before (paper §8).
+    fn read_index(&self) -> Option<Index> {
+        let is_known = self.log.commit_index >= self.leader.first_index_of_term;
+        is_known.then(|| self.max_commit_index())
+    }
+
     fn take_confirmed_batch(&mut self) -> Option<Batch> {
-        // Before a leader has committed the first entry of its term, it does not know the current
-        // commit index (paper §8).
-        let commit_index = self.log.commit_index;
         let overlap_us = self.options.read_overlap_us;
-        if commit_index >= self.leader.first_index_of_term
-            && self.leader.reads.begin_round(self.now, commit_index, overlap_us)
+        if let Some(index) = self.read_index()
+            && self.leader.reads.begin_round(self.now, index, overlap_us)
         {
             self.broadcast_heartbeat();
         }
-        let round = self.leader.reads.confirming()?;
+        let &Batch { round, index, .. } = self.leader.reads.confirming()?;
+        // An announced entry may yet be lost, and a reader would wait for its index in vain.
+        if index > self.log.commit_index {
+            return None;
+        }
         let configuration = self.log.configuration();
         let acknowledged =
             self.leader

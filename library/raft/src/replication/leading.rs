@@ -21,6 +21,8 @@ pub(crate) struct Leading<'a> {
     /// The current cluster time, for new entries and heartbeats.
     pub(crate) time: ClusterTime,
     pub(crate) options: &'a Options,
+    /// Whether followers may [commit early](crate::early_commit).
+    pub(crate) has_early_commit: bool,
     pub(crate) log: &'a mut RaftLog,
     pub(crate) outbox: &'a mut Outbox,
     pub(crate) leader: &'a mut Leader,
@@ -73,6 +75,9 @@ impl Leading<'_> {
         if self.leader.heartbeat_deadline <= self.now {
             self.leader.heartbeat_deadline = self.now.after(self.options.heartbeat_interval_us);
             self.broadcast_heartbeat();
+            if self.has_early_commit {
+                self.broadcast_announcement();
+            }
         }
     }
 

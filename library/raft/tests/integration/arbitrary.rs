@@ -164,6 +164,11 @@ fn reply() -> BoxedStrategy<Message> {
         }),
         1 => (number(), proptest::option::of(index()))
             .prop_map(|(read, index)| Message::ReadIndexReply { read: ReadId(read), index }),
+        2 => index().prop_map(|index| Message::DurableNotice { index }),
+        1 => (number(), index())
+            .prop_map(|(read, index)| Message::ProvisionalReadIndex { read: ReadId(read), index }),
+        1 => number().prop_map(|read| Message::TermCheck { read: ReadId(read) }),
+        1 => number().prop_map(|read| Message::TermCheckReply { read: ReadId(read) }),
     ]
     .boxed()
 }

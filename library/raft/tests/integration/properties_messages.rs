@@ -31,6 +31,7 @@ enum Action {
     Read,
     Unreachable { peer: u64 },
     Transfer { target: u64 },
+    EarlyCommit(bool),
     Compact,
     Restart { survivors: usize },
 }
@@ -52,6 +53,7 @@ fn action() -> impl Strategy<Value = Action> {
         2 => Just(Action::Read),
         1 => (1_u64..6).prop_map(|peer| Action::Unreachable { peer }),
         1 => (1_u64..6).prop_map(|target| Action::Transfer { target }),
+        2 => any::<bool>().prop_map(Action::EarlyCommit),
         2 => Just(Action::Compact),
         1 => (0_usize..3).prop_map(|survivors| Action::Restart { survivors }),
     ]
@@ -247,6 +249,9 @@ impl Rig {
             }),
             Action::Unreachable { peer } => {
                 self.input(|node, now| node.on_unreachable(now, n(peer)));
+            }
+            Action::EarlyCommit(is_enabled) => {
+                self.input(|node, now| node.set_early_commit(now, is_enabled));
             }
             Action::Transfer { target } => {
                 self.input(|node, now| {

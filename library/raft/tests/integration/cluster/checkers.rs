@@ -113,7 +113,11 @@ impl Checkers {
             | Message::NewerTerm
             | Message::TimeoutNow
             | Message::ReadIndex { .. }
-            | Message::ReadIndexReply { .. } => {}
+            | Message::ReadIndexReply { .. }
+            | Message::DurableNotice { .. }
+            | Message::ProvisionalReadIndex { .. }
+            | Message::TermCheck { .. }
+            | Message::TermCheckReply { .. } => {}
         }
     }
 

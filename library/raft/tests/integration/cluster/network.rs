@@ -189,6 +189,10 @@ fn payload_bytes(message: &Message) -> usize {
         | Message::NewerTerm
         | Message::TimeoutNow
         | Message::ReadIndex { .. }
-        | Message::ReadIndexReply { .. } => 0,
+        | Message::ReadIndexReply { .. }
+        | Message::DurableNotice { .. }
+        | Message::ProvisionalReadIndex { .. }
+        | Message::TermCheck { .. }
+        | Message::TermCheckReply { .. } => 0,
     }
 }

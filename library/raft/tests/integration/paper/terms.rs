@@ -40,6 +40,10 @@ fn one_of_each() -> Vec<Message> {
         Message::TimeoutNow,
         Message::ReadIndex { read },
         Message::ReadIndexReply { read, index: Some(Index(1)) },
+        Message::DurableNotice { index: Index(1) },
+        Message::ProvisionalReadIndex { read, index: Index(1) },
+        Message::TermCheck { read },
+        Message::TermCheckReply { read },
     ]
 }
 

@@ -109,7 +109,11 @@ impl History {
             | Message::NewerTerm
             | Message::TimeoutNow
             | Message::ReadIndex { .. }
-            | Message::ReadIndexReply { .. } => {}
+            | Message::ReadIndexReply { .. }
+            | Message::DurableNotice { .. }
+            | Message::ProvisionalReadIndex { .. }
+            | Message::TermCheck { .. }
+            | Message::TermCheckReply { .. } => {}
         }
     }
 }

@@ -34,6 +34,9 @@ pub(crate) enum Command {
     Propose(u64, #[arg(optional)] Vec<String>, #[arg(key, many, optional)] Vec<(String, String)>),
     /// Requests a read index at a server: `read 2`.
     Read(u64),
+    /// Enables or disables early commit at a server: `early-commit 1 true`.
+    #[command(name = "early-commit")]
+    EarlyCommit(u64, bool),
     /// Transfers leadership from the first server to the second: `transfer 1 2`.
     Transfer(u64, u64),
     /// Starts a membership change at a leader: `change 1 "{n1 n2 + n3!}"`, or

@@ -55,6 +55,9 @@ impl Runner {
 
             Command::Propose(id, words, pairs) => self.propose(node_id(*id)?, words, pairs)?,
             Command::Read(id) => rig.read(node_id(*id)?)?,
+            Command::EarlyCommit(id, is_enabled) => {
+                rig.input(node_id(*id)?, |node, now| node.set_early_commit(now, *is_enabled));
+            }
             Command::Transfer(id, target) => self.transfer(node_id(*id)?, node_id(*target)?)?,
             Command::Change(id, target, settings) => {
                 self.change(node_id(*id)?, target, settings)?;
@@ -446,6 +449,10 @@ fn is_of_election(envelope: &Envelope) -> bool {
         | Message::NewerTerm
         | Message::TimeoutNow
         | Message::ReadIndex { .. }
-        | Message::ReadIndexReply { .. } => false,
+        | Message::ReadIndexReply { .. }
+        | Message::DurableNotice { .. }
+        | Message::ProvisionalReadIndex { .. }
+        | Message::TermCheck { .. }
+        | Message::TermCheckReply { .. } => false,
     }
 }
