@@ -4,7 +4,7 @@
 //! because faults hide each other. So each kind of fault, each size and each rate is drawn for a
 //! run as a whole, and is often off.
 
-use tenure_replica::{FeatureLevel, LeaderPlacement};
+use tenure_replica::{EarlyCommit, FeatureLevel, LeaderPlacement};
 use tenure_sim_cluster::{CERTAIN_PPM, ClusterPlan, DiskPlan, FaultPlan, NetworkPlan, Random};
 
 use crate::plan::{ClientPlan, Plan, Weights};
@@ -172,6 +172,7 @@ impl Plan {
         let mut plan = Plan::typical(seed);
         let mut random = Random::new(seed);
         plan.cluster.members = random.pick(&[1, 2, 3, 5]);
+        plan.cluster.replica.early_commit = early_commit(seed);
         plan.cluster.network = NetworkPlan::quiet();
         plan.cluster.network.bandwidth_bytes_per_s = random.pick(&[100_000, 100_000_000]);
         let election_timeout_us = plan.cluster.replica.raft.election_timeout_us;
@@ -283,6 +284,7 @@ fn draw_apart(plan: &mut Plan) {
         Random::new(plan.cluster.seed.rotate_left(27)).split().pick(&[0, 1_000, u64::MAX]);
     plan.cluster.replica.suspect_silent_leader =
         Random::new(plan.cluster.seed.rotate_left(12)).split().pick(&[false, true]);
+    plan.cluster.replica.early_commit = early_commit(plan.cluster.seed);
     plan.cluster.replica.quota_bytes = quota(plan.cluster.seed);
     if plan.cluster.replica.quota_bytes.is_some() {
         // The responses that sessions keep count towards the quota, and no delete removes them.
@@ -392,6 +394,11 @@ fn campaign_at_start(seed: u64) -> bool {
     Random::new(seed.rotate_left(24)).split().pick(&[false, true])
 }
 
+/// Draws when followers may commit early, from a separate random stream.
+fn early_commit(seed: u64) -> EarlyCommit {
+    Random::new(seed.rotate_left(57)).split().pick(&[EarlyCommit::Off, EarlyCommit::Always])
+}
+
 /// Draws the number of users besides `root`, from a separate random stream.
 fn users(seed: u64) -> usize {
     let mut random = Random::new(seed.rotate_left(48)).split();
@@ -462,6 +469,8 @@ fn replica_options(
         bootstrap_listen_us: 0,
         // See `draw_apart`.
         suspect_silent_leader: false,
+        early_commit: EarlyCommit::Off,
+        early_commit_level: FeatureLevel(1),
         request_timeout_us,
         read_retry_us: election_timeout_us / 2,
         forward_repeat_us: election_timeout_us / 2,

@@ -59,7 +59,7 @@ pub use message::{
     ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, LogHash, MembersChanged,
     PeerMessage, Repair,
 };
-pub use options::{OptionNames, Options};
+pub use options::{EarlyCommit, OptionNames, Options};
 pub use placement::types::{
     AutomaticTransfer, LatencyReport, LeaderPlacement, PlacementMessage, ProbeId, TransferNotice,
     TransferReason,

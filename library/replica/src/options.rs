@@ -1,7 +1,9 @@
 //! The settings of a replica.
 
+mod early_commit;
 mod names;
 
+pub use self::early_commit::EarlyCommit;
 pub use self::names::OptionNames;
 use crate::FeatureLevel;
 use crate::placement::types::LeaderPlacement;
@@ -31,6 +33,10 @@ pub struct Options {
     /// were regular stop arriving. A suspicion has the same effect as
     /// [`Replica::on_unreachable`](crate::Replica::on_unreachable).
     pub suspect_silent_leader: bool,
+    /// The conditions under which this member, as the leader, lets its followers commit early.
+    pub early_commit: EarlyCommit,
+    /// The feature level that the cluster must have reached before followers may commit early.
+    pub early_commit_level: FeatureLevel,
     /// The request timeout. The outcome of a request that times out may be unknown.
     pub request_timeout_us: u64,
     /// The time after which a read index request is retried if the leader has not responded.
@@ -162,6 +168,8 @@ impl Default for Options {
             bootstrap_timeout_us: 0,
             bootstrap_listen_us: 250_000,
             suspect_silent_leader: false,
+            early_commit: EarlyCommit::Off,
+            early_commit_level: FeatureLevel(1),
             request_timeout_us: 7_000_000,
             read_retry_us: 500_000,
             forward_repeat_us: 500_000,

@@ -52,6 +52,7 @@ checkers! {
     log_matching: raft::log_matching::LogMatching,
     leader_completeness: raft::leader_completeness::LeaderCompleteness,
     committed: raft::committed::CommittedStay,
+    early_commits: raft::early_commit::EarlyCommits,
     quorum: raft::quorum::CommittedOnQuorum,
     durability: raft::durability::Durability,
     write_before_send: raft::write_before_send::WriteBeforeSend,

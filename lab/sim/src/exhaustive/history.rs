@@ -64,6 +64,9 @@ impl History {
                      began"
                 )
             })?;
+            require("read-index-committed", index as usize <= self.committed.len(), || {
+                format!("{id} waits for {index} to serve a read, and that is not committed")
+            })?;
         }
         Ok(())
     }

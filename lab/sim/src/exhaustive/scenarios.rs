@@ -2,8 +2,8 @@
 //! numbered from 1.
 
 use tenure_raft::{
-    ClusterTime, Configuration, Entry, EntryId, Envelope, HardState, Index, Message, NodeId,
-    Payload, Restored, Term,
+    ClusterTime, Configuration, Entry, EntryId, Envelope, HardState, Index, Learner, Message,
+    NodeId, Payload, Restored, Term,
 };
 
 use super::server::{Input, Output, Server};
@@ -32,6 +32,10 @@ pub struct Scenario {
     /// Whether the network delivers the messages that only speed Raft up: refused votes and
     /// pre-votes, commit notices, and notices of a newer term.
     carries_hints: bool,
+    /// Whether the network delivers heartbeats. Without them, only a follower can confirm a read.
+    carries_heartbeats: bool,
+    /// Whether leaders allow early commits (ADR 57).
+    pub(super) has_early_commit: bool,
 }
 
 /// A limit on one event in the model checker's search, such as a crash: it may happen up to `times`
@@ -66,10 +70,9 @@ fn disk(term: u64, entry_terms: &[u64]) -> Restored {
 }
 
 impl Scenario {
-    /// All scenarios, the small ones first.
-    pub fn all() -> Vec<Scenario> {
-        use Input::{Change, Crash, Heartbeat, LoseQuorum, Propose, Read, Timeout};
-        let new = |name, last_term, allowances| Scenario {
+    /// Creates a scenario with three empty servers, fast disks and a fully connected network.
+    fn new(name: &'static str, last_term: u64, allowances: Vec<Allowance>) -> Scenario {
+        Scenario {
             name,
             disks: vec![disk(0, &[]); 3],
             slow_disks: &[],
@@ -78,7 +81,22 @@ impl Scenario {
             allowances,
             cut: &[],
             carries_hints: false,
-        };
+            carries_heartbeats: true,
+            has_early_commit: false,
+        }
+    }
+
+    /// All scenarios, the small ones first.
+    pub fn all() -> Vec<Scenario> {
+        let mut all = Scenario::of_plain_raft();
+        all.extend(Scenario::of_early_commit());
+        all.sort_by_key(|scenario| !scenario.name.ends_with("-small"));
+        all
+    }
+
+    fn of_plain_raft() -> Vec<Scenario> {
+        use Input::{Change, Crash, Heartbeat, LoseQuorum, Propose, Read, Timeout};
+        let new = Scenario::new;
         let led = |scenario| Scenario { first_leader: Some(1), ..scenario };
         // Figure 8 (b), with three servers: n1 has led term 1 and n3 term 2, and neither has
         // replicated its entry.
@@ -168,6 +186,102 @@ impl Scenario {
         ]
     }
 
+    fn of_early_commit() -> Vec<Scenario> {
+        use Input::{Change, Crash, DisableEarlyCommit, Heartbeat, Propose, Read, Timeout};
+        let new = |name, last_term, allowances| Scenario {
+            first_leader: Some(1),
+            has_early_commit: true,
+            carries_heartbeats: false,
+            ..Scenario::new(name, last_term, allowances)
+        };
+        let write = || allow(1, Propose, &[1]);
+        let read = |servers| allow(1, Read, servers);
+        let timeout = |servers| allow(1, Timeout, servers);
+        // The leader and one follower are no quorum of four.
+        let of_four = |disk| Restored {
+            snapshot: Restored::bootstrap(voters(&[1, 2, 3, 4])).snapshot,
+            ..disk
+        };
+        let with_learner = || {
+            let mut configuration = voters(&[1, 2, 3]);
+            configuration.learners.extend(NodeId::new(4).map(|id| (id, Learner::Waits)));
+            vec![Restored::bootstrap(configuration); 4]
+        };
+        let with_spare = || [vec![disk(0, &[]); 3], vec![Restored::default()]].concat();
+        vec![
+            // An entry that n2 has committed must survive n1's crash.
+            Scenario {
+                slow_disks: &[1, 2],
+                cut: &[(2, 3)],
+                ..new(
+                    "early-commit-small",
+                    2,
+                    vec![write(), allow(1, Crash, &[1, 2]), timeout(&[3])],
+                )
+            },
+            // n1's reads must see what n2 has committed, even after it has disabled early commit.
+            Scenario {
+                carries_heartbeats: true,
+                cut: &[(1, 3)],
+                ..new(
+                    "early-read-small",
+                    1,
+                    vec![write(), allow(1, DisableEarlyCommit, &[1]), read(&[1, 2])],
+                )
+            },
+            // The deposed n1 and the learner are no quorum.
+            Scenario {
+                disks: with_learner(),
+                cut: &[(1, 3), (3, 4)],
+                ..new("early-learner", 2, vec![write(), timeout(&[3]), read(&[4])])
+            },
+            // n2 misses a change, after which n3 and n4 are a quorum without it and n1.
+            Scenario {
+                disks: with_spare(),
+                cut: &[(1, 4), (2, 3), (2, 4)],
+                ..new(
+                    "early-old-configuration",
+                    2,
+                    vec![allow(1, Change(voters(&[1, 3, 4])), &[1]), timeout(&[3]), read(&[2])],
+                )
+            },
+            // Two followers are a quorum while the leader is still writing.
+            Scenario {
+                disks: with_learner(),
+                slow_disks: &[1],
+                ..new("early-slow-leader", 1, vec![write(), read(&[2, 4])])
+            },
+            Scenario {
+                disks: vec![disk(2, &[1]), disk(2, &[]), disk(2, &[2])],
+                first_leader: None,
+                cut: &[(1, 3)],
+                ..new(
+                    "early-figure-8",
+                    4,
+                    vec![timeout(&[1]), timeout(&[3]), allow(1, Propose, &[1, 3])],
+                )
+            },
+            // n3 has a deposed leader's entries, which must count for nothing.
+            Scenario {
+                disks: [disk(2, &[2]), disk(2, &[2]), disk(2, &[1, 1]), disk(2, &[2])]
+                    .map(of_four)
+                    .to_vec(),
+                first_leader: None,
+                cut: &[(1, 4)],
+                ..new(
+                    "early-divergent-log",
+                    4,
+                    vec![timeout(&[1]), allow(1, Heartbeat, &[1]), timeout(&[4])],
+                )
+            },
+            Scenario {
+                carries_heartbeats: true,
+                cut: &[(1, 3)],
+                ..new("early-read", 2, vec![write(), timeout(&[3]), read(&[1, 2]), read(&[2])])
+            },
+        ]
+    }
+
     /// Returns the scenario named `name`, if there is one.
     pub fn named(name: &str) -> Option<Scenario> {
         Scenario::all().into_iter().find(|scenario| scenario.name == name)
@@ -176,7 +290,7 @@ impl Scenario {
     pub(super) fn servers(&self) -> impl Iterator<Item = Server> {
         (1..).zip(&self.disks).map(|(number, disk)| {
             let id = NodeId::new(number as u64).expect("it is not 0");
-            Server::new(id, disk.clone(), self.slow_disks.contains(&number))
+            Server::new(id, disk.clone(), self.slow_disks.contains(&number), self.has_early_commit)
         })
     }
 
@@ -203,6 +317,9 @@ impl Scenario {
                 | Message::CommitNotice { .. }
                 | Message::NewerTerm
         );
-        !self.cut.contains(&(from.min(to), from.max(to))) && (self.carries_hints || !is_hint)
+        let is_heartbeat = matches!(envelope.message, Message::Heartbeat { .. });
+        !self.cut.contains(&(from.min(to), from.max(to)))
+            && (self.carries_heartbeats || !is_heartbeat)
+            && (self.carries_hints || !is_hint)
     }
 }

@@ -206,9 +206,21 @@ impl Model<'_> {
             *slot = self.servers.id(server);
         }
         let Some(leader) = self.scenario.first_leader else { return Ok(state) };
-        let timeout = self.inputs.id(Input::Timeout);
+        state = self.settle(state, leader - 1, Input::Timeout)?;
+        if self.scenario.has_early_commit {
+            // The followers learn with the first heartbeat that early commit is enabled.
+            state = self.settle(state, leader - 1, Input::Heartbeat)?;
+        }
+        Ok(state)
+    }
+
+    /// Applies `input` at `server`, completes all writes, and delivers each resulting message once.
+    /// Those messages are not delivered again later.
+    fn settle(&mut self, mut state: State, server: usize, input: Input) -> Verdict<State> {
+        let network = state.network;
+        let input = self.inputs.id(input);
         let sync = self.inputs.id(Input::Sync);
-        state = self.next(state, leader - 1, timeout)?.unwrap_or(state);
+        state = self.next(state, server, input)?.unwrap_or(state);
         let mut delivered = Vec::new();
         loop {
             let new = self

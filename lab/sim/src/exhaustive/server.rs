@@ -21,6 +21,8 @@ pub(super) enum Input {
     Propose,
     Read,
     Change(Configuration),
+    /// A leader disables early commit, until it restarts.
+    DisableEarlyCommit,
     /// The oldest write in progress becomes durable.
     Sync,
     /// The server crashes and restarts, and its writes in progress are lost.
@@ -46,6 +48,8 @@ pub(super) struct Server {
     disk: Restored,
     writes: Vec<Write>,
     has_slow_disk: bool,
+    /// Whether the node starts with early commit enabled.
+    has_early_commit: bool,
     /// The number of messages that have arrived while a disk write was in progress, since the disk
     /// was last idle.
     pub(super) arrivals_during_write: u8,
@@ -68,14 +72,21 @@ fn options() -> Options {
 impl Server {
     /// Creates a server from the durable state `disk`. With a slow disk, writes complete at
     /// [`Input::Sync`]; otherwise they complete at once.
-    pub(super) fn new(id: NodeId, disk: Restored, has_slow_disk: bool) -> Server {
-        let node = Node::new(id, options(), 0, disk.clone(), Time(0));
+    pub(super) fn new(
+        id: NodeId,
+        disk: Restored,
+        has_slow_disk: bool,
+        has_early_commit: bool,
+    ) -> Server {
+        let mut node = Node::new(id, options(), 0, disk.clone(), Time(0));
+        node.set_early_commit(Time(0), has_early_commit);
         let mut server = Server {
             node,
             log: disk.entries.clone(),
             disk,
             writes: Vec::new(),
             has_slow_disk,
+            has_early_commit,
             arrivals_during_write: 0,
             now: Time(0),
             starts: 0,
@@ -97,7 +108,10 @@ impl Server {
             Input::LoseQuorum if leads => {
                 self.wait_until(self.now.after(options().election_timeout_us));
             }
-            Input::Timeout | Input::Heartbeat | Input::LoseQuorum => return None,
+            Input::DisableEarlyCommit if leads => self.node.set_early_commit(self.now, false),
+            Input::Timeout | Input::Heartbeat | Input::LoseQuorum | Input::DisableEarlyCommit => {
+                return None;
+            }
             Input::Propose => drop(self.node.propose(self.now, Bytes::from_static(b"x")).ok()?),
             Input::Read => output.begun_read = Some(self.node.read_index(self.now).ok()?),
             Input::Change(target) => {
@@ -111,6 +125,7 @@ impl Server {
                 (self.now, self.log) = (Time(0), self.disk.entries.clone());
                 self.node =
                     Node::new(self.node.id(), options(), self.starts, self.disk.clone(), self.now);
+                self.node.set_early_commit(self.now, self.has_early_commit);
             }
         }
         let was_writing = !self.writes.is_empty();
@@ -194,6 +209,7 @@ impl fmt::Display for Input {
             Input::Propose => f.write_str("gets a command"),
             Input::Read => f.write_str("gets a read"),
             Input::Change(target) => write!(f, "is asked to change to {target}"),
+            Input::DisableEarlyCommit => f.write_str("disables early commit"),
             Input::Sync => f.write_str("finishes a write"),
             Input::Crash => f.write_str("crashes and restarts"),
         }

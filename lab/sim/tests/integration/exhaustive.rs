@@ -10,6 +10,8 @@ fn no_order_of_events_within_small_bounds_breaks_a_property() {
         ("figure-8-small", 2),
         ("read-index-small", 2),
         ("joint-change-small", 3),
+        ("early-commit-small", 3),
+        ("early-read-small", 2),
     ] {
         let scenario = Scenario::named(name).expect("it exists");
         let explored =

@@ -203,6 +203,11 @@ impl ChangeRequests {
         }
     }
 
+    /// Whether this member is carrying out the request as the leader of `term`.
+    pub(crate) fn has_task(&self, term: Term, requester: Requester) -> bool {
+        self.term == term && self.tasks.contains_key(&requester)
+    }
+
     /// Records the response to a task from `take_tasks`, so that a duplicate request gets the same
     /// response.
     pub(crate) fn finish_task(&mut self, requester: Requester, response: ChangeResponse) {

@@ -5,7 +5,7 @@
 //! [`changes`](crate::membership::changes) computes the next configuration.
 
 use tenure_raft::takeover::follows_predecessor;
-use tenure_raft::{ChangeError, Configuration, Node, NodeId, RoleKind, Time};
+use tenure_raft::{ChangeError, Configuration, Index, Node, NodeId, RoleKind, Time};
 
 use super::shared::Shared;
 use crate::machine::StateMachine;
@@ -21,6 +21,9 @@ use crate::{Identity, MemberInfo, Options};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Membership {
     change_requests: ChangeRequests,
+    /// The index that this leader must have applied before it authorizes a change. With early
+    /// commit, the requester may have seen a change of permissions that the leader has not.
+    authorize_after: Index,
     publication: Publication,
     /// A counter that increases whenever the configuration or the cluster's metadata may have
     /// changed.
@@ -250,7 +253,9 @@ impl Membership {
         let requester = (from, incarnation, number);
         match self.change_requests.previous_response(term, requester) {
             Some(response) => self.respond_to_change(shared, requester, response),
+            None if self.change_requests.has_task(term, requester) => {}
             None => {
+                self.authorize_after = shared.node.announced_index();
                 self.change_requests.add_task(
                     term,
                     requester,
@@ -267,6 +272,11 @@ impl Membership {
         shared: &mut Shared<M>,
         slot: &Slot<M>,
     ) -> bool {
+        if shared.node.role() == RoleKind::Leader
+            && shared.node.log().last_applied() < self.authorize_after
+        {
+            return false;
+        }
         let last_before = shared.node.log().last_index();
         // Tasks run even after stepping down, so that a leader that has removed itself can still
         // report the success.

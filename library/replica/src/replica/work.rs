@@ -17,6 +17,7 @@ use crate::log::job::LogJob;
 use crate::machine::{Effects, Garbage, Notice, StateMachine, StateReplaced};
 use crate::membership::cluster_state::ClusterCommand;
 use crate::message::{PeerMessage, Repair};
+use crate::options::EarlyCommit;
 use crate::proposal::command::Body;
 use crate::request::Reply;
 use crate::state::State;
@@ -51,6 +52,7 @@ impl<M: StateMachine> Replica<M> {
         }
         self.apply_fast_entries();
         self.maintain_repairs();
+        self.decide_early_commit();
         self.offer_writes();
         self.requests.ask_for_reads(&mut self.shared);
         loop {
@@ -287,6 +289,16 @@ impl<M: StateMachine> Replica<M> {
             lacks_space: self.storage.space().refuses_puts(&self.shared.node),
             is_settling: self.is_settling(),
         }
+    }
+
+    fn decide_early_commit(&mut self) {
+        let options = &self.shared.options;
+        let is_wanted = match options.early_commit {
+            EarlyCommit::Off => false,
+            EarlyCommit::Always => true,
+        };
+        let is_allowed = self.slot.cluster().level >= options.early_commit_level.0;
+        self.shared.node.set_early_commit(self.shared.now, is_wanted && is_allowed);
     }
 
     fn is_settling(&self) -> bool {

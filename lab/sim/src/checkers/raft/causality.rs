@@ -156,7 +156,12 @@ impl Causality {
             PeerMessage::Raft(envelope)
                 if is_reply(envelope) && envelope.term == member.node().current_term() =>
             {
-                let is_read = matches!(envelope.message, Message::ReadIndexReply { .. });
+                let is_read = matches!(
+                    envelope.message,
+                    Message::ReadIndexReply { .. }
+                        | Message::ProvisionalReadIndex { .. }
+                        | Message::TermCheckReply { .. }
+                );
                 (heard < term_began || is_read && heard < started) && changes_node(member, envelope)
             }
             PeerMessage::ForwardRefused(_)
@@ -200,7 +205,8 @@ fn identity(from: NodeId, to: NodeId, message: &PeerMessage) -> u64 {
 }
 
 fn is_reply(envelope: &Envelope) -> bool {
-    !envelope.message.is_request() && !envelope.message.is_from_leader()
+    let is_notice = matches!(envelope.message, Message::DurableNotice { .. });
+    !is_notice && !envelope.message.is_request() && !envelope.message.is_from_leader()
 }
 
 /// Whether `envelope` would change the member's Raft node. It is tried on a copy of the node, whose

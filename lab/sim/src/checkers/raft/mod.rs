@@ -4,6 +4,7 @@ pub(super) mod agreement;
 pub(super) mod causality;
 pub(super) mod committed;
 pub(super) mod durability;
+pub(super) mod early_commit;
 pub(super) mod elections;
 pub(super) mod invariants;
 pub(super) mod leader_completeness;

@@ -17,6 +17,7 @@ use crate::observation::{Activity, Observation};
 use crate::workload::{OperationId, Response};
 
 const CHECKER: &str = "read-sees-committed";
+const COMMITTED: &str = "read-index-committed";
 const ONCE: &str = "read-id-unique";
 
 /// Tracks pending reads, and checks that each sees all entries committed before its request.
@@ -32,7 +33,7 @@ pub(crate) struct Reads {
 }
 
 impl Checker for Reads {
-    const RULES: &'static [&'static str] = &[CHECKER, ONCE];
+    const RULES: &'static [&'static str] = &[CHECKER, COMMITTED, ONCE];
 
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
@@ -83,6 +84,9 @@ impl Reads {
                 })
             }
             Message::ReadIndexReply { read, index: Some(index) } => {
+                require(COMMITTED, index <= committed, || {
+                    format!("only {committed} is committed, and may ever be: {envelope}")
+                })?;
                 // The request stays in the map, since it may be duplicated and get a second
                 // response.
                 let (asked, _) = self.asked.get(&(envelope.to, read)).copied().unwrap_or_default();

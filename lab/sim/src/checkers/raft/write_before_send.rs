@@ -80,10 +80,11 @@ fn check(
 }
 
 /// The match index that a message acknowledges; `None` unless the message accepts an append or a
-/// snapshot.
+/// snapshot, or is a `DurableNotice`.
 fn acknowledged(envelope: &Envelope) -> Option<Index> {
     match &envelope.message {
         Message::AppendEntriesReply(AppendReply::Accepted { match_index })
+        | Message::DurableNotice { index: match_index }
         | Message::InstallSnapshotReply {
             reply: SnapshotReply::Installed { match_index }, ..
         } => Some(*match_index),
