@@ -13,6 +13,8 @@ const QUESTIONS = {
   InstallSnapshot: () => [svg('rect', { x: -11, y: -8, width: 22, height: 16, rx: 3, class: 'full' }), letter('S', 'on')],
   TimeoutNow: () => [svg('circle', { r: 9, class: 'full' }), letter('!', 'on')],
   ReadIndex: () => [svg('circle', { r: 8, class: 'hollow' }), letter('r')],
+  DurableNotice: () => [svg('path', { d: 'M0-5 5 0 0 5-5 0Z', class: 'hollow' })],
+  TermCheck: () => [svg('circle', { r: 8, class: 'hollow' }), letter('t')],
   Forward: () => [svg('path', { d: 'M-7-6 7 0-7 6Z', class: 'hollow' })],
   ChangeMembers: () => [svg('path', { d: 'M-7-6 7 0-7 6Z', class: 'full' })],
 };

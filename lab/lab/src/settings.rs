@@ -5,7 +5,7 @@
 //! rather than those of a local network, where messages would be too fast to watch.
 
 use tenure_lab_models::Protocol;
-use tenure_replica::{LaneBounds, LeaderPlacement};
+use tenure_replica::{EarlyCommit, LaneBounds, LeaderPlacement};
 use tenure_sim::{ClientPlan, DiskPlan, FaultPlan, NetworkPlan, Plan};
 
 const MILLISECOND_US: u64 = 1_000;
@@ -55,6 +55,8 @@ pub struct Settings {
     pub commit: u64,
     /// The switch for leader placement: 1 if a slow leader transfers its leadership, otherwise 0.
     pub placement: u64,
+    /// 1 if followers commit early, by counting a quorum themselves; 0 for plain Raft.
+    pub early: u64,
     /// The number of entries after which a member takes a checkpoint and compacts its log; 0 for
     /// never.
     pub checkpoint: u64,
@@ -84,6 +86,7 @@ impl Settings {
         batch: 0,
         commit: 0,
         placement: 0,
+        early: 0,
         checkpoint: 0,
         clients: 0,
         protocol: None,
@@ -106,7 +109,7 @@ pub struct Setting {
 }
 
 /// The adjustable settings of a Raft scene.
-const SETTINGS: [Setting; 16] = [
+const SETTINGS: [Setting; 17] = [
     Setting::new("seed", "seed", 0, u32::MAX as u64, |it| &mut it.seed),
     Setting::new("members", "members", 1, 7, |it| &mut it.members),
     Setting::new("spares", "spare machines", 0, 4, |it| &mut it.spares),
@@ -121,6 +124,7 @@ const SETTINGS: [Setting; 16] = [
     Setting::new("batch", "entries a message", 0, 100, |it| &mut it.batch),
     Setting::new("commit", "members that commit", 0, 7, |it| &mut it.commit),
     Setting::new("placement", "slow leaders hand over", 0, 1, |it| &mut it.placement),
+    Setting::new("early", "followers commit early", 0, 1, |it| &mut it.early),
     Setting::new("checkpoint", "entries between checkpoints", 0, 1_000, |it| &mut it.checkpoint),
     Setting::new("clients", "busy clients", 0, 20, |it| &mut it.clients),
 ];
@@ -240,6 +244,7 @@ impl Settings {
         if self.placement > 0 {
             replica.leader_placement = LeaderPlacement::On;
         }
+        replica.early_commit = if self.early == 1 { EarlyCommit::Always } else { EarlyCommit::Off };
         if self.batch > 0 {
             // The approximate size of a write in a scene. A message can always carry one entry,
             // whatever the limit.

@@ -12,6 +12,7 @@ mod counter;
 mod craq;
 mod deaf_leader;
 mod disk_first;
+mod early_commit;
 mod failover;
 mod fast_backup;
 mod fencing_token;
@@ -130,6 +131,7 @@ pub(crate) const CHAPTERS: &[Chapter] = &[
         about: "Raft paper §8; ZooKeeper's recipes",
         scenes: &[
             stale_read::SCENE,
+            early_commit::SCENE,
             timeline_read::SCENE,
             sent_again::SCENE,
             counter::SCENE,
