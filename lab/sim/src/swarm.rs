@@ -280,6 +280,8 @@ fn draw_apart(plan: &mut Plan) {
     let raft = &mut plan.cluster.replica.raft;
     raft.first_election_timeout_us =
         campaign_at_start(plan.cluster.seed).then_some(raft.heartbeat_interval_us);
+    raft.distant_follower_us =
+        Random::new(plan.cluster.seed.rotate_left(59)).split().pick(&[None, Some(0), Some(2_000)]);
     raft.read_overlap_us =
         Random::new(plan.cluster.seed.rotate_left(27)).split().pick(&[0, 1_000, u64::MAX]);
     plan.cluster.replica.suspect_silent_leader =

@@ -29,6 +29,10 @@ pub struct Options {
     /// After that, the leader starts another round in parallel. A lower value reduces read latency
     /// over slow links, and costs more messages.
     pub read_overlap_us: u64,
+    /// The time to acknowledge an append from which a follower counts as distant; `None` if none
+    /// does. The leader tells a distant follower of a commit without waiting for that follower's
+    /// acknowledgement, which saves its clients up to a round trip, and costs one more reply.
+    pub distant_follower_us: Option<u64>,
     /// The maximum total size of the entries in one AppendEntries. A single entry may exceed it.
     pub max_append_bytes: usize,
     /// The maximum number of appends or snapshot chunks in flight to one follower.
@@ -79,6 +83,7 @@ impl Default for Options {
             broken_connection_spread_us: 20_000,
             disk_stall_timeout_us: 2_000_000,
             read_overlap_us: 1_000,
+            distant_follower_us: None,
             max_append_bytes: 1 << 20,
             max_inflight_messages: 1024,
             max_inflight_bytes: 512 << 20,

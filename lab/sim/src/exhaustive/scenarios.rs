@@ -8,7 +8,7 @@ use tenure_raft::{
 
 use super::server::{Input, Output, Server};
 
-pub(super) const MAX_SERVERS: usize = 4;
+pub(super) const MAX_SERVERS: usize = 5;
 const LAST_ROUND: u64 = 2;
 const MAX_ARRIVALS_DURING_WRITE: u8 = 1;
 
@@ -233,7 +233,13 @@ impl Scenario {
             Scenario {
                 disks: with_learner(),
                 cut: &[(1, 3), (3, 4)],
-                ..new("early-learner", 2, vec![write(), timeout(&[3]), read(&[4])])
+                ..new("early-learner", 2, vec![write(), timeout(&[3])])
+            },
+            // With five voters, n2 needs a third voter to tell whether n1 is deposed.
+            Scenario {
+                disks: vec![Restored::bootstrap(voters(&[1, 2, 3, 4, 5])); 5],
+                cut: &[(1, 3), (1, 4), (1, 5), (2, 4), (2, 5), (3, 4)],
+                ..new("early-read-of-five", 2, vec![timeout(&[5]), allow(2, Read, &[2])])
             },
             // n2 misses a change, after which n3 and n4 are a quorum without it and n1.
             Scenario {
@@ -249,7 +255,7 @@ impl Scenario {
             Scenario {
                 disks: with_learner(),
                 slow_disks: &[1],
-                ..new("early-slow-leader", 1, vec![write(), read(&[2, 4])])
+                ..new("early-slow-leader", 1, vec![write(), read(&[2])])
             },
             Scenario {
                 disks: vec![disk(2, &[1]), disk(2, &[]), disk(2, &[2])],

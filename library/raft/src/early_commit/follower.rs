@@ -118,7 +118,9 @@ impl Counting<'_> {
 
     /// Starts counting a quorum for a read whose ReadIndex request was just sent to the leader.
     pub(crate) fn begin_read(&mut self, read: ReadId) {
-        if !self.is_enabled() {
+        // If a voter's process is replaced, the caller may have told only the other voters. A
+        // learner could still reach the former process, so it leaves its reads to the leader.
+        if !self.is_enabled() || !self.log.configuration().is_voter(self.id) {
             return;
         }
         let reads = &mut self.follower.early_commit.reads;

@@ -1,6 +1,7 @@
 //! The leader's part of early commit: announcing how far its log is durable.
 
 use crate::replication::leading::Leading;
+use crate::replication::progress::ProgressState;
 use crate::{Index, Message, Node, Time};
 
 impl Node {
@@ -34,7 +35,10 @@ impl Leading<'_> {
         }
         // Reads wait for the announced entries, and should not wait for a follower to catch up.
         let sent = self.leader.reached_by_quorum(self.configuration(), self.id, durable, |it| {
-            it.next_index.previous()
+            match it.state {
+                ProgressState::Replicate { .. } => it.next_index.previous(),
+                ProgressState::Probe { .. } | ProgressState::Snapshot(_) => it.match_index,
+            }
         });
         let index = durable.min(sent);
         if index > known {

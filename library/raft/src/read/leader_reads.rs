@@ -7,7 +7,7 @@ use crate::{Index, NodeId, ReadId, Round, Time};
 
 /// The maximum number of heartbeat rounds in flight for reads. It limits the heartbeats that reads
 /// cause while followers do not respond.
-const MAX_ROUNDS_IN_FLIGHT: usize = 8;
+const MAX_ROUNDS_IN_FLIGHT: usize = 64;
 
 /// A pending read, and the server that requested it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

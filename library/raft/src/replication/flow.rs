@@ -168,14 +168,19 @@ impl Flow {
                 }
     }
 
+    /// The shortest recent time from an append to its acknowledgement, in microseconds; 0 until one
+    /// is measured.
+    pub(crate) fn round_trip_us(&self) -> u64 {
+        let known = self.round_trip_us;
+        known.before.into_iter().chain(known.now).min().unwrap_or(0)
+    }
+
     /// The size of the window: the number of bytes that may be in flight, at most `max_bytes`.
     pub(crate) fn window_bytes(&self, max_bytes: usize) -> usize {
         let Some(rate) = self.rate.before.max(self.rate.now) else {
             return INITIAL_WINDOW_BYTES.min(max_bytes);
         };
-        let known = self.round_trip_us;
-        let round_trip_us = known.before.into_iter().chain(known.now).min().unwrap_or(0);
-        let bytes = rate.saturating_mul(QUEUE_US.max(2 * round_trip_us)) / 1_000_000;
+        let bytes = rate.saturating_mul(QUEUE_US.max(2 * self.round_trip_us())) / 1_000_000;
         usize::try_from(bytes).unwrap_or(usize::MAX).max(MIN_WINDOW_BYTES).min(max_bytes)
     }
 

@@ -58,6 +58,7 @@ transcripts! {
     a_cluster_of_two_needs_both
     a_configuration_is_in_force_when_appended
     a_deposed_leader_does_not_answer_reads
+    a_distant_follower_hears_of_a_commit_at_once
     a_doubled_vote_counts_once
     a_follower_of_five_counts_a_third_voter
     a_follower_of_three_commits_and_reads_in_one_round_trip

@@ -134,6 +134,7 @@ impl Runner {
                 "max_recent_bytes" => options.max_recent_bytes = value.parse()?,
                 "max_out_of_order_bytes" => options.max_out_of_order_bytes = value.parse()?,
                 "snapshot_chunk_bytes" => options.snapshot_chunk_bytes = value.parse()?,
+                "distant_follower_us" => options.distant_follower_us = Some(value.parse()?),
                 "max_waiting_reads" => options.max_waiting_reads = value.parse()?,
                 _ => return Err(format!("no setting is called {key}").into()),
             }
