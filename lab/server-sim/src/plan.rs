@@ -96,6 +96,8 @@ kinds! {
         Resizes,
         /// A member is slow throughout each series of faults, and election priorities change.
         Placement,
+        /// Followers always commit early. Otherwise they do so only while the links are slow.
+        EarlyCommit,
         /// Between some members, only one of the two can open connections.
         OneWayLinks,
         /// During and after the other faults, some members reach each other only through a third.
@@ -244,6 +246,7 @@ impl Feature {
             | Self::LockHolders
             | Self::BucketDown
             | Self::Cache
+            | Self::EarlyCommit
             | Self::BusyDisasters
             | Self::FaultyRecoveries => 50,
             Self::Auth | Self::Leases | Self::ZooKeeper | Self::LinearizableZnodeReads => 35,
@@ -278,6 +281,7 @@ impl Feature {
             Self::PartialPartitions,
             Self::Placement,
             Self::ReadReplica,
+            Self::EarlyCommit,
         ];
         features.into_iter().zip(1..).find_map(|(it, number)| (it == self).then_some(number))
     }
@@ -304,6 +308,7 @@ impl Feature {
             Self::OneWayLinks,
             Self::PartialPartitions,
             Self::DifferingSnapshots,
+            Self::EarlyCommit,
             Self::Placement,
             Self::DifferingKey,
             Self::DifferingRetention,

@@ -11,8 +11,8 @@ use std::time::Duration;
 use tenure_net::Url;
 use tenure_runtime::simulation::{Crash, DirectoryCopy, Machine, MemoryDisk, SimulatedWorld};
 use tenure_server::{
-    AutoCompaction, BackupConfig, Config, Host, MemoryProbe, ServeError, StartError, StopError,
-    TlsProtocol, TlsSettings, serve,
+    AutoCompaction, BackupConfig, Config, EarlyCommit, Host, MemoryProbe, ServeError, StartError,
+    StopError, TlsProtocol, TlsSettings, serve,
 };
 use tenure_supervisor::{LocalFuture, SupervisorError, supervise};
 use tenure_workload::Random;
@@ -385,6 +385,11 @@ impl Server {
                 .then(|| ROOT.parse().expect("a password")),
             watch_progress_notify_interval: Duration::from_secs(1),
             max_feature_level: self.has_old_release.get().then_some(OLD_FEATURE_LEVEL),
+            early_commit: if self.plan.has(Feature::EarlyCommit) {
+                EarlyCommit::Always
+            } else {
+                EarlyCommit::Auto
+            },
             snapshot_count: self.plan.snapshot_count * scale,
             snapshot_catchup_entries: self.plan.catch_up_entries / scale,
             listen_zookeeper_urls: if self.plan.has(Feature::ZooKeeper) {
@@ -425,6 +430,7 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         heartbeat_interval_ms: 100,
         election_timeout_ms: 1000,
         leader_placement: true,
+        early_commit: EarlyCommit::Auto,
         suspect_silent_leader: true,
         peer_relay: true,
         initial_election_tick_advance: true,

@@ -281,7 +281,7 @@ fn draw_apart(plan: &mut Plan) {
     raft.first_election_timeout_us =
         campaign_at_start(plan.cluster.seed).then_some(raft.heartbeat_interval_us);
     raft.distant_follower_us =
-        Random::new(plan.cluster.seed.rotate_left(59)).split().pick(&[None, Some(0), Some(2_000)]);
+        Random::new(plan.cluster.seed.rotate_left(55)).split().pick(&[None, Some(0), Some(2_000)]);
     raft.read_overlap_us =
         Random::new(plan.cluster.seed.rotate_left(27)).split().pick(&[0, 1_000, u64::MAX]);
     plan.cluster.replica.suspect_silent_leader =
@@ -396,9 +396,10 @@ fn campaign_at_start(seed: u64) -> bool {
     Random::new(seed.rotate_left(24)).split().pick(&[false, true])
 }
 
-/// Draws when followers may commit early, from a separate random stream.
+/// Draws when followers may commit early, from a separate random stream. In a run without leader
+/// placement nothing is measured, so `Auto` means never.
 fn early_commit(seed: u64) -> EarlyCommit {
-    Random::new(seed.rotate_left(57)).split().pick(&[EarlyCommit::Off, EarlyCommit::Always])
+    Random::new(seed.rotate_left(57)).split().pick(&[EarlyCommit::Auto, EarlyCommit::Always])
 }
 
 /// Draws the number of users besides `root`, from a separate random stream.

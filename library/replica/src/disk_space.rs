@@ -119,6 +119,11 @@ impl DiskSpace {
         self.is_anybody_short() && !quorum_value(node.configuration(), Quorum::Commit, has_space)
     }
 
+    /// Whether another voter is known to lack space.
+    pub(crate) fn is_any_voter_short(&self, node: &Node) -> bool {
+        self.others().any(|id| node.configuration().is_voter(id))
+    }
+
     /// Returns the members that are known to lack space, including this member, ascending by id.
     /// Other members that are read replicas are omitted, because no write depends on their space.
     pub(crate) fn short_members(&self, node: &Node) -> Vec<NodeId> {

@@ -45,8 +45,8 @@ pub use tenure_raft as raft;
 pub use tenure_raft::{ClusterTime, Index, NodeId, Term, TransferError};
 pub use tenure_replica::identity::IdentityFault;
 pub use tenure_replica::{
-    Capabilities, ChangeFailure, ChangeRefusal, Codec, Context, Failure, FeatureLevel, FileId,
-    FileInfo, Lag, OptionNames, ReplicaStatus, SessionId, SharedFile, SnapshotFiles,
+    Capabilities, ChangeFailure, ChangeRefusal, Codec, Context, EarlyCommit, Failure, FeatureLevel,
+    FileId, FileInfo, Lag, OptionNames, ReplicaStatus, SessionId, SharedFile, SnapshotFiles,
     SnapshotReader, SnapshotWriter, StateMachine, capabilities, capability, opaque_paths,
 };
 #[cfg(feature = "serde")]

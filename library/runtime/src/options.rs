@@ -8,7 +8,7 @@ use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_peer::MAX_FRAME_BYTES;
 use tenure_raft::NodeId;
 use tenure_replica::data_dir::{IDENTITY_FILE, MEMBER_DIR};
-use tenure_replica::{FeatureLevel, LeaderPlacement, OptionNames};
+use tenure_replica::{EarlyCommit, FeatureLevel, LeaderPlacement, OptionNames};
 use tenure_wal::MAX_BATCH_BYTES;
 
 use crate::error::OptionsError;
@@ -21,6 +21,10 @@ const _: () =
 /// The default cluster token. It is the same as etcd's, so that members derive the same member and
 /// cluster ids as etcd.
 const DEFAULT_TOKEN: &str = "etcd-cluster";
+
+/// The time to acknowledge an append, in microseconds, from which it is worth a message to tell a
+/// follower of a commit sooner.
+const DISTANT_FOLLOWER_US: u64 = 2_000;
 
 /// The settings of a member. Start from [`Options::new`], and then assign fields directly or call
 /// the builder method with the same name as the field.
@@ -96,6 +100,12 @@ pub struct Options {
     /// and to one with a higher [priority](crate::Member::set_election_priority); true by default.
     /// If false, this member is neither the source nor the target of such transfers.
     pub leader_placement: bool,
+    /// The conditions under which this member, as the leader, lets its followers serve writes and
+    /// reads in one round trip instead of two; [`EarlyCommit::Auto`] by default.
+    pub early_commit: EarlyCommit,
+    /// The feature level from which `early_commit` applies; 1 by default. Early commit is also safe
+    /// with members whose release lacks it.
+    pub early_commit_level: u8,
     /// The maximum size of an encoded command, in bytes; 16 MiB by default, and at most 48 MiB.
     pub max_command_bytes: usize,
     /// The maximum number of learners that wait for a manual promotion; 1 by default.
@@ -179,6 +189,8 @@ impl Options {
         suspect_silent_leader: bool,
         campaign_at_start: bool,
         leader_placement: bool,
+        early_commit: EarlyCommit,
+        early_commit_level: u8,
         max_command_bytes: usize,
         max_learners: usize,
         max_read_replicas: usize,
@@ -224,6 +236,8 @@ impl Options {
             suspect_silent_leader: true,
             campaign_at_start: true,
             leader_placement: true,
+            early_commit: EarlyCommit::Auto,
+            early_commit_level: 1,
             max_command_bytes: 16 << 20,
             max_learners: 1,
             max_read_replicas: 8,
@@ -395,6 +409,9 @@ impl Options {
         options.request_timeout_us = self.request_timeout.as_micros() as u64 + 2 * election_us;
         options.feature_level = FeatureLevel(self.max_feature_level);
         options.max_learners = self.max_learners;
+        options.early_commit = self.early_commit;
+        options.early_commit_level = FeatureLevel(self.early_commit_level);
+        options.raft.distant_follower_us = Some(DISTANT_FOLLOWER_US);
         options.leader_placement =
             if self.leader_placement { LeaderPlacement::On } else { LeaderPlacement::MeasureOnly };
         options.max_read_replicas = self.max_read_replicas;

@@ -24,6 +24,8 @@ pub(crate) const QUOTA_LEVEL: u8 = 4;
 /// The feature level that has introduced read replicas. A leader of an earlier release would turn
 /// one into an ordinary learner.
 pub const READ_REPLICA_LEVEL: u8 = 5;
+/// The feature level from which followers may commit early.
+pub const EARLY_COMMIT_LEVEL: u8 = 5;
 
 /// A store [`Command`] as a command of the replicated state machine. The wrapper implements
 /// [`Codec`], which encodes the command for the log.

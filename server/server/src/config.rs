@@ -11,7 +11,7 @@ use tenure_migrate::{Layout, MigrateError};
 use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_replica::data_dir::{CHECKPOINT_DIR, LOG_DIR, MEMBER_DIR};
-use tenure_runtime::{Host, Options, OptionsError};
+use tenure_runtime::{EarlyCommit, Host, Options, OptionsError};
 use tenure_service::{AutoCompaction, Jwt, JwtSettings, MemoryProbe, RootPassword};
 use tenure_zookeeper::{Address, ClientAuth, Scheme};
 
@@ -81,6 +81,8 @@ pub struct Config {
     pub initial_election_tick_advance: bool,
     /// Whether leadership moves automatically, by measured latencies and election priorities.
     pub leader_placement: bool,
+    /// The conditions under which followers commit without waiting for the leader.
+    pub early_commit: EarlyCommit,
     /// The maximum size of a request, in bytes.
     pub max_request_bytes: usize,
     /// The maximum number of operations in a transaction.
@@ -558,6 +560,8 @@ impl Config {
             .peer_relay(self.peer_relay)
             .campaign_at_start(self.initial_election_tick_advance)
             .leader_placement(self.leader_placement)
+            .early_commit(self.early_commit)
+            .early_commit_level(tenure_kv::EARLY_COMMIT_LEVEL)
             .max_command_bytes(MAX_COMMAND_BYTES)
             .max_learners(self.max_learners)
             .max_read_replicas(self.max_read_replicas)

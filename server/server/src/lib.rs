@@ -29,7 +29,7 @@ pub use tenure_etcd::{API_VERSION, OnLogLevel, RestoreError, RestoreOptions, VER
 pub use tenure_kv::Salvaged;
 pub use tenure_net::tls::{TlsError, TlsProtocol, TlsSettings};
 pub use tenure_net::{Url, UrlError};
-pub use tenure_runtime::{Host, IdentityFault, StartError, StopError};
+pub use tenure_runtime::{EarlyCommit, Host, IdentityFault, StartError, StopError};
 pub use tenure_service::{
     AutoCompaction, JwtSettings, MemoryProbe, OnPhase, Phase, RootPassword, SignMethod,
 };

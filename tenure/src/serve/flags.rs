@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use tenure_ctl::boolean::GoBool;
-use tenure_server::{Config, ConfigError, MemoryProbe, RootPassword, Url};
+use tenure_server::{Config, ConfigError, EarlyCommit, MemoryProbe, RootPassword, Url};
 
 use super::auth_token::AuthToken;
 use super::backup::BackupArguments;
@@ -126,6 +126,10 @@ pub(crate) struct ServeArguments {
     /// higher election priority
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
     leader_placement: bool,
+    /// Let followers serve writes and reads in one round trip instead of two: `off`, `always`, or
+    /// `auto` for where a round trip takes longer than an fsync. The leader's setting applies
+    #[arg(long, value_name = "WHEN", default_value = "auto", value_parser = parse_early_commit)]
+    early_commit: EarlyCommit,
     /// Take a checkpoint after about this many entries
     #[arg(long, value_name = "ENTRIES", default_value_t = DEFAULT_SNAPSHOT_COUNT)]
     snapshot_count: u64,
@@ -244,6 +248,15 @@ pub(crate) struct ServeArguments {
     pub(crate) warnings: Vec<String>,
 }
 
+fn parse_early_commit(text: &str) -> Result<EarlyCommit, &'static str> {
+    match text {
+        "off" => Ok(EarlyCommit::Off),
+        "auto" => Ok(EarlyCommit::Auto),
+        "always" => Ok(EarlyCommit::Always),
+        _ => Err("expected auto, always or off"),
+    }
+}
+
 impl ServeArguments {
     /// Returns the log outputs that `--log-outputs` and the rotation flags select.
     pub(super) fn log_outputs(&self) -> Result<Vec<Output>, String> {
@@ -304,6 +317,7 @@ impl ServeArguments {
             heartbeat_interval_ms: self.heartbeat_interval,
             election_timeout_ms: self.election_timeout,
             leader_placement: self.leader_placement,
+            early_commit: self.early_commit,
             initial_election_tick_advance: self.initial_election_tick_advance,
             suspect_silent_leader: self.suspect_silent_leader,
             peer_relay: self.peer_relay,

@@ -6,6 +6,10 @@
 pub enum EarlyCommit {
     /// Followers wait for the leader, as in plain Raft.
     Off,
+    /// Followers commit early while the leader's round trip to a quorum takes at least 1 ms, and
+    /// longer than a log write. This needs the measurements of
+    /// [leader placement](crate::Options::leader_placement).
+    Auto,
     /// Followers commit early, whatever the latencies are.
     Always,
 }

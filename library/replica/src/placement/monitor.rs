@@ -5,9 +5,11 @@
 //! any other leader would have too. The lag therefore counts against a leader only as far as an
 //! idle thread is delayed as well. That part is the *scheduling delay*.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use tenure_raft::{NodeId, Time};
+use tenure_raft::quorum::quorum_value;
+use tenure_raft::{Configuration, NodeId, Quorum, Time};
 
 use super::latency::MARGIN_US;
 use super::types::LatencyReport;
@@ -22,6 +24,8 @@ const NEGLIGIBLE_LAG_US: u64 = MARGIN_US / 5;
 /// The multiple of the lag that a measurement may include. A timer waits for half a turn of the
 /// event loop on average, and a round trip for up to two turns.
 const LAGS_PER_SAMPLE: u32 = 4;
+/// The shortest round trip, in microseconds, that is worth the messages of early commit.
+const MIN_EARLY_COMMIT_US: u64 = 1_000;
 /// The fractional part of the golden ratio, in 16 bits. Its multiples are evenly spread, so rounds
 /// do not fall into step with a periodic pause.
 const JITTER_STEP: u16 = 40_503;
@@ -49,6 +53,9 @@ pub(crate) struct Monitor {
 #[derive(Clone, Default, Debug)]
 struct Link {
     round_trips: Window,
+    /// A lower bound on the round trips, in microseconds. It falls at once and rises slowly, so
+    /// that it shows the peer's distance rather than the load.
+    floor_us: Option<u64>,
     /// The time at which the latest probe with a reply was sent.
     probed_at: Time,
     report: LatencyReport,
@@ -143,6 +150,8 @@ impl Monitor {
         let link = self.links.entry(from).or_default();
         link.probed_at = sent_at;
         link.report = report;
+        let raised_us = link.floor_us.map_or(u64::MAX, |us| us.saturating_add(us / 16 + 1));
+        link.floor_us = Some(raised_us.min(now.since_us(sent_at)));
         let deviation_us = link.round_trips.push(now.since_us(sent_at));
         self.on_deviation(now, deviation_us);
     }
@@ -167,6 +176,25 @@ impl Monitor {
 
     pub(crate) fn report_of(&self, peer: NodeId) -> Option<&LatencyReport> {
         self.links.get(&peer).map(|link| &link.report)
+    }
+
+    /// Whether early commit pays with `leader`, this member, as the leader: it saves a round trip
+    /// to a quorum, and makes reads wait for a quorum's log writes.
+    pub(crate) fn favors_early_commit(
+        &self,
+        configuration: &Configuration,
+        leader: NodeId,
+    ) -> bool {
+        let for_quorum = |us_of: &dyn Fn(NodeId, &Link) -> Option<u64>| {
+            let value = |id| if id == leader { Some(0) } else { us_of(id, self.links.get(&id)?) };
+            quorum_value(configuration, Quorum::Commit, |id| value(id).map(Reverse)).map(|it| it.0)
+        };
+        // The optimistic estimate follows a large increase sooner than the lower bound does.
+        let optimistic = self.optimistic();
+        let round_trip_us =
+            for_quorum(&|id, link| link.floor_us.max(optimistic.round_trip_us(id).map(u64::from)));
+        let disk_us = for_quorum(&|_, link| Some(link.report.disk_us.into()));
+        round_trip_us >= Some(MIN_EARLY_COMMIT_US) && round_trip_us > disk_us
     }
 
     /// The medians of this member's measurements.
@@ -226,6 +254,26 @@ mod tests {
         assert_eq!(parts(after(20_000, 0, 80_000)), [0, 0, 0]);
         assert_eq!(parts(after(20_000, 20_000, 80_000)), [0, 0, 20_000]);
         assert_eq!(parts(after(0, 0, 80_000)), [80_000, 80_000, 0]);
+    }
+
+    #[test]
+    fn early_commit_needs_a_round_trip_that_is_slow_and_slower_than_the_disks() {
+        let own = NodeId::new(2).unwrap();
+        let favors = |round_trips_us: &[u64], disk_us| {
+            let mut monitor = Monitor::new(Time(0), 0, 750_000);
+            for &takes_us in round_trips_us {
+                let now = monitor.next_round().after(1_000);
+                monitor.begin_round(now);
+                let report = LatencyReport { disk_us, ..LatencyReport::default() };
+                monitor.on_reply(now.after(takes_us), PEER, now, report);
+            }
+            monitor.favors_early_commit(&Configuration::from_voters([own, PEER]), own)
+        };
+        assert!(favors(&[2_000], 500));
+        assert!(!favors(&[], 0) && !favors(&[900], 100) && !favors(&[2_000], 3_000));
+        let after_loopback = |us, count| favors(&[vec![100], vec![us; count]].concat(), 100);
+        assert!(!after_loopback(3_000, 20), "a burst of load is no distance");
+        assert!(after_loopback(3_000, 60) && after_loopback(40_000, SAMPLES));
     }
 
     #[test]

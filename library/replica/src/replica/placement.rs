@@ -28,6 +28,8 @@ pub(super) struct Placement {
     /// The election priorities in the latest configuration, except those that are 0.
     priorities: BTreeMap<NodeId, u32>,
     can_lead: bool,
+    /// Whether early commit would pay with this member as the leader, as of the last round.
+    favors_early_commit: bool,
     /// The last entry that could be applied at the previous round.
     applicable: Index,
     /// This member's latest transfer, and the time until which its probes announce it.
@@ -47,6 +49,7 @@ impl Placement {
             policy: Policy::new(options.raft.election_timeout_us),
             priorities: priorities(node.configuration()),
             can_lead: false,
+            favors_early_commit: false,
             applicable: Index(0),
             announced: None,
             notices: BTreeMap::new(),
@@ -74,6 +77,10 @@ impl Placement {
         LatencyReport { can_lead: self.can_lead, ..self.monitor.typical() }
     }
 
+    pub(super) fn favors_early_commit(&self) -> bool {
+        self.favors_early_commit
+    }
+
     // ---- Measurements ---------------------------------------------------------------------------
 
     /// Takes the round of measurements that is due, and as the leader acts on them. Nothing is sent
@@ -88,6 +95,8 @@ impl Placement {
             shared.push(Job::MeasureSchedulingDelay { sleep_us });
         }
         let status = shared.node.status();
+        self.favors_early_commit =
+            self.monitor.favors_early_commit(shared.node.configuration(), status.id);
         let keeps_up = status.last_applied >= self.applicable;
         self.applicable = status.commit_index.min(status.persisted_index);
         let is_on = is_active && shared.options.leader_placement == LeaderPlacement::On;

@@ -27,6 +27,8 @@ pub struct ReplicaStatus {
     pub lags: Vec<Lag>,
     /// This member's round-trip times, disk latency and scheduling delay.
     pub latencies: LatencyReport,
+    /// Whether this member leads, and lets its followers [commit early](crate::EarlyCommit).
+    pub has_early_commit: bool,
     /// The approximate size of the state in bytes: see
     /// [`Space::size_bytes`](crate::capability::Space::size_bytes).
     pub state_bytes: u64,
@@ -77,6 +79,8 @@ impl<M: StateMachine> Replica<M> {
             configuration: configuration.clone(),
             checkpoint_index: log.snapshot().last_included.index,
             lags: self.shared.node.match_indexes().map(lag).collect(),
+            has_early_commit: self.node().role() == tenure_raft::RoleKind::Leader
+                && self.node().has_early_commit(),
             latencies: self.placement.report(),
             state_bytes: self.slot.size_bytes(),
             quota_bytes: self.shared.options.quota_bytes,

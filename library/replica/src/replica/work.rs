@@ -295,10 +295,14 @@ impl<M: StateMachine> Replica<M> {
         let options = &self.shared.options;
         let is_wanted = match options.early_commit {
             EarlyCommit::Off => false,
+            EarlyCommit::Auto => self.placement.favors_early_commit(),
             EarlyCommit::Always => true,
         };
-        let is_allowed = self.slot.cluster().level >= options.early_commit_level.0;
-        self.shared.node.set_early_commit(self.shared.now, is_wanted && is_allowed);
+        // Reads wait for the announced entries, which a full disk might never store.
+        let is_enabled = is_wanted
+            && self.slot.cluster().level >= options.early_commit_level.0
+            && !self.storage.space().is_any_voter_short(&self.shared.node);
+        self.shared.node.set_early_commit(self.shared.now, is_enabled);
     }
 
     fn is_settling(&self) -> bool {

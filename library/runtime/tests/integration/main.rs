@@ -15,3 +15,4 @@ mod serde_types;
 mod storage;
 mod tasks;
 mod upgrades;
+mod zones;

@@ -140,6 +140,11 @@ impl Gauges {
             own.election_priority,
             "This member's election priority",
         );
+        self.one(
+            "tenure_early_commit",
+            u32::from(status.has_early_commit),
+            "Whether this member leads, and lets its followers commit early",
+        );
         let round_trips = Family::<[(&str, String); 1], Gauge<f64, AtomicU64>>::default();
         for &(peer, us) in &status.latencies.round_trips_us {
             round_trips.get_or_create(&[("To", hex(peer))]).set(seconds(us));
