@@ -147,16 +147,9 @@ impl Recorder {
             }
             Observation::Cut { links, .. } => {
                 self.cut(at_us, links);
-                self.tell(
-                    at_us,
-                    None,
-                    "fault",
-                    story::describe_cut(
-                        links,
-                        |link| self.cuts.get(&link).is_some_and(|cuts| *cuts > 0),
-                        self.latest.len(),
-                    ),
-                );
+                let is_cut = |link| self.cuts.get(&link).is_some_and(|cuts| *cuts > 0);
+                let text = story::describe_cut(links, is_cut, self.latest.len());
+                self.tell(at_us, None, "fault", text);
             }
             Observation::Healed { links, .. } => {
                 self.heal(at_us, links, false);
