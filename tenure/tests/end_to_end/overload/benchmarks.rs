@@ -120,3 +120,21 @@ async fn an_open_loop_counts_every_request_scheduled_during_a_stall() {
     assert!(latency_us("p90") >= 500_000, "{result}");
     assert!(latency_us("max") >= 900_000, "{result}");
 }
+
+/// No put is faster than a round trip, unless the members get around the proxies.
+#[cfg(target_os = "linux")]
+#[test]
+#[ignore = "overload"]
+fn zones_delays_the_puts_of_both_protocols_with_tls() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut command = tenure();
+    command.args(["bench", "zones", "latency-3", "--tls", "--systems=tenure,tenure-zk", "-wjson"]);
+    command.args(["--samples=1", "--warm-up-seconds=0", "--round-trip-ms=100"]);
+    command.arg(format!("--base-port={}", crate::ports::free_ports(9)));
+    let report = results(command.current_dir(&directory).output().expect("it starts")).remove(0);
+    for system in ["tenure", "tenure-zk"] {
+        let put = &report["round trips of 100ms, 3 members, idle"]["put at the leader"][system][0];
+        assert!(put.as_f64().is_some_and(|round_trips| round_trips >= 1.0), "{report}");
+    }
+    assert_eq!(std::fs::read_dir(&directory).expect("the directory").count(), 0);
+}
