@@ -79,7 +79,7 @@ test('it shows the leader and all members', async (t) => {
   const name = await leader(page);
   await page.locator('.ring .member.leader').filter({ hasText: name }).waitFor();
   await page.getByText('3 of 3 members answer').waitFor();
-  assert.equal(await page.getByRole('row').count(), 4);
+  assert.equal(await page.getByRole('region', { name: 'Members' }).getByRole('row').count(), 4);
   assert.ok(!page.url().includes('key='), 'the secret does not stay in the address');
   await page.reload();
   assert.equal(await leader(page), name);

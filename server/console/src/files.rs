@@ -11,9 +11,9 @@ const FILES: &[(&str, &str)] = files!(
     "console/index.html" "console/console.css" "lab.css" "dom.js" "glyphs.js" "recording.js"
     "ring.js" "theme.js" "console/api.js" "console/bytes.js" "console/changes.js"
     "console/claims.js" "console/cluster.js" "console/dialog.js" "console/diff.js"
-    "console/history.js" "console/keys.js" "console/live.js" "console/main.js" "console/members.js"
-    "console/metrics.js" "console/overview.js" "console/rights.js" "console/rows.js"
-    "console/tree.js" "console/value.js" "console/znodes.js"
+    "console/history.js" "console/keys.js" "console/links.js" "console/live.js" "console/main.js"
+    "console/members.js" "console/metrics.js" "console/overview.js" "console/rights.js"
+    "console/rows.js" "console/tree.js" "console/value.js" "console/znodes.js"
 );
 
 /// Returns the content type and the content of the file `name`. The empty name selects

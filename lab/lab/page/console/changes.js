@@ -20,6 +20,9 @@ function bears(voters) {
   return `${of(voters, 'voter')}, and goes on while ${spare === 0 ? (voters === 1 ? 'it runs' : 'all of them run') : `no more than ${spare} ${spare === 1 ? 'is' : 'are'} down`}`;
 }
 
+/** @param {Member} member */
+const isPromotable = (member) => member.isLearner && !member.isReadReplica;
+
 /** @param {string} text */
 const p = (text) => html('p', {}, text);
 
@@ -34,8 +37,8 @@ export function choicesFor(cluster, member) {
   if (!leader) return [];
   /** @type {[string, () => void][]} */
   const choices = [];
-  if (member.isLearner) choices.push(['Promote…', () => promote(cluster, member)]);
-  else if (member !== leader && member.isUp) choices.push(['Make it the leader…', () => lead(cluster, leader, member)]);
+  if (isPromotable(member)) choices.push(['Promote…', () => promote(cluster, member)]);
+  if (!member.isLearner && member !== leader && member.isUp) choices.push(['Make it the leader…', () => lead(cluster, leader, member)]);
   if (!member.isLearner && cluster.members.length > 1) choices.push(['Replace…', () => replace(cluster, member)]);
   if (cluster.members.length > 1) choices.push(['Remove…', () => remove(cluster, member)]);
   return choices;
@@ -99,7 +102,7 @@ function remove(cluster, member) {
  * @param {Member} old
  */
 function replace(cluster, old) {
-  const learners = cluster.members.filter((member) => member.isLearner && member.isUp);
+  const learners = cluster.members.filter((member) => isPromotable(member) && member.isUp);
   if (!learners.length) {
     ask({
       title: `Replace ${old.name}?`,

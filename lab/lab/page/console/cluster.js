@@ -17,6 +17,8 @@ import { rightsOf } from './rights.js';
  * @property {string[]} places The member's client endpoints. Requests use the first one, and a
  *   failed status request moves it to the end.
  * @property {boolean} isLearner
+ * @property {boolean} isReadReplica Whether the member is a learner that is never promoted.
+ * @property {number} priority The election priority.
  * @property {boolean | null} isUp Whether the member is reachable; null before the first poll.
  * @property {string} why The error message of the last status request; empty if it succeeded.
  * @property {number} term
@@ -48,7 +50,7 @@ const POINTS = 120;
 const MOMENTS = 30;
 
 /** @type {Omit<Member, 'id' | 'name' | 'peerURLs' | 'places' | 'isLearner'>} */
-const UNKNOWN = { isUp: null, why: '', term: 0, leader: '0', commit: 0, applied: 0, bytes: 0, quota: 0, errors: [], readMs: null, load: null };
+const UNKNOWN = { isReadReplica: false, priority: 0, isUp: null, why: '', term: 0, leader: '0', commit: 0, applied: 0, bytes: 0, quota: 0, errors: [], readMs: null, load: null };
 
 /** Returns a URL without its scheme and trailing slash. @param {string} url */
 const bare = (url) => url.replace(/^\w+:\/\//, '').replace(/\/$/, '');
@@ -263,9 +265,9 @@ export class Cluster {
     const { value } = await timed(member.places[0], '/metrics');
     const sample = parse(String(value), Date.now());
     const now = this.now(member);
-    const seen = load(this.samples.get(member.places[0]) ?? null, sample);
-    // If there was no fsync since the last sample, keep showing the previous latency.
-    now.load = { ...seen, fsyncMs: seen.fsyncMs ?? now.load?.fsyncMs ?? null };
+    now.load = load(this.samples.get(member.places[0]) ?? null, sample, now.load);
+    now.priority = sample.priority;
+    now.isReadReplica = sample.isReadReplica;
     this.samples.set(member.places[0], sample);
     this.onchange();
   }

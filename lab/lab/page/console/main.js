@@ -8,6 +8,7 @@ import { Claims } from './claims.js';
 import { Cluster } from './cluster.js';
 import { teller } from './dialog.js';
 import { Keys } from './keys.js';
+import { Links } from './links.js';
 import { follow } from './live.js';
 import { Members } from './members.js';
 import { Overview } from './overview.js';
@@ -25,7 +26,7 @@ function draw() {
   isDue = true;
   requestAnimationFrame(() => {
     isDue = false;
-    [overview, members, keys, value, claims, znodes].forEach((view) => view.draw());
+    [overview, members, links, keys, value, claims, znodes].forEach((view) => view.draw());
     problem.textContent = cluster.problem;
     problem.hidden = !cluster.problem;
     user.textContent = cluster.rights?.user ? `signed in as ${cluster.rights.user}` : '';
@@ -49,6 +50,7 @@ const chooseKey = (key) => {
 };
 const overview = new Overview(cluster, (id) => chooseMember(overview.chosen === id ? null : id));
 const members = new Members(cluster, chooseMember);
+const links = new Links(cluster);
 /** Returns the directory of the selected key, which is the suggested prefix of a new key. */
 const folder = () => textOf((keys.chosen ?? '').replace(/[^/]*$/, '')) ?? '';
 const keys = new Keys(cluster, chooseKey, () => askToCreate(cluster, folder(), chooseKey));
@@ -68,7 +70,7 @@ addEventListener('keydown', (event) => {
 });
 
 async function start() {
-  main.replaceChildren(html('div', { class: 'console' }, overview.head, overview.place, members.element, overview.pulse, keys.element, value.element, claims.element, znodes.element), teller());
+  main.replaceChildren(html('div', { class: 'console' }, overview.head, overview.place, members.element, links.element, overview.pulse, keys.element, value.element, claims.element, znodes.element), teller());
   draw();
   await cluster.start();
   claims.start();

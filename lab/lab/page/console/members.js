@@ -75,7 +75,8 @@ export class Members {
       const does = roleOf(this.cluster, member);
       set(element, { class: `${member.isUp ? termClass(member.term) : 't0 silent'}${does === 'leader' ? ' leads' : ''}${id === this.chosen ? ' chosen' : ''}` });
       set(button, { text: member.name, 'aria-expanded': String(id === this.chosen) });
-      set(role, { text: member.isUp && member.term ? `${does}, term ${member.term}` : does });
+      const priority = !member.isLearner && this.cluster.voters.some((voter) => voter.priority) ? `, priority ${member.priority}` : '';
+      set(role, { text: member.isUp && member.term ? `${does}, term ${member.term}${priority}` : does });
       COLUMNS.forEach(([, , value], at) => set(cells[at], { text: member.isUp && member.term ? value(this.cluster, member) : '–' }));
     };
     return { element, draw };

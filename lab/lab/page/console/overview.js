@@ -5,6 +5,7 @@ import { canvas, html, set } from '../dom.js';
 import { Ring } from '../ring.js';
 import { colour, termColour } from '../theme.js';
 import { count, of, size } from './bytes.js';
+import { brokenLinks, linkWarnings } from './links.js';
 import { Rows } from './rows.js';
 
 /**
@@ -32,7 +33,8 @@ class Living {
     this.run = {
       machines: cluster.members.length, termName: 'term ', length: 0, requests: [],
       stateAt: (/** @type {number} */ machine) => stateOf(cluster, cluster.members[machine]),
-      cutsAt: () => new Set(), flightsAt: () => [],
+      cutsAt: () => new Set(brokenLinks(cluster).map(({ a, b }) => `${a}>${b}`)),
+      flightsAt: () => [],
     };
   }
 
@@ -52,7 +54,7 @@ export function roleOf(cluster, member) {
   if (!member.isUp) return member.places.length ? 'unreachable' : 'not started';
   if (!member.term) return 'reachable';
   if (member === cluster.leader) return 'leader';
-  if (member.isLearner) return 'learner';
+  if (member.isLearner) return member.isReadReplica ? 'read replica' : 'learner';
   return member.leader === '0' ? 'no leader' : 'follower';
 }
 
@@ -115,11 +117,12 @@ function backupAge(cluster, kind = 'backupAge') {
 const ago = (seconds) => (seconds < 120 ? `${seconds} s ago` : `${count(Math.round(seconds / 60))} min ago`);
 
 /**
- * Returns the warnings to show: the members' alarms and errors, and backup problems.
+ * Returns the warnings to show: the members' alarms and errors, broken links, and backup problems.
  * @param {Cluster} cluster
  */
 function warnings(cluster) {
   const errors = new Set(cluster.members.filter((member) => member.isUp).flatMap((member) => member.errors).filter((error) => !/no leader/.test(error)));
+  for (const warning of linkWarnings(cluster)) errors.add(warning);
   const age = backupAge(cluster) ?? 0;
   if (age > STALE_BACKUP_SECONDS) errors.add(`The continuous backup ended ${ago(age)}: later writes cannot be restored. The leader's log says why.`);
   for (const member of cluster.members.filter((member) => member.isUp)) {
@@ -180,7 +183,7 @@ export class Overview {
     if (this.ring?.player.run.machines !== cluster.members.length) {
       const living = new Living(cluster, this.choose);
       this.ring = new Ring(/** @type {any} */ (living));
-      // The console does not know the state of the links, so they are only decoration.
+      // The links cannot be selected, and the table of round trips has their state as text.
       this.ring.element.querySelector('.links')?.setAttribute('aria-hidden', 'true');
       for (const { element } of this.ring.links) element.removeAttribute('tabindex');
       this.place.replaceChildren(this.ring.element);
