@@ -89,8 +89,9 @@ async fn every_metric_of_the_dashboard_and_the_alerts_is_exported() {
         assert!(!metrics.is_empty(), "no metric in {query}");
         for metric in metrics {
             // Prometheus itself generates `up`, and a single member has no peers.
+            let absent = ["up", "tenure_peer_relayed", "tenure_peer_round_trip_seconds"];
             assert!(
-                ["up", "tenure_peer_relayed"].contains(&&*metric) || exported.contains(&*metric),
+                absent.contains(&&*metric) || exported.contains(&*metric),
                 "{metric} in {query} is not in {text}"
             );
         }
