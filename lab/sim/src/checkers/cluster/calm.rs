@@ -31,6 +31,8 @@ pub(crate) struct Calm {
     /// operations may then end with an unknown outcome.
     has_snapshot: bool,
     said: TrafficCounts,
+    /// The number of messages for early commit, which have a budget of their own.
+    early_messages: u64,
     reads: u64,
     first_leader: Option<Term>,
     /// The candidates of each term, up to the term of the first leader.
@@ -62,6 +64,11 @@ impl Checker for Calm {
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         match observation {
+            Observation::Sent { message: PeerMessage::Raft(envelope), .. }
+                if envelope.message.is_for_early_commit() =>
+            {
+                self.early_messages += 1;
+            }
             Observation::Sent { message, .. } if !matches!(message, PeerMessage::Placement(_)) => {
                 self.said.messages += 1;
                 if let PeerMessage::Raft(envelope) = message {
@@ -147,6 +154,7 @@ impl Calm {
             reads: self.reads,
             elections,
         };
+        check_early_budget(self.early_messages, work)?;
         check_budget(self.said, work)
     }
 }
@@ -183,6 +191,18 @@ fn check_budget(said: TrafficCounts, work: WorkCounts) -> Verdict {
             "nothing was lost, and {} messages were sent, where {budget} are enough: {work:?}",
             said.messages
         )
+    })
+}
+
+/// Checks that early commit has taken no more `messages` than `work` requires.
+fn check_early_budget(messages: u64, work: WorkCounts) -> Verdict {
+    let WorkCounts { members, heartbeats, entries, reads, .. } = work;
+    let followers = members - 1;
+    // Followers contact each other only if one of them and the leader are no majority.
+    let peers = if members > 3 { followers - 1 } else { 0 };
+    let budget = followers * (heartbeats + (1 + peers) * entries) + (1 + 2 * peers) * reads;
+    require(CALM, messages <= budget, || {
+        format!("early commit took {messages} messages, where {budget} are enough: {work:?}")
     })
 }
 
