@@ -7,19 +7,28 @@ use std::process::Command;
 use crate::fault::Fault;
 use crate::tree::VARIABLE;
 
-/// The model checker's scenarios that take at most about a second, with the fastest first.
-const SCENARIOS: [&str; 8] = [
+/// The model checker's scenarios that take at most a few seconds, with the fastest first.
+const SCENARIOS: [&str; 17] = [
     "election-small",
     "figure-8-small",
     "read-index-small",
     "joint-change-small",
+    "early-commit-small",
+    "early-read-small",
+    "early-commit",
+    "early-learner",
+    "early-figure-8",
+    "early-slow-leader",
+    "early-read-of-five",
     "election-with-crashes",
     "read-index",
     "replication-with-crash",
     "figure-8",
+    "early-old-configuration",
+    "early-divergent-log",
 ];
 /// Minimum number of faults that the model checker must find.
-const MIN_FOUND: usize = 10;
+const MIN_FOUND: usize = 20;
 
 /// Searches for each fault of the Raft core, and prints the faults that are found. Returns whether
 /// at least `MIN_FOUND` were found, or all if there are fewer.

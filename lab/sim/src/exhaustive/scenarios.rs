@@ -3,7 +3,7 @@
 
 use tenure_raft::{
     ClusterTime, Configuration, Entry, EntryId, Envelope, HardState, Index, Learner, Message,
-    NodeId, Payload, Restored, Term,
+    NodeId, Payload, Restored, Term, Voters,
 };
 
 use super::server::{Input, Output, Server};
@@ -197,9 +197,16 @@ impl Scenario {
         let write = || allow(1, Propose, &[1]);
         let read = |servers| allow(1, Read, servers);
         let timeout = |servers| allow(1, Timeout, servers);
-        // The leader and one follower are no quorum of four.
-        let of_four = |disk| Restored {
-            snapshot: Restored::bootstrap(voters(&[1, 2, 3, 4])).snapshot,
+        let weighted = |votes: &[u32]| {
+            let ids = (1..).filter_map(NodeId::new);
+            let voters = ids
+                .zip(votes)
+                .fold(Voters::default(), |all, (id, &votes)| all.with_voter(id, votes));
+            Configuration { voters, ..Configuration::default() }
+        };
+        // n4 stands for two voters of five, which keeps the search small.
+        let of_five = |disk| Restored {
+            snapshot: Restored::bootstrap(weighted(&[1, 1, 1, 2])).snapshot,
             ..disk
         };
         let with_learner = || {
@@ -207,18 +214,15 @@ impl Scenario {
             configuration.learners.extend(NodeId::new(4).map(|id| (id, Learner::Waits)));
             vec![Restored::bootstrap(configuration); 4]
         };
-        let with_spare = || [vec![disk(0, &[]); 3], vec![Restored::default()]].concat();
+        let crash = || vec![write(), allow(1, Crash, &[1, 2]), timeout(&[3])];
         vec![
-            // An entry that n2 has committed must survive n1's crash.
+            // An entry that n2 has committed must survive n1's crash, and its own.
             Scenario {
                 slow_disks: &[1, 2],
                 cut: &[(2, 3)],
-                ..new(
-                    "early-commit-small",
-                    2,
-                    vec![write(), allow(1, Crash, &[1, 2]), timeout(&[3])],
-                )
+                ..new("early-commit-small", 2, crash())
             },
+            Scenario { slow_disks: &[1, 2], cut: &[(1, 3)], ..new("early-commit", 2, crash()) },
             // n1's reads must see what n2 has committed, even after it has disabled early commit.
             Scenario {
                 carries_heartbeats: true,
@@ -241,14 +245,13 @@ impl Scenario {
                 cut: &[(1, 3), (1, 4), (1, 5), (2, 4), (2, 5), (3, 4)],
                 ..new("early-read-of-five", 2, vec![timeout(&[5]), allow(2, Read, &[2])])
             },
-            // n2 misses a change, after which n3 and n4 are a quorum without it and n1.
+            // n2 misses a change, after which n3 is a quorum by itself.
             Scenario {
-                disks: with_spare(),
-                cut: &[(1, 4), (2, 3), (2, 4)],
+                cut: &[(2, 3)],
                 ..new(
                     "early-old-configuration",
                     2,
-                    vec![allow(1, Change(voters(&[1, 3, 4])), &[1]), timeout(&[3]), read(&[2])],
+                    vec![allow(1, Change(weighted(&[1, 1, 3])), &[1]), timeout(&[3]), read(&[2])],
                 )
             },
             // Two followers are a quorum while the leader is still writing.
@@ -258,7 +261,7 @@ impl Scenario {
                 ..new("early-slow-leader", 1, vec![write(), read(&[2])])
             },
             Scenario {
-                disks: vec![disk(2, &[1]), disk(2, &[]), disk(2, &[2])],
+                disks: vec![disk(2, &[1]), disk(2, &[]), disk(3, &[2])],
                 first_leader: None,
                 cut: &[(1, 3)],
                 ..new(
@@ -269,11 +272,11 @@ impl Scenario {
             },
             // n3 has a deposed leader's entries, which must count for nothing.
             Scenario {
-                disks: [disk(2, &[2]), disk(2, &[2]), disk(2, &[1, 1]), disk(2, &[2])]
-                    .map(of_four)
+                disks: [disk(2, &[2]), disk(2, &[2]), disk(2, &[1, 1]), disk(3, &[2])]
+                    .map(of_five)
                     .to_vec(),
                 first_leader: None,
-                cut: &[(1, 4)],
+                cut: &[(1, 4), (2, 4)],
                 ..new(
                     "early-divergent-log",
                     4,
