@@ -21,7 +21,7 @@ pub use relay::{
     TUNNEL_WINDOW_BYTES,
 };
 
-use tenure_raft::NodeId;
+use tenure_raft::{Learner, NodeId};
 use tenure_replica::identity::{Hello, HistoryId, InitialState, Witness};
 use tenure_replica::{ChangeMembers, MemberChange, PeerMessage};
 
@@ -39,7 +39,8 @@ pub fn first_version(message: &PeerMessage) -> u32 {
     match message {
         PeerMessage::Placement(_)
         | PeerMessage::ChangeMembers(ChangeMembers {
-            change: MemberChange::SetPriority { .. },
+            change:
+                MemberChange::SetPriority { .. } | MemberChange::Add { learner: Learner::Stays, .. },
             ..
         }) => 4,
         PeerMessage::Raft(envelope) if envelope.message.is_for_early_commit() => 4,
@@ -154,6 +155,8 @@ pub struct Members {
     /// The random id that distinguishes this cluster from others with the same `cluster_id`, if the
     /// sender knows it yet. If not, `members` is empty.
     pub history_id: Option<HistoryId>,
+    /// Whether the sender knows a leader, or awaits one in a transfer.
+    pub has_leader: bool,
 }
 
 /// The id, name and peer URLs of a member.

@@ -303,6 +303,11 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
+    /// Marks this member as about to stop, so that leader placement no longer chooses it.
+    pub fn begin_shutdown(&mut self) {
+        self.placement.begin_shutdown();
+    }
+
     /// Reseeds Raft's random number generator: see [`Node::reseed`].
     pub fn reseed(&mut self, seed: u64) {
         self.shared.node.reseed(seed);

@@ -50,6 +50,8 @@ pub(crate) enum Input {
     Damaged(FileId),
     /// A new value for the option `max_unsaved_bytes`.
     MaxUnsavedBytes(u64),
+    /// The start of a graceful shutdown.
+    BeginShutdown,
     /// The member must stop, for the given reason.
     Fatal(Stop),
     /// A request to stop the member without an error.

@@ -368,8 +368,10 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// If this member is the leader, transfers leadership to another voter, and waits up to an
-    /// election timeout for the new leader.
+    /// election timeout for the new leader. Whatever its role, the member then receives no
+    /// automatic transfers until it restarts.
     pub async fn resign(&self) {
+        let _ = self.shared.inputs.send(Input::BeginShutdown).await;
         let mut leadership = self.leadership();
         let has_successor =
             self.members().iter().any(|member| member.id != self.id() && !member.is_learner);

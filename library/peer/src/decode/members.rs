@@ -12,7 +12,7 @@ use crate::decode::{index, node_id, term};
 use crate::{DecodeError, MemberAddress, Members, pb};
 
 pub(crate) fn parse_members(members: pb::Members) -> Result<Members, DecodeError> {
-    let pb::Members { cluster_id, members, initial_state, history_id } = members;
+    let pb::Members { cluster_id, members, initial_state, history_id, has_leader } = members;
     let address = |member: pb::MemberAddress| {
         Ok(MemberAddress {
             id: node_id(member.id)?,
@@ -26,6 +26,7 @@ pub(crate) fn parse_members(members: pb::Members) -> Result<Members, DecodeError
         members,
         initial_state: parse_initial_state(initial_state)?,
         history_id: HistoryId::new(history_id),
+        has_leader,
     })
 }
 

@@ -258,6 +258,9 @@ pub struct Members {
     pub initial_state: ::core::option::Option<InitialState>,
     #[prost(fixed64, tag = "5")]
     pub history_id: u64,
+    /// Whether the sender knows a leader, or awaits one in a transfer.
+    #[prost(bool, tag = "6")]
+    pub has_leader: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberAddress {

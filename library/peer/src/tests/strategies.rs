@@ -361,6 +361,7 @@ pub(super) fn any_members() -> impl Strategy<Value = Members> {
         cluster_id,
         members,
         initial_state: InitialState::Restored(!cluster_id),
+        has_leader: cluster_id % 2 == 0,
         history_id: HistoryId::new(cluster_id % 3),
     })
 }

@@ -25,6 +25,8 @@ pub(crate) const MEMORY_TIMEOUTS: u64 = 800;
 const TRIAL_TIMEOUTS: u64 = 5;
 /// The time after which a leader whose slowness was attributed to the load tries another transfer.
 const OVERLOAD_TIMEOUTS: u64 = 4_800;
+/// The time for which a member's priority is ignored after `MAX_BACKOFFS` transfers to it.
+const SUSPENSION_TIMEOUTS: u64 = 4_800;
 /// The time for which a slow leader must have been fast before its slowness is no longer accepted.
 const RECOVERY_TIMEOUTS: u64 = 80;
 
@@ -55,6 +57,8 @@ pub(crate) struct Policy {
     election_timeout_us: u64,
     /// The recent automatic transfers to each member, by any leader.
     backoffs: BTreeMap<NodeId, Backoff>,
+    /// The members whose priorities are ignored, and until when.
+    suspended: BTreeMap<NodeId, Time>,
     leading: Leading,
 }
 
@@ -71,8 +75,9 @@ struct Leading {
     last_round: Time,
     /// Whether an operator has chosen this leader, which overrides the priorities.
     is_chosen: bool,
-    /// Whether the latency at the time of the operator's choice is still to be recorded.
-    needs_baseline: bool,
+    /// Whether this member leads for its priority, and has not yet tried to give way for being
+    /// slow. That attempt is exempt from the backoff: it undoes a transfer that was counted.
+    may_undo: bool,
     /// The reason why the previous leader gave way, and the end of the time in which the same
     /// slowness shows that the transfer has not helped.
     trial: Option<(TransferReason, Time)>,
@@ -85,7 +90,7 @@ struct Preference {
     last_at: Time,
 }
 
-/// A latency of the leader that is high, but no reason for a transfer.
+/// A latency of the leader that is no reason for a transfer, however fast the candidates are.
 #[derive(Clone, Copy, Debug)]
 struct Accepted {
     latency_us: u64,
@@ -95,7 +100,12 @@ struct Accepted {
 
 impl Policy {
     pub(crate) fn new(election_timeout_us: u64) -> Policy {
-        Policy { election_timeout_us, backoffs: BTreeMap::new(), leading: Leading::default() }
+        Policy {
+            election_timeout_us,
+            backoffs: BTreeMap::new(),
+            suspended: BTreeMap::new(),
+            leading: Leading::default(),
+        }
     }
 
     pub(crate) fn on_elected(&mut self) {
@@ -107,7 +117,7 @@ impl Policy {
     pub(crate) fn on_transferred_here(&mut self, now: Time, reason: Option<TransferReason>) {
         self.leading = Leading {
             is_chosen: reason.is_none(),
-            needs_baseline: reason.is_none(),
+            may_undo: reason == Some(TransferReason::Priority),
             trial: reason.map(|reason| (reason, self.after(now, TRIAL_TIMEOUTS))),
             ..Leading::default()
         };
@@ -125,6 +135,9 @@ impl Policy {
     /// Records that there have been `attempts` recent automatic transfers to `target`.
     pub(crate) fn back_off(&mut self, now: Time, target: NodeId, attempts: u32) {
         self.backoffs.retain(|_, backoff| now < backoff.until);
+        if attempts >= MAX_BACKOFFS {
+            self.suspended.insert(target, self.after(now, SUSPENSION_TIMEOUTS));
+        }
         let attempts = attempts.max(self.attempts(target)).min(MAX_BACKOFFS);
         self.backoffs.insert(target, Backoff { attempts, until: self.after(now, MEMORY_TIMEOUTS) });
     }
@@ -143,7 +156,10 @@ impl Policy {
         // Noise may interrupt a preference briefly. After a longer gap, the hold time starts again.
         self.leading.preferred.retain(|_, it| now.since_us(it.last_at) <= self.election_timeout_us);
         let round_us = now.since_us(std::mem::replace(&mut self.leading.last_round, now));
-        let best_us = own.candidates.iter().map(|candidate| candidate.latency_us).min()?;
+        self.suspended.retain(|_, until| now < *until);
+        let best_us = own.candidates.iter().map(|candidate| candidate.latency_us).min();
+        self.record_baseline(now, own, best_us);
+        let best_us = best_us?;
         self.update_accepted(now, own, best_us);
 
         let mut due = Vec::new();
@@ -154,14 +170,18 @@ impl Policy {
             let preference = self.leading.preferred.get(&candidate.id);
             let total_us = preference.map_or(0, |it| it.total_us + round_us);
             self.leading.preferred.insert(candidate.id, Preference { total_us, last_at: now });
-            if total_us >= self.hold_us(candidate.id) {
+            if total_us >= self.hold_us(candidate.id, reason) {
                 due.push((candidate, reason));
             }
         }
         let (target, reason) =
             due.into_iter().max_by_key(|(it, _)| (it.priority, Reverse(it.latency_us)))?;
         self.leading.preferred.clear();
-        self.back_off(now, target.id, self.attempts(target.id) + 1);
+        if self.is_undo(reason) {
+            self.leading.may_undo = false;
+        } else {
+            self.back_off(now, target.id, self.attempts(target.id) + 1);
+        }
         Some(AutomaticTransfer {
             target: target.id,
             reason,
@@ -185,30 +205,52 @@ impl Policy {
         if is_clearly_slower(own.optimistic_us, candidate.latency_us) {
             return Some(own.cause);
         }
-        (candidate.priority > own.priority && !is_chosen).then_some(TransferReason::Priority)
+        let is_ignored = is_chosen || self.suspended.contains_key(&candidate.id);
+        (candidate.priority > own.priority && !is_ignored).then_some(TransferReason::Priority)
     }
 
-    /// Accepts the leader's high latency if an operator has chosen this leader in spite of it, or
-    /// if it has moved here together with the leadership.
+    /// Accepts the first latency of a leader that an operator has chosen. It does so even if no
+    /// candidate is faster, because a faster member may be down.
+    fn record_baseline(&mut self, now: Time, own: &Estimates, best_us: Option<u64>) {
+        if self.leading.is_chosen && self.leading.accepted.is_none() {
+            let is_fast = best_us.is_some_and(|best_us| is_comparable(own.typical_us, best_us));
+            let latency_us = if is_fast { own.typical_us } else { own.pessimistic_us };
+            self.leading.accepted =
+                Some(Accepted { latency_us, last_slow_at: now, until: Time::NEVER });
+        }
+    }
+
+    /// Accepts the leader's high latency if it has moved here together with the leadership, and
+    /// ends or lowers an accepted latency once the leader has recovered.
     fn update_accepted(&mut self, now: Time, own: &Estimates, best_us: u64) {
         let is_slow = !is_comparable(own.optimistic_us, best_us);
         let is_overloaded = is_clearly_slower(own.optimistic_us, best_us)
             && self.leading.trial.is_some_and(|(reason, end)| reason == own.cause && now < end);
-        let accept = |until| Accepted { latency_us: own.pessimistic_us, last_slow_at: now, until };
-        if std::mem::take(&mut self.leading.needs_baseline) {
-            let is_chosen_anyway = !is_comparable(own.typical_us, best_us);
-            self.leading.accepted = is_chosen_anyway.then(|| accept(Time::NEVER));
-        } else if is_overloaded {
-            self.leading.accepted = Some(accept(self.after(now, OVERLOAD_TIMEOUTS)));
+        if is_overloaded {
+            let until = self.after(now, OVERLOAD_TIMEOUTS);
+            self.leading.accepted =
+                Some(Accepted { latency_us: own.pessimistic_us, last_slow_at: now, until });
         } else if is_slow && let Some(accepted) = &mut self.leading.accepted {
             accepted.last_slow_at = now;
         }
         let recovery_us = RECOVERY_TIMEOUTS * self.election_timeout_us;
-        self.leading.accepted.take_if(|it| it.until.min(it.last_slow_at.after(recovery_us)) <= now);
+        let has_ended = |it: &mut Accepted| it.until.min(it.last_slow_at.after(recovery_us)) <= now;
+        if let Some(ended) = self.leading.accepted.take_if(has_ended)
+            && self.leading.is_chosen
+        {
+            // The leader may look fast only because the faster members are down.
+            let latency_us = ended.latency_us.min(own.typical_us);
+            self.leading.accepted = Some(Accepted { latency_us, last_slow_at: now, ..ended });
+        }
     }
 
-    fn hold_us(&self, target: NodeId) -> u64 {
-        self.election_timeout_us * 5 / 2 * BACKOFF_FACTOR.pow(self.attempts(target))
+    fn is_undo(&self, reason: TransferReason) -> bool {
+        self.leading.may_undo && reason != TransferReason::Priority
+    }
+
+    fn hold_us(&self, target: NodeId, reason: TransferReason) -> u64 {
+        let attempts = if self.is_undo(reason) { 0 } else { self.attempts(target) };
+        self.election_timeout_us * 5 / 2 * BACKOFF_FACTOR.pow(attempts)
     }
 
     fn after(&self, now: Time, timeouts: u64) -> Time {

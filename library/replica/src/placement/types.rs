@@ -95,8 +95,8 @@ pub struct TransferNotice {
     pub target: NodeId,
     /// The reason for an automatic transfer; `None` if an operator chose the target.
     pub reason: Option<TransferReason>,
-    /// The number of recent automatic transfers to the target, including this one; 0 if an operator
-    /// chose the target.
+    /// The number of recent automatic transfers that extend the target's hold time; 0 if an
+    /// operator chose the target.
     pub attempts: u32,
 }
 

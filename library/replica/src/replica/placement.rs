@@ -28,6 +28,7 @@ pub(super) struct Placement {
     /// The election priorities in the latest configuration, except those that are 0.
     priorities: BTreeMap<NodeId, u32>,
     can_lead: bool,
+    is_shutting_down: bool,
     /// Whether early commit would pay with this member as the leader, as of the last round.
     favors_early_commit: bool,
     /// The last entry that could be applied at the previous round.
@@ -49,6 +50,7 @@ impl Placement {
             policy: Policy::new(options.raft.election_timeout_us),
             priorities: priorities(node.configuration()),
             can_lead: false,
+            is_shutting_down: false,
             favors_early_commit: false,
             applicable: Index(0),
             announced: None,
@@ -74,7 +76,14 @@ impl Placement {
     }
 
     pub(super) fn report(&self) -> LatencyReport {
-        LatencyReport { can_lead: self.can_lead, ..self.monitor.typical() }
+        LatencyReport {
+            can_lead: self.can_lead && !self.is_shutting_down,
+            ..self.monitor.typical()
+        }
+    }
+
+    pub(super) fn begin_shutdown(&mut self) {
+        self.is_shutting_down = true;
     }
 
     pub(super) fn favors_early_commit(&self) -> bool {
@@ -167,6 +176,8 @@ impl Placement {
         if let Some(transfer) = self.policy.decide(shared.now, &estimates)
             && shared.transfer_leadership(Some(transfer.target)).is_ok()
         {
+            // A late notice must not restart the hysteresis.
+            self.previous_term = None;
             shared.push(Job::AutomaticTransfer(transfer));
             self.announce(shared, transfer.target, Some(transfer.reason));
         }
@@ -283,6 +294,7 @@ impl Placement {
             Event::TransferStarted { .. } => self.begin_transfer(shared),
             Event::ConfigurationChanged { configuration } => {
                 self.notices.retain(|&id, _| configuration.is_member(id));
+                self.priorities.retain(|&id, _| configuration.is_member(id));
                 let before = std::mem::replace(&mut self.priorities, priorities(configuration));
                 if before != self.priorities {
                     self.previous_term = None;

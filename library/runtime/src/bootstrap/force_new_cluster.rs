@@ -6,11 +6,13 @@
 //! remove members that were added in the meantime.
 
 use std::collections::BTreeSet;
+use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
-use tenure_net::socket::Socket;
+use tenure_net::socket::{RemoteAddr, Socket};
 use tenure_net::tls::{self, Stream, Tls};
 use tenure_net::{Listener, Url, socket};
 use tenure_peer::{Frame, FrameDecoder, Handshake, decode_frame};
@@ -35,8 +37,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// second. If this member has several URLs, the wait grows by one connection attempt for each
 /// additional URL, because peers try them in turn and some may be unreachable.
 const LISTEN_TIME: Duration = Duration::from_secs(1);
-/// Maximum inbound connections that are examined per listener during the search for running
-/// members.
+/// The time without a new connection after which the listeners' backlogs count as empty.
+const BACKLOG_TIMEOUT: Duration = Duration::from_millis(10);
+/// The maximum number of connections that are attributed to the backlogs.
+const MAX_BACKLOG: usize = 4_096;
+/// The maximum number of inbound connections that are examined at a time.
 const MAX_CONNECTIONS: usize = 64;
 
 /// This member's peer listeners, and the TLS configuration for its outbound connections.
@@ -64,7 +69,7 @@ impl OldCluster {
 
 /// Removes all other members from the configuration, and returns `state` with the whole log
 /// applied. Fails with `StartError::OthersRun` if a member other than a read replica may still be
-/// running.
+/// running, or if a read replica still has a leader.
 pub(super) async fn remove_other_members<M: StateMachine>(
     options: &Options,
     directories: &Directories,
@@ -129,7 +134,6 @@ async fn sign_of_life(
     host: &Host,
     endpoint: &Endpoint,
 ) -> Option<String> {
-    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     // A slow name server must not make a running member look lost.
     host.prefetch(std::slice::from_ref(url)).await;
     let stream = timeout(RESPONSE_TIMEOUT, host.connect(url)).await.ok()?.ok()?;
@@ -141,20 +145,16 @@ async fn sign_of_life(
         let stream = match tls::connect(url, stream, &endpoint.tls).await {
             Ok(stream) => stream,
             // A proxy whose backend is down accepts the connection, and then closes it.
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe
-                ) =>
-            {
-                return None;
-            }
+            Err(error) if is_closed(&error) => return None,
             Err(error) => return Some(error.to_string()),
         };
         match request_members_on(stream, false).await {
-            Ok(members) => cluster
-                .is_rival(member, members.cluster_id, members.history_id)
-                .then(|| "it responds".to_owned()),
+            Ok(members) if cluster.is_rival(member, members.cluster_id, members.history_id) => {
+                Some("it responds".to_owned())
+            }
+            // A read replica may reach voters that this member cannot.
+            Ok(members) => (members.cluster_id == cluster.id && members.has_leader)
+                .then(|| "it follows a leader".to_owned()),
             // If the members terminate TLS themselves, the server has a certificate of the cluster,
             // and may be a member that rejected ours. If proxies terminate TLS, the server may be
             // just a proxy.
@@ -169,6 +169,11 @@ async fn sign_of_life(
         .unwrap_or_else(|_| Some("it accepts connections".to_owned()))
 }
 
+fn is_closed(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe)
+}
+
 /// Accepts connections for `listen_time`, and returns a description of each client that may be a
 /// member of the cluster. Connections that have arrived since the listeners were bound are
 /// included.
@@ -178,28 +183,61 @@ async fn dialing_members(
     listen_time: Duration,
 ) -> Vec<String> {
     let mut connections = JoinSet::new();
-    let deadline = Instant::now() + listen_time;
-    for Listener { socket, tls, .. } in &endpoint.listeners {
-        // Connections that are already in the listener's backlog are accepted even after the
-        // deadline.
-        let max_count = connections.len() + MAX_CONNECTIONS;
-        while connections.len() < max_count
-            && let Ok(Ok((stream, remote))) = timeout_at(deadline, socket.accept()).await
-        {
-            let identify =
-                timeout(RESPONSE_TIMEOUT, identify(stream, tls.clone(), cluster.clone()));
+    let mut found = Vec::new();
+    // The time to listen begins when the backlogs are empty.
+    let mut deadline = None;
+    for count in 0.. {
+        let is_backlog = deadline.is_none();
+        let until = deadline.unwrap_or_else(|| Instant::now() + BACKLOG_TIMEOUT);
+        let accepted =
+            timeout_at(until, accept(&endpoint.listeners)).await.ok().and_then(Result::ok);
+        let is_last = accepted.is_none()
+            || deadline.map_or(count >= MAX_BACKLOG, |end| end <= Instant::now());
+        if let Some((listener, stream, remote)) = accepted {
+            let identify = identify(stream, listener.tls.clone(), cluster.clone(), is_backlog);
+            let identify = timeout(RESPONSE_TIMEOUT, identify);
             let host = remote.host().map_or_else(|| remote.to_string(), |host| host.to_string());
             connections.spawn(async move {
                 Some(format!("{} (it connects from {host})", identify.await.ok()??))
             });
         }
+        if connections.len() >= MAX_CONNECTIONS {
+            found.extend(connections.join_next().await.and_then(Result::ok).flatten());
+        }
+        if found.len() >= MAX_CONNECTIONS || is_last && !is_backlog {
+            break;
+        }
+        if is_last {
+            deadline = Some(Instant::now() + listen_time);
+        }
     }
-    connections.join_all().await.into_iter().flatten().collect()
+    found.extend(connections.join_all().await.into_iter().flatten());
+    found
+}
+
+/// Accepts the next connection on any of the listeners.
+async fn accept(listeners: &[Listener]) -> io::Result<(&Listener, Socket, RemoteAddr)> {
+    let mut accepts: Vec<_> =
+        listeners.iter().map(|it| (it, Box::pin(it.socket.accept()))).collect();
+    poll_fn(|context| {
+        for (listener, accept) in &mut accepts {
+            if let Poll::Ready(result) = accept.as_mut().poll(context) {
+                return Poll::Ready(result.map(|(stream, remote)| (*listener, stream, remote)));
+            }
+        }
+        Poll::Pending
+    })
+    .await
 }
 
 /// Examines an inbound connection, and describes its remote side if that may be a
 /// [rival](OldCluster::is_rival).
-async fn identify(stream: Socket, tls: Option<Arc<Tls>>, cluster: OldCluster) -> Option<String> {
+async fn identify(
+    stream: Socket,
+    tls: Option<Arc<Tls>>,
+    cluster: OldCluster,
+    is_backlog: bool,
+) -> Option<String> {
     // The content type of a TLS handshake record (RFC 8446 §5.1).
     const TLS_HANDSHAKE: u8 = 22;
     let mut stream = match tls {
@@ -207,8 +245,8 @@ async fn identify(stream: Socket, tls: Option<Arc<Tls>>, cluster: OldCluster) ->
         Some(_) if socket::peek(&stream).await.ok()?? != TLS_HANDSHAKE => return None,
         Some(tls) => match tls.accept(stream).await {
             Ok(stream) => stream,
-            // The client may be a member that timed out while this member was reading its data
-            // directory.
+            // The client gave up while it waited. If it is a running member, it connects again.
+            Err(error) if is_backlog && is_closed(&error) => return None,
             Err(error) => return Some(format!("a peer whose TLS handshake failed: {error}")),
         },
     };
@@ -227,5 +265,38 @@ async fn identify(stream: Socket, tls: Option<Arc<Tls>>, cluster: OldCluster) ->
         | Frame::Relay(_)
         | Frame::Request(_)
         | Frame::Response(_) => None,
+    }
+}
+
+#[cfg(all(test, feature = "tls"))]
+mod tests {
+    use tenure_net::tls::{TlsProtocol, TlsSettings};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_abandoned_tls_handshake_counts_only_after_the_backlog() {
+        let directory = tempfile::tempdir().unwrap();
+        let url: Url = format!("unixs://{}/peer", directory.path().display()).parse().unwrap();
+        let mut settings = TlsSettings::default();
+        settings.auto_tls = true;
+        let tls =
+            Tls::for_urls(&settings, &TlsProtocol::default(), std::slice::from_ref(&url)).unwrap();
+        let listeners = vec![Listener::bind(&url, Some(&tls), false).await.unwrap()];
+        let endpoint = Endpoint { listeners, tls };
+        let cluster = OldCluster { id: 1, history_id: None, read_replicas: BTreeSet::new() };
+        let abandon = async |delay| {
+            tokio::time::sleep(delay).await;
+            let mut stream = socket::connect(&url).await.unwrap();
+            tokio::io::AsyncWriteExt::write_all(&mut stream, &[22]).await.unwrap();
+        };
+        for _ in 0..=MAX_CONNECTIONS {
+            abandon(Duration::ZERO).await;
+        }
+        let (found, ()) = tokio::join!(
+            dialing_members(&endpoint, &cluster, 2 * LISTEN_TIME),
+            abandon(LISTEN_TIME)
+        );
+        assert_eq!(found.len(), 1, "{found:?}");
     }
 }

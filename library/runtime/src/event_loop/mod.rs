@@ -506,6 +506,7 @@ impl<M: StateMachine> EventLoop<M> {
                 self.replica.on_scheduling_delay(delay.as_micros() as u64);
             }
             Input::Damaged(id) => self.replica.report_damage(id),
+            Input::BeginShutdown => self.replica.begin_shutdown(),
             Input::MaxUnsavedBytes(bytes) => self.replica.set_max_unsaved_bytes(bytes),
             Input::Fatal(_) | Input::Stop => unreachable!("`run` handles the inputs that stop it"),
         }

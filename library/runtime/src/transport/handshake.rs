@@ -222,8 +222,9 @@ pub(crate) async fn respond(
             Frame::Handshake(handshake) => handshake,
             Frame::MembersRequest { versions, .. } => {
                 check_versions(versions).map_err(invalid)?;
-                encode_members(&transport.member_list.borrow().for_joiners, &mut out)
-                    .map_err(invalid)?;
+                let mut members = transport.member_list.borrow().for_joiners.clone();
+                members.has_leader = transport.leadership.borrow().is_available();
+                encode_members(&members, &mut out).map_err(invalid)?;
                 return stream.write_all(&out).await.map(|()| None);
             }
             Frame::HandshakeReply(_)

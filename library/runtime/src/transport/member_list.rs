@@ -79,6 +79,8 @@ impl MemberList {
                 initial_state: record.initial_state,
                 history_id: record.history_id,
                 members: listed.map(address).collect(),
+                // Set for each response.
+                has_leader: false,
             },
             members,
         }

@@ -9,6 +9,7 @@ mod groups;
 mod membership;
 mod one_way;
 mod opaque_types;
+mod placement;
 mod proposals;
 mod relays;
 mod serde_types;

@@ -125,3 +125,23 @@ async fn a_read_replica_serves_and_is_never_promoted() {
     assert!(replica.leadership().borrow().is_read_replica);
     assert!(voter.members().iter().all(|member| member.is_read_replica == (member.id == id)));
 }
+
+#[tokio::test]
+async fn a_read_replica_prevents_a_forced_cluster_while_it_has_a_leader() {
+    let mut cluster = Cluster::new(1);
+    let voter = cluster.start(0, Counter::default()).await;
+    let mut replicas = Vec::new();
+    for number in 1..=2 {
+        eventually(async || voter.add_read_replica(&cluster.url(number)).await.ok()).await;
+        replicas.push(join(&mut cluster).await);
+        propose(&replicas[number - 1], 1).await;
+    }
+    replicas[1].stop(None).await.unwrap();
+    let force = || Member::start(cluster.options(2).force_new_cluster(true), Counter::default());
+    let error = force().await.map(drop).unwrap_err().to_string();
+    assert!(error.contains("it follows a leader"), "{error}");
+
+    voter.stop(None).await.unwrap();
+    in_time(replicas[0].leadership().wait_for(|it| !it.is_available())).await.unwrap();
+    assert_eq!(propose(&force().await.unwrap(), 1).await, 3);
+}

@@ -40,11 +40,8 @@ impl MaintenanceService {
         let raft_term = status.replica.raft.hard_state.current_term.0;
         // etcd never reports a size of zero, and etcdctl divides by the size.
         let size_bytes = status.replica.state_bytes.max(1) as i64;
-        let mut errors = if status.replica.raft.leader_id.is_none() {
-            vec![NO_LEADER.to_owned()]
-        } else {
-            Vec::new()
-        };
+        let is_available = self.handle.service.leadership().borrow().is_available();
+        let mut errors = if is_available { Vec::new() } else { vec![NO_LEADER.to_owned()] };
         errors.extend(
             alarms::active(&status, self.handle.service.no_space()).iter().map(alarms::text),
         );

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenure_raft::{Event, NodeId, Time};
+use tenure_replica::TransferReason;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
 use crate::observation::Observation;
@@ -12,7 +13,8 @@ const CHECKER: &str = "transfers-bounded";
 const MEMORY_TIMEOUTS: u64 = 750;
 
 /// Checks that a leader waits for two election timeouts before an automatic transfer, and four
-/// times as long for each recent transfer of its own to the same member.
+/// times as long for each recent transfer of its own to the same member. A transfer for a
+/// priority exempts one transfer by which its target gives way again.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct TransferRate {
     members: BTreeMap<NodeId, Past>,
@@ -24,6 +26,8 @@ struct Past {
     /// The time of the latest election or automatic transfer.
     waits_since: Time,
     transfers: Vec<(NodeId, Time)>,
+    /// Whether the member was the target of a transfer for its priority, and has not undone it.
+    may_undo: bool,
 }
 
 impl Checker for TransferRate {
@@ -43,12 +47,17 @@ impl Checker for TransferRate {
             Observation::AutomaticTransfer { member, transfer } => {
                 let timeout_us = moment.plan.cluster.replica.raft.election_timeout_us;
                 let now = member.clock;
+                let is_for_priority = transfer.reason == TransferReason::Priority;
+                self.members.entry(transfer.target).or_default().may_undo |= is_for_priority;
                 let past = self.members.entry(member.id()).or_default();
                 past.transfers.retain(|&(_, at)| now.since_us(at) < MEMORY_TIMEOUTS * timeout_us);
-                let earlier =
-                    past.transfers.iter().filter(|(to, _)| *to == transfer.target).count();
+                let mut earlier = 0;
+                if is_for_priority || !std::mem::take(&mut past.may_undo) {
+                    earlier =
+                        past.transfers.iter().filter(|(to, _)| *to == transfer.target).count();
+                    past.transfers.push((transfer.target, now));
+                }
                 let waited_us = now.since_us(std::mem::replace(&mut past.waits_since, now));
-                past.transfers.push((transfer.target, now));
                 let min_us = 2 * timeout_us * 4_u64.pow(earlier.min(4) as u32);
                 return require(CHECKER, waited_us >= min_us, || {
                     format!(

@@ -107,3 +107,35 @@ fn an_operators_choice_holds_until_the_leader_gets_worse_or_a_priority_changes()
     leader.policy.on_priorities_changed();
     assert_eq!(leader.run(60, 1, 1), Some(2));
 }
+
+#[test]
+fn a_leader_by_priority_that_is_slow_gives_way_at_once_every_time() {
+    let mut leader = Leader::new(0);
+    for _ in 0..6 {
+        leader.policy.on_transferred_here(leader.now, Some(TransferReason::Priority));
+        assert_eq!(leader.run(999, 99, 1), Some(2));
+    }
+    for seconds in [2, 10, 40] {
+        assert_eq!(leader.run(999, 99, 1), Some(seconds), "failed attempts back off");
+    }
+}
+
+#[test]
+fn a_priority_is_suspended_after_repeated_transfers() {
+    let mut leader = Leader::new(1);
+    for seconds in [2, 10, 40, 160, SUSPENSION_TIMEOUTS + 2] {
+        assert_eq!(leader.run(9_000, 1, 1), Some(seconds));
+    }
+}
+
+#[test]
+fn an_operators_choice_outlasts_the_absence_of_a_faster_member() {
+    for seconds_before_absence in [0, 10] {
+        let mut leader = Leader::new(0);
+        leader.policy.on_transferred_here(leader.now, None);
+        for (seconds, candidate_ms) in [(seconds_before_absence, 1), (300, 50), (300, 1)] {
+            assert_eq!(leader.run(seconds, 50, candidate_ms), None);
+        }
+        assert_eq!(leader.run(60, 200, 1), Some(2));
+    }
+}

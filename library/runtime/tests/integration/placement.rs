@@ -1,0 +1,44 @@
+//! Election priorities during shutdowns and membership changes, on simulated machines.
+
+use std::time::Duration;
+
+use tenure_runtime::Member;
+use tenure_runtime::testing::Cluster;
+use tokio::time::sleep;
+
+use crate::cluster::{Counter, leader};
+use crate::one_way::{elect, start_all};
+
+async fn settled_leader(members: &[Member<Counter>]) -> usize {
+    sleep(Duration::from_secs(20)).await;
+    leader(members).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_shuts_down_does_not_get_leadership_for_its_priority() {
+    let cluster = Cluster::new(1, 3);
+    let members = start_all(&cluster, 3).await;
+    members[0].set_election_priority(members[0].id(), 10).await.unwrap();
+    assert_eq!(settled_leader(&members).await, 0);
+    members[0].resign().await;
+    let successor = settled_leader(&members).await;
+    assert_ne!(successor, 0);
+
+    let follower = &members[3 - successor];
+    follower.resign().await;
+    follower.set_election_priority(follower.id(), 20).await.unwrap();
+    assert_eq!(settled_leader(&members).await, successor);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operators_choice_outlasts_the_removal_of_a_member_with_a_priority() {
+    let cluster = Cluster::new(1, 4);
+    let members = start_all(&cluster, 4).await;
+    for number in [1, 3] {
+        members[1].set_election_priority(members[number].id(), 10).await.unwrap();
+    }
+    elect(&members, 0).await;
+    assert_eq!(settled_leader(&members).await, 0);
+    members[0].remove_member(members[3].id()).await.unwrap();
+    assert_eq!(settled_leader(&members).await, 0);
+}
