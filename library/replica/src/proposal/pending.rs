@@ -10,11 +10,11 @@
 //! attempt's term can follow.) Only then is the write parked again. Losing the leader proves
 //! nothing.
 //!
-//! Forwarded attempts may be lost when a connection breaks. If the leader stays the same and no
-//! attempt finishes for a while, this member sends a *probe* to find out which attempts the leader
-//! lacks. Only those attempts are resent, unchanged, and the leader deduplicates them (see
-//! [`crate::proposal::forward_dedup`]). An old attempt is not necessarily lost: on a slow link it
-//! may be queued behind others.
+//! Forwarded attempts may be lost when a connection breaks. If the leader stays the same and the
+//! oldest attempt does not finish for a while, this member sends a *probe* to find out which ones
+//! the leader lacks. Only those attempts are resent, unchanged, and the leader deduplicates them
+//! (see [`crate::proposal::forward_dedup`]). An old attempt is not necessarily lost: on a slow link
+//! it may be queued behind others.
 
 use std::collections::BTreeMap;
 
@@ -74,11 +74,11 @@ pub(crate) struct PendingProposals {
     /// bytes.
     offered_bytes: usize,
     /// The start of the timeout after which this member asks the leader whether forwarded writes
-    /// were lost. The timeout restarts when a pending write is applied, the leader is asked, or a
-    /// write is submitted while none is in flight.
+    /// were lost. The timeout restarts when the oldest attempt is applied, the leader is asked, or
+    /// a write is submitted while none is in flight.
     silent_since: Time,
-    /// The number of consecutive queries to the leader about lost writes, with none of the writes
-    /// applied in between. It determines the backoff of those queries.
+    /// The number of consecutive queries to the leader about lost writes, since the oldest attempt
+    /// was last applied. It determines the backoff of those queries.
     retries: u32,
     /// The highest term of any applied entry.
     applied_term: Term,
@@ -368,8 +368,11 @@ impl PendingProposals {
             proposal.member == self.member && proposal.incarnation == self.incarnation
         })?;
         let request = self.request_of(proposal.attempt)?;
+        // A steady flow of later writes must not postpone the probe for a lost one.
+        if proposal.attempt == self.oldest_attempt() {
+            (self.silent_since, self.retries) = (now, 0);
+        }
         self.remove(request);
-        (self.silent_since, self.retries) = (now, 0);
         Some(request)
     }
 

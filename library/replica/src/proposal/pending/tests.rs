@@ -116,7 +116,16 @@ fn an_attempt_is_repeated_to_the_leader_of_its_term_only() {
 }
 
 #[test]
-fn any_completed_attempt_postpones_the_next_probe() {
+fn later_writes_do_not_postpone_the_probe_for_a_lost_one() {
+    let mut writes = one_write();
+    writes.insert(Time(0), Time(TIMEOUT_US), RequestId(2), command());
+    writes.offer(Time(0), Term(2), usize::MAX);
+    writes.on_applied(Time(AFTER_US - 1), Term(2), Some(proposal(2)));
+    assert_eq!(writes.ask(Time(AFTER_US), Term(2), AFTER_US), [1]);
+}
+
+#[test]
+fn completing_the_oldest_attempt_postpones_the_next_probe() {
     let mut writes = one_write();
     writes.insert(Time(0), Time(TIMEOUT_US), RequestId(2), command());
     writes.offer(Time(0), Term(2), usize::MAX);
