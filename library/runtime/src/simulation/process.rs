@@ -3,6 +3,7 @@
 //! Each end of a connection is an in-memory pipe to a task that simulates the network. The task
 //! forwards the bytes in packets, delayed but in order.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
@@ -15,7 +16,7 @@ use tenure_net::Url;
 use tenure_net::socket::{self, RemoteAddr, Socket, SocketListener};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::world::{Filter, LinkFault, State, World};
 
@@ -212,6 +213,22 @@ impl Connection {
         }
     }
 
+    /// Waits for a packet, and returns it with its time of arrival. It is empty at the end of the
+    /// stream. Cancel safe.
+    async fn next_packet(
+        &self,
+        from: &mut ReadHalf<DuplexStream>,
+    ) -> io::Result<(Instant, Vec<u8>)> {
+        // Occasionally send a short packet, so that frames are split at arbitrary bytes.
+        let max_bytes = match self.world.lock().random.u64(..1024) {
+            short @ 1..32 => short,
+            _ => MAX_PACKET_BYTES as u64,
+        };
+        let mut packet = Vec::with_capacity(MAX_PACKET_BYTES);
+        from.take(max_bytes).read_buf(&mut packet).await?;
+        Ok((Instant::now() + self.world.lock().latency(self.ends), packet))
+    }
+
     /// Forwards packets in one direction, until the sender closes its end.
     async fn carry(
         &self,
@@ -219,17 +236,23 @@ impl Connection {
         mut from: ReadHalf<DuplexStream>,
         mut to: WriteHalf<DuplexStream>,
     ) -> io::Result<()> {
-        let mut packet = Vec::with_capacity(MAX_PACKET_BYTES);
+        const MAX_IN_FLIGHT: usize = 64;
+        let mut in_flight = VecDeque::new();
         loop {
-            // Occasionally send a short packet, so that frames are split at arbitrary bytes.
-            let max_bytes = match self.world.lock().random.u64(..1024) {
-                short @ 1..32 => short,
-                _ => MAX_PACKET_BYTES as u64,
+            let (arrival, packet) = match in_flight.pop_front() {
+                Some(next) => next,
+                None => self.next_packet(&mut from).await?,
             };
-            packet.clear();
-            (&mut from).take(max_bytes).read_buf(&mut packet).await?;
-            let latency = self.world.lock().latency(self.ends);
-            sleep(latency).await;
+            // A long link carries many packets at once. If each waited for the one before it, its
+            // latency would be up to twice the delay.
+            let is_long = !self.world.lock().link_delay(self.ends).is_zero();
+            while is_long
+                && in_flight.len() < MAX_IN_FLIGHT
+                && let Ok(next) = timeout_at(arrival, self.next_packet(&mut from)).await
+            {
+                in_flight.push_back(next?);
+            }
+            sleep_until(arrival).await;
             let is_stalled =
                 |state: &State| state.link_faults.get(&direction) == Some(&LinkFault::Stalled);
             self.world.until(|state| state.is_linked(self.ends) && !is_stalled(state)).await;

@@ -135,11 +135,16 @@ impl State {
             .any(|way| self.link_faults.get(way) == Some(&fault))
     }
 
+    /// The fixed part of the latency between two machines.
+    pub(super) fn link_delay(&mut self, ends: [IpAddr; 2]) -> Duration {
+        ends.iter().map(|&end| self.machine(end).link_delay).sum()
+    }
+
     /// Draws the latency of the next packet between two machines, in whole milliseconds, which is
     /// the resolution of tokio's timers.
     pub(super) fn latency(&mut self, ends: [IpAddr; 2]) -> Duration {
         let [first, second] = ends.map(|end| self.machine(end).max_delay);
-        let fixed: Duration = ends.iter().map(|&end| self.machine(end).link_delay).sum();
+        let fixed = self.link_delay(ends);
         fixed + Duration::from_millis(1 + self.random.u64(..=first.max(second).as_millis() as u64))
     }
 

@@ -31,12 +31,22 @@ async fn start(
 }
 
 /// Returns how often a write, and then a read, crosses between zones: twice for each round trip.
+/// It takes the median, because a simulated disk is occasionally slow.
 async fn crossings(member: &Member<Counter>) -> [u64; 2] {
-    let began = Instant::now();
-    member.propose(1).await.unwrap();
-    let written = Instant::now();
-    member.read(|_| ()).await.unwrap();
-    [written - began, written.elapsed()].map(|took| took.as_millis() as u64 / ONE_WAY_MS)
+    let mut writes = Vec::new();
+    let mut reads = Vec::new();
+    for _ in 0..5 {
+        let began = Instant::now();
+        member.propose(1).await.unwrap();
+        let written = Instant::now();
+        member.read(|_| ()).await.unwrap();
+        writes.push(written - began);
+        reads.push(written.elapsed());
+    }
+    [writes, reads].map(|mut took| {
+        took.sort();
+        took[took.len() / 2].as_millis() as u64 / ONE_WAY_MS
+    })
 }
 
 #[tokio::test(start_paused = true)]
