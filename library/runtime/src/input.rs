@@ -36,7 +36,7 @@ pub(crate) enum Input {
     },
     /// A connection to or from a peer has broken.
     Unreachable { peer: NodeId },
-    /// The messages to a peer now go through a relay.
+    /// The messages to a peer have moved to or from a relay, and some may be lost.
     Rerouted { peer: NodeId },
     /// An outgoing message was discarded without being sent.
     NotSent { message: PeerMessage },

@@ -198,7 +198,8 @@ impl<M: StateMachine> Recovered<M> {
         let limits = (options.max_handshakes, options.max_unknown_peers);
         let mut tasks = accept_peers(listeners, limits, http.as_ref(), &transport, &runtime)?;
         for (lane, tunnels) in [(Lane::Urgent, urgent_tunnels), (Lane::Bulk, bulk_tunnels)] {
-            tasks.spawn_on(accept_tunnels(tunnels, lane, transport.clone()), &runtime.handle());
+            let accepting = accept_tunnels(tunnels, lane, bulk.handle(), transport.clone());
+            tasks.spawn_on(accepting, &runtime.handle());
         }
         tasks.spawn_on(discover_members(transport.clone()), &runtime.handle());
         let (requests, callers) = Callers::start(&mut tasks);

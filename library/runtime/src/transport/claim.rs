@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use tenure_net::Url;
 use tenure_peer::{Lane, Request};
 use tenure_replica::identity::GrantedClaim;
 use tokio::time::sleep;
@@ -76,9 +75,7 @@ async fn is_at_listed_address(transport: &TransportContext) -> bool {
     if is_dialed {
         return true;
     }
-    let listed = transport.member_list.borrow().own_urls.clone();
-    let listed: Vec<Url> = listed.iter().filter_map(|url| url.parse().ok()).collect();
-    for url in &listed {
+    for url in &transport.listed_urls() {
         for bound in &transport.listen_urls {
             if transport.host.occupies(bound, url).await {
                 return true;

@@ -126,18 +126,21 @@ impl Detour {
             sleep(DRAIN_TIME).await;
         };
         let (_, mut no_offers) = mpsc::channel(1);
-        let error = tokio::select! {
+        let is_reachable = tokio::select! {
             biased;
-            error = self.sender.pump(established, &mut no_offers) => error?,
-            () = returned => return Some(()),
+            error = self.sender.pump(established, &mut no_offers) => {
+                let error = error?;
+                if relayed.set(lane, false) {
+                    tracing::info!(peer = %self.name, %error, "a relayed connection has ended");
+                }
+                self.routes.borrow().is_direct(peer)
+            }
+            () = returned => true,
         };
-        if relayed.set(lane, false) {
-            tracing::info!(peer = %self.name, %error, "a relayed connection has ended");
-        }
-        if !self.routes.borrow().is_direct(peer) {
-            self.sender.transport.inputs.send(Input::Unreachable { peer }).await.ok()?;
-        }
-        Some(())
+        // Even after an orderly return, a slow tunnel may not have delivered everything.
+        let input =
+            if is_reachable { Input::Rerouted { peer } } else { Input::Unreachable { peer } };
+        self.sender.transport.inputs.send(input).await.ok()
     }
 
     /// Backs off from a link that flaps, or that carries keepalives but fails under load.

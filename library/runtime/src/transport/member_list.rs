@@ -118,9 +118,9 @@ impl TransportContext {
         }
     }
 
-    /// Whether this member has a peer listener with TLS.
-    pub(super) fn terminates_tls(&self) -> bool {
-        self.listen_urls.iter().any(Url::is_encrypted)
+    /// This member's peer URLs according to the member list.
+    pub(super) fn listed_urls(&self) -> Vec<Url> {
+        self.member_list.borrow().own_urls.iter().filter_map(|url| url.parse().ok()).collect()
     }
 
     /// Whether `id` is a member of the cluster, as far as this member knows.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tenure_net::Url;
 use tenure_peer::Lane;
-use tenure_raft::{NodeId, Time};
+use tenure_raft::{Message, NodeId, Time};
 use tenure_replica::{LaneBounds, PeerMessage};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
@@ -101,8 +101,14 @@ impl Peers {
         let lane = Lane::from_message(&message);
         let Some(peer) = self.known.get_mut(&to) else { return Some(message) };
         let is_relayed = peer.link.relayed.get(lane);
-        peer.round_trips.on_sent(now, &message, is_relayed || peer.link.is_connected.get() == 1);
+        let is_connected = peer.link.is_connected.get() == 1;
+        peer.round_trips.on_sent(now, &message, is_relayed || is_connected);
         let SenderHandle { direct, relayed, .. } = peer.sender(lane);
+        // A silent relay is noticed only after an election timeout. That must not depose a leader
+        // whose direct link works again.
+        if is_relayed && is_connected && is_heartbeat_or_reply(&message) {
+            direct.push(now, message.clone());
+        }
         let queue = if is_relayed { relayed } else { direct };
         let refused = queue.push(now, message)?;
         tracing::debug!(
@@ -258,6 +264,11 @@ impl Peers {
         };
         Peer { urgent: lane(Lane::Urgent), bulk: lane(Lane::Bulk), urls, link, round_trips }
     }
+}
+
+fn is_heartbeat_or_reply(message: &PeerMessage) -> bool {
+    let PeerMessage::Raft(envelope) = message else { return false };
+    matches!(envelope.message, Message::Heartbeat { .. } | Message::HeartbeatReply { .. })
 }
 
 fn first_of(urls: &[Url]) -> Vec<Url> {

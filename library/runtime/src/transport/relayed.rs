@@ -11,6 +11,7 @@ use tenure_net::{ReasonThrottle, Url, socket};
 use tenure_peer::{FrameDecoder, Lane};
 use tenure_raft::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -33,7 +34,8 @@ pub(super) async fn connect(
         let (tunnel, peer_has_tls) = open_fastest(peer, lane, transport).await?;
         let relay = tunnel.relay();
         let socket = socket::other(tunnel);
-        let stream = if uses_tls(url, peer_has_tls, transport.terminates_tls())? {
+        let own = Encryption::new(&transport.listen_urls, &transport.listed_urls());
+        let stream = if uses_tls(url, peer_has_tls, own)? {
             tls::connect(url, socket, &transport.tls).await?
         } else {
             Stream::Plain(socket)
@@ -43,10 +45,36 @@ pub(super) async fn connect(
     timeout(HANDSHAKE_TIMEOUT, connect).await?
 }
 
+/// The place where the connections to a member's listed URLs are decrypted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Encryption {
+    Nowhere,
+    Member,
+    Proxy,
+}
+
+impl Encryption {
+    fn new(bound_urls: &[Url], listed_urls: &[Url]) -> Encryption {
+        let listens = |with_tls| bound_urls.iter().any(|url| url.is_encrypted() == with_tls);
+        let is_listed_only = |with_tls| {
+            !listed_urls.is_empty() && listed_urls.iter().all(|url| url.is_encrypted() == with_tls)
+        };
+        if listens(false) && is_listed_only(false) {
+            Encryption::Nowhere
+        } else if listens(true) {
+            Encryption::Member
+        } else if is_listed_only(true) {
+            Encryption::Proxy
+        } else {
+            Encryption::Nowhere
+        }
+    }
+}
+
 /// Decides whether a tunnel to the peer at `url` is encrypted. The relay could forge
-/// `peer_has_tls`, so a member that has TLS itself never drops it for that reason.
-fn uses_tls(url: &Url, peer_has_tls: bool, has_tls: bool) -> io::Result<bool> {
-    let is_behind_tls_proxies = !peer_has_tls && !has_tls;
+/// `peer_has_tls`, so only a member that is behind a proxy itself drops TLS for that reason.
+fn uses_tls(url: &Url, peer_has_tls: bool, own: Encryption) -> io::Result<bool> {
+    let is_behind_tls_proxies = !peer_has_tls && own == Encryption::Proxy;
     if peer_has_tls == url.is_encrypted() || is_behind_tls_proxies {
         return Ok(peer_has_tls);
     }
@@ -75,64 +103,97 @@ async fn open_fastest(
     Err(io::ErrorKind::ConnectionReset.into())
 }
 
-/// Receives messages on the tunnels that peers open on `lane`.
+/// Receives messages on the tunnels that peers open on `lane`. Their handshakes run on
+/// `handshake_runtime`, where TLS cannot delay the event loop.
 pub(crate) async fn accept_tunnels(
     mut tunnels: mpsc::UnboundedReceiver<Tunnel>,
     lane: Lane,
+    handshake_runtime: Handle,
     transport: Arc<TransportContext>,
 ) {
+    let mut handshakes = JoinSet::<(String, io::Result<Option<(Stream, Receiver)>>)>::new();
     let mut connections = JoinSet::new();
     let mut rejections = ReasonThrottle::default();
     loop {
         tokio::select! {
             biased;
-            Some(ended) = connections.join_next() => {
-                if let Ok((peer, Err(error))) = ended
-                    && !is_end(&error)
-                    && let Some(times) = rejections.record(error.to_string())
-                {
-                    tracing::warn!(%peer, %error, times, "rejected a relayed connection");
+            Some(_) = connections.join_next() => {}
+            Some(done) = handshakes.join_next() => match done {
+                Ok((_, Ok(Some((stream, receiver))))) => {
+                    connections.spawn(receiver.receive(stream, transport.clone()));
                 }
-            }
+                Ok((peer, Err(error))) if !is_end(&error) => {
+                    if let Some(times) = rejections.record(error.to_string()) {
+                        tracing::warn!(%peer, %error, times, "rejected a relayed connection");
+                    }
+                }
+                Ok(_) | Err(_) => {}
+            },
             Some(tunnel) = tunnels.recv() => {
                 let peer = format!("{:x}", tunnel.peer().as_u64());
                 let transport = transport.clone();
-                connections.spawn(async move { (peer, serve(tunnel, lane, transport).await) });
+                let task = async move { (peer, accept(tunnel, lane, &transport).await) };
+                handshakes.spawn_on(task, &handshake_runtime);
             }
             else => return,
         }
     }
 }
 
-/// Receives messages until the tunnel is closed. Fails if the handshake does.
-async fn serve(mut tunnel: Tunnel, lane: Lane, transport: Arc<TransportContext>) -> io::Result<()> {
+/// Runs the handshake in an inbound tunnel. Returns `None` if the peer only wanted the member list.
+async fn accept(
+    mut tunnel: Tunnel,
+    lane: Lane,
+    transport: &TransportContext,
+) -> io::Result<Option<(Stream, Receiver)>> {
     let peer = tunnel.peer();
     let address = format!("relay {:x}", tunnel.relay().as_u64());
     let mut decoder = FrameDecoder::new();
     let handshake = async {
-        let has_tls = transport.terminates_tls();
+        let own = Encryption::new(&transport.listen_urls, &transport.listed_urls());
+        let has_tls = own == Encryption::Member;
         tunnel.write_u8(has_tls.into()).await?;
         let socket = socket::other(tunnel);
         let mut stream =
             if has_tls { transport.tls.accept(socket).await? } else { Stream::Plain(socket) };
-        let accepted = respond(&mut stream, &mut decoder, Some((peer, lane)), &transport).await?;
+        let accepted = respond(&mut stream, &mut decoder, Some((peer, lane)), transport).await?;
         io::Result::Ok((stream, accepted))
     };
-    if let (stream, Some((connection, urls))) = timeout(HANDSHAKE_TIMEOUT, handshake).await?? {
-        Receiver { decoder, connection, urls, address }.receive(stream, transport).await;
-    }
-    Ok(())
+    let (stream, accepted) = timeout(HANDSHAKE_TIMEOUT, handshake).await??;
+    Ok(accepted.map(|(connection, urls)| (stream, Receiver { decoder, connection, urls, address })))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn url(scheme: &str) -> Url {
+        format!("{scheme}://127.0.0.1:2380").parse().unwrap()
+    }
+
+    fn member(listening: &str, listed: &str) -> Encryption {
+        let urls = |schemes: &str| schemes.split_whitespace().map(url).collect::<Vec<_>>();
+        Encryption::new(&urls(listening), &urls(listed))
+    }
+
     #[test]
     fn a_relay_cannot_make_a_member_drop_tls() {
-        let url = "https://127.0.0.1:2380".parse().unwrap();
-        assert!(uses_tls(&url, true, true).unwrap());
-        uses_tls(&url, false, true).unwrap_err();
-        assert!(!uses_tls(&url, false, false).unwrap(), "proxies terminate TLS");
+        let url = url("https");
+        for (listening, listed) in
+            [("https", "https"), ("http", "http"), ("http", ""), ("http", "http https")]
+        {
+            assert!(uses_tls(&url, true, member(listening, listed)).unwrap());
+            uses_tls(&url, false, member(listening, listed)).unwrap_err();
+        }
+        assert!(!uses_tls(&url, false, member("http", "https")).unwrap(), "proxies terminate TLS");
+    }
+
+    #[test]
+    fn a_member_with_both_kinds_of_listener_expects_the_listed_scheme() {
+        assert_eq!(member("http https", "http"), Encryption::Nowhere);
+        for listed in ["https", "http https", ""] {
+            assert_eq!(member("http https", listed), Encryption::Member);
+        }
+        assert_eq!(member("https", "http"), Encryption::Member);
     }
 }

@@ -154,6 +154,32 @@ async fn writes_that_are_in_a_tunnel_at_the_return_are_executed_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_relay_that_falls_silent_after_the_repair_only_delays_writes() {
+    let cluster = Cluster::new(10, 3);
+    let members = start_all(&cluster, 3).await;
+    fail(&cluster, LinkFault::Refused, 0, 1);
+    sleep(SECOND).await;
+    repair(&cluster, 0, 1);
+    sleep(SECOND / 2).await;
+    assert_eq!(relayed(&members), [(0, 1), (1, 0)]);
+    let mut leaderships = [members[0].leadership(), members[1].leadership()];
+    for leadership in &mut leaderships {
+        leadership.mark_unchanged();
+    }
+    for other in [0, 1] {
+        fail(&cluster, LinkFault::Dropped, 2, other);
+    }
+    let mut writes = JoinSet::new();
+    for _ in 0..40 {
+        let member = members[0].clone();
+        writes.spawn(timeout(SECOND * 5 / 2, async move { member.propose(1).await.unwrap() }));
+        sleep(SECOND / 10).await;
+    }
+    assert!(leaderships.iter().all(|leadership| !leadership.has_changed().unwrap()));
+    assert_eq!(writes.join_all().await.into_iter().map(Result::unwrap).max(), Some(40));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_relay_passes_on_that_the_leader_has_crashed() {
     let cluster = Cluster::new(5, 3);
     let members = start_all(&cluster, 3).await;

@@ -9,15 +9,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
 use bytes::{Buf, Bytes, BytesMut};
-use tenure_peer::{MAX_PACKET_BYTES, Packet, PacketBody, RelayFrame, TUNNEL_WINDOW_BYTES};
+use tenure_peer::{
+    MAX_LINKS, MAX_PACKET_BYTES, Packet, PacketBody, RelayFrame, TUNNEL_WINDOW_BYTES,
+};
 use tenure_raft::NodeId;
 use tokio::io::ReadBuf;
 use tokio::sync::watch;
 
 use super::links::{ConnectionId, Links, Routes};
 
-/// The maximum number of tunnels that peers have opened to this member, on one lane.
-pub(super) const MAX_INBOUND_TUNNELS: usize = 64;
+/// The maximum number of inbound tunnels from one peer through one relay. A peer needs one, but may
+/// open the next before the end of the last is noticed.
+pub(super) const MAX_TUNNELS_PER_PATH: usize = 4;
+/// The maximum number of inbound tunnels through one relay: one for each link that it can list. No
+/// limit spans relays, because a relay can name any peer, and could lock out the others.
+pub(super) const MAX_TUNNELS_PER_RELAY: usize = MAX_LINKS;
 /// The number of bytes that an end reads before it tells the other.
 const REPORT_BYTES: u64 = TUNNEL_WINDOW_BYTES as u64 / 8;
 
@@ -170,14 +176,19 @@ impl Router {
             }
             return false;
         }
-        let inbound = self.ends.values().filter(|end| end.is_inbound).count();
-        let opens = body == PacketBody::Open && self.has_path(id) && inbound < MAX_INBOUND_TUNNELS;
+        let opens = body == PacketBody::Open && self.has_path(id) && self.has_room_for(id);
         if opens {
             self.ends.insert(id, End { is_inbound: true, ..End::default() });
         } else if body != PacketBody::Close {
             self.send(id, PacketBody::Close);
         }
         opens
+    }
+
+    fn has_room_for(&self, new: TunnelId) -> bool {
+        let of_relay = self.ends.iter().filter(|(id, end)| end.is_inbound && id.relay == new.relay);
+        let of_path = of_relay.clone().filter(|(id, _)| id.peer == new.peer);
+        of_path.count() < MAX_TUNNELS_PER_PATH && of_relay.count() < MAX_TUNNELS_PER_RELAY
     }
 
     /// Sends a packet to the other end of a tunnel, or else closes the tunnel.

@@ -12,7 +12,7 @@ use tenure_replica::identity::{Hello, Incarnation, InitialState};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::links::MAX_QUEUED_BYTES;
-use super::router::MAX_INBOUND_TUNNELS;
+use super::router::{MAX_TUNNELS_PER_PATH, MAX_TUNNELS_PER_RELAY};
 use super::*;
 use crate::connections::{Connections, Role};
 
@@ -215,10 +215,25 @@ fn a_full_queue_refuses_packets_and_only_delays_the_link_state() {
 }
 
 #[test]
-fn the_number_of_inbound_tunnels_is_limited() {
-    let mut chain = Chain::new();
-    let open = |number| chain.mesh(1).open(id(2), id(3), number);
-    let mut opened: Vec<_> = (0..=MAX_INBOUND_TUNNELS as u64).map(open).collect();
-    chain.settle();
-    assert_eq!(opened.iter_mut().filter_map(rest).count(), 1);
+fn no_peer_or_relay_takes_the_tunnels_of_another() {
+    let chain = Chain::new();
+    let peers = 10..100;
+    for relay in [2, 4] {
+        let inlet = &chain.wires[&(relay, 3)].1;
+        let accepted = &chain.members[&3].1;
+        let linked = peers.clone().map(id).collect();
+        let state = tenure_peer::LinkState { hears_receiver: true, linked };
+        inlet.on_frame(RelayFrame::LinkState(state));
+        let flood = |peer| {
+            let before = accepted.len();
+            for tunnel in 0..10 {
+                let open = Packet { from: id(peer), to: id(3), tunnel, body: PacketBody::Open };
+                inlet.on_frame(RelayFrame::Packet(open));
+            }
+            accepted.len() - before
+        };
+        let opened: Vec<_> = peers.clone().map(flood).collect();
+        assert_eq!(opened[..2], [MAX_TUNNELS_PER_PATH; 2]);
+        assert_eq!(opened.iter().sum::<usize>(), MAX_TUNNELS_PER_RELAY);
+    }
 }
