@@ -29,9 +29,9 @@ pub struct Options {
     /// After that, the leader starts another round in parallel. A lower value reduces read latency
     /// over slow links, and costs more messages.
     pub read_overlap_us: u64,
-    /// The time to acknowledge an append from which a follower counts as distant; `None` if none
-    /// does. The leader tells a distant follower of a commit without waiting for that follower's
-    /// acknowledgement, which saves its clients up to a round trip, and costs one more reply.
+    /// The time by which a follower's acknowledgements must trail a quorum's for it to count as
+    /// distant; `None` if none does. The leader tells a distant follower of a commit without
+    /// waiting for its acknowledgement, which saves its clients that time, and costs a reply.
     pub distant_follower_us: Option<u64>,
     /// The maximum total size of the entries in one AppendEntries. A single entry may exceed it.
     pub max_append_bytes: usize,

@@ -22,8 +22,8 @@ const _: () =
 /// cluster ids as etcd.
 const DEFAULT_TOKEN: &str = "etcd-cluster";
 
-/// The time to acknowledge an append, in microseconds, from which it is worth a message to tell a
-/// follower of a commit sooner.
+/// The lag behind a quorum's acknowledgements, in microseconds, from which it is worth a message to
+/// tell a follower of a commit sooner.
 const DISTANT_FOLLOWER_US: u64 = 2_000;
 
 /// The settings of a member. Start from [`Options::new`], and then assign fields directly or call

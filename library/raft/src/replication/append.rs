@@ -97,7 +97,7 @@ impl Replication<'_> {
     /// next append or heartbeat.
     fn send_commit_notice(&mut self) -> bool {
         let Progress { match_index, sent_commit, .. } = *self.progress;
-        if self.log.commit_index > match_index.max(sent_commit) && self.is_distant() {
+        if self.log.commit_index > match_index.max(sent_commit) && self.progress.is_distant {
             // A notice must stop at the match index. An empty append need not, because the follower
             // checks it against its log.
             self.send_append(self.log.last(), Vec::new());
@@ -110,12 +110,6 @@ impl Replication<'_> {
             self.send(Message::CommitNotice { commit_index });
         }
         is_news
-    }
-
-    fn is_distant(&self) -> bool {
-        self.options
-            .distant_follower_us
-            .is_some_and(|min_us| self.progress.flow.round_trip_us() >= min_us)
     }
 
     /// Requests a disk read of the follower's next entries, unless they are in memory or a read is

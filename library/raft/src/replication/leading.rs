@@ -5,6 +5,8 @@
 //! leader, so its methods cannot be called in other roles. [`membership`](crate::membership),
 //! [`read_index`](crate::read::read_index) and [`transfer`](crate::transfer) add further methods.
 
+use std::cmp::Reverse;
+
 use crate::persistence::outbox::Outbox;
 use crate::replication::append::Replication;
 use crate::role::Leader;
@@ -75,9 +77,23 @@ impl Leading<'_> {
         if self.leader.heartbeat_deadline <= self.now {
             self.leader.heartbeat_deadline = self.now.after(self.options.heartbeat_interval_us);
             self.broadcast_heartbeat();
+            self.find_distant_followers();
             if self.has_early_commit {
                 self.broadcast_announcement();
             }
+        }
+    }
+
+    /// Marks the followers whose acknowledgements arrive well after those of a quorum.
+    fn find_distant_followers(&mut self) {
+        let Some(margin_us) = self.options.distant_follower_us else { return };
+        let Reverse(quorum_us) =
+            self.leader.reached_by_quorum(self.configuration(), self.id, Reverse(0), |follower| {
+                Reverse(follower.flow.round_trip_us())
+            });
+        for follower in self.leader.progress.values_mut() {
+            follower.is_distant =
+                follower.flow.round_trip_us() >= quorum_us.saturating_add(margin_us);
         }
     }
 

@@ -140,6 +140,8 @@ pub(crate) struct Progress {
     /// The estimated delivery rate and round-trip time, which determine how many bytes may be in
     /// flight to the follower.
     pub(crate) flow: Flow,
+    /// Whether the follower is [distant](crate::Options::distant_follower_us).
+    pub(crate) is_distant: bool,
     /// The time at which the follower last acknowledged an append or a snapshot chunk. The
     /// retransmission timeout counts from here at the earliest.
     responded_at: Time,
@@ -174,6 +176,7 @@ impl Progress {
             acked_round: Round(0),
             loading: None,
             flow: Flow::default(),
+            is_distant: false,
             responded_at: now,
             retries: 0,
             sent_index: next_index.previous(),
