@@ -13,9 +13,9 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (0, "The members are in different zones: a round trip takes 40 ms."),
         (400, "A client writes at the follower n2, which forwards the write to the leader."),
-        (421, "n1 sends the entry. When its own disk has it, n1 announces that too."),
+        (441, "n1 sends the entry. When its own disk has it, n1 announces that too."),
         (
-            448,
+            468,
             "n2 has the entry on disk, and knows that n1 has. Two of three disks: committed. n2 \
              responds while its reply to n1 is still in flight.",
         ),
@@ -24,7 +24,7 @@ pub(super) const SCENE: Scene = Scene {
             "A linearizable read at n3. n1 sends a read index at once. Both are still in the same \
              term, and they are a majority, so there is no newer leader.",
         ),
-        (680, "Switch off early commit in the settings, and both requests take twice as long."),
+        (700, "Switch off early commit in the settings, and both requests take 40 ms longer."),
     ],
     settings: Settings { length: 800, delay: 20, early: 1, ..Settings::USUAL },
     script: "20 timeout n1, 400 put n2 a, 600 get n3 a",
@@ -32,15 +32,13 @@ pub(super) const SCENE: Scene = Scene {
 };
 
 fn facts(run: &Recording) -> Vec<Fact> {
+    let took_us = |number| run.request(number).responded_us - run.request(number).received_us;
     vec![
         Fact::new(
             "The follower committed first",
-            run.state_at(2, 458).commit > run.state_at(1, 458).commit,
+            run.state_at(2, 478).commit > run.state_at(1, 478).commit,
         ),
-        Fact::new("The write took one round trip", run.request(0).known_us < 460_000),
-        Fact::new(
-            "So did the read",
-            run.request(1).response == "a=1" && run.request(1).known_us < 660_000,
-        ),
+        Fact::new("The write took one round trip", took_us(0) < 60_000),
+        Fact::new("So did the read", run.request(1).response == "a=1" && took_us(1) < 60_000),
     ]
 }
