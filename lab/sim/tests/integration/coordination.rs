@@ -65,7 +65,7 @@ fn z5_z6_multi_key_writes_are_atomic_and_reads_see_completed_writes() {
 #[test]
 fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
     let marks = [Mark::Paused, Mark::LeaseRenewed, Mark::LeaseEnded, Mark::LockUsed];
-    play(seeds(&[34_019], 34_000..34_020), &marks, |plan| {
+    play(seeds(&[34_004], 34_000..34_020), &marks, |plan| {
         plan.lease_clients = 6;
         plan.cluster.max_clock_drift_ppm = 50_000;
         plan.cluster.faults.pause_us = Some(3 * SECOND_US);

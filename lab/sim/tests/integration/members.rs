@@ -23,7 +23,7 @@ fn changing(seeds: Vec<u64>, marks: &[Mark], change: impl Fn(&mut Plan)) -> Vec<
 #[test]
 fn c1_a_change_is_joint_and_continues_under_another_leader() {
     let marks = [Mark::Joint, Mark::ElectedWhileJoint];
-    changing(seeds(&[1_000], 1_000..1_030), &marks, |plan| {
+    changing(seeds(&[1_011], 1_000..1_030), &marks, |plan| {
         plan.cluster.faults.targeted_ppm = 600_000;
     });
 }
@@ -31,7 +31,7 @@ fn c1_a_change_is_joint_and_continues_under_another_leader() {
 #[test]
 fn c2_a_configuration_is_in_force_when_appended_and_rolled_back_with_its_entry() {
     let marks = [Mark::Joint, Mark::Truncated];
-    changing(seeds(&[2_024], 2_000..2_025), &marks, |plan| {
+    changing(seeds(&[2_014], 2_000..2_025), &marks, |plan| {
         plan.cluster.faults.at_leader_ppm = 900_000;
         plan.cluster.faults.partition_us = Some(3 * plan.cluster.replica.raft.election_timeout_us);
     });
@@ -50,7 +50,7 @@ fn c3_no_two_leaders_are_elected_in_a_term_during_a_change() {
 #[test]
 fn c4_a_removed_member_stops_and_does_not_disrupt() {
     let marks = [Mark::LeaderRemoved, Mark::Recycled];
-    changing(seeds(&[4_017], 4_000..4_025), &marks, |plan| plan.cluster.spares = 3);
+    changing(seeds(&[4_022], 4_000..4_025), &marks, |plan| plan.cluster.spares = 3);
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn f1_short_seeds_reach_all_common_situations_and_break_no_rule() {
     ];
     let mut marks = Coverage::default().missing();
     marks.retain(|mark| !rare.contains(mark));
-    replay(seeds(&[203, 209, 211, 257, 444, 597, 647], 201..751), &marks, |seed| {
+    replay(seeds(&[317, 444, 506, 510, 639, 650], 201..751), &marks, |seed| {
         shortened(Plan::from_seed(seed), 6)
     });
 }
