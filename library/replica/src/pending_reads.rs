@@ -144,7 +144,7 @@ impl PendingReads {
 
     /// The earliest time at which a read may time out.
     pub(crate) fn next_deadline(&self) -> Time {
-        self.next_deadline.filter(|_| self.count > 0).unwrap_or(Time::NEVER)
+        if self.count == 0 { Time::NEVER } else { self.next_deadline.unwrap_or(Time::NEVER) }
     }
 
     /// Removes and returns the reads that have timed out.

@@ -77,7 +77,9 @@ impl Node {
         match self.leading() {
             Some(mut leading) if leading.leader.reads.len() < limit => {
                 leading.leader.reads.push(Reader { follower: Some(from), read });
-                if let Some(index) = leading.read_index().filter(|_| leading.has_early_commit) {
+                if leading.has_early_commit
+                    && let Some(index) = leading.read_index()
+                {
                     leading.send(from, Message::ProvisionalReadIndex { read, index });
                 }
             }
