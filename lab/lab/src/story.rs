@@ -79,6 +79,9 @@ pub(crate) fn describe_transfer(member: NodeId, transfer: AutomaticTransfer) -> 
     if reason == TransferReason::Priority {
         return format!("{member} finds that {target} has a higher priority");
     }
+    if reason == TransferReason::Connectivity {
+        return format!("{member} finds that {target} reaches more voters");
+    }
     format!(
         "{member} needs {} ms for a write, and finds that {target} would need {} ms",
         latency_us / 1_000,

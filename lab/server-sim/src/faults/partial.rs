@@ -14,7 +14,7 @@ use crate::server::Server;
 /// A partial partition that is in effect. Dropping it repairs the links.
 pub(super) struct PartialPartition<'a> {
     cluster: &'a Cluster,
-    /// The hub, and the servers that have a link with it. The others are isolated.
+    /// The hub, and the servers that have a link with it.
     connected: Vec<Rc<Server>>,
 }
 
@@ -34,7 +34,11 @@ impl PartialPartition<'_> {
         let connected = servers.len() - outside;
         let percent = random.pick(&[70, 100]);
         for second in 0..servers.len() {
-            for first in 0..second {
+            // A server outside may keep one link, and lead from three links away. Leadership does
+            // not move for a learner.
+            let keeps_link = second >= connected && voters == servers.len() && random.percent(60);
+            let neighbor = keeps_link.then(|| random.between(1, second as u64 - 1) as usize);
+            for first in (0..second).filter(|&first| Some(first) != neighbor) {
                 if second >= connected || first > 0 && random.percent(percent) {
                     let ends = random.pick(&[[first, second], [second, first]]);
                     let [from, to] = ends.map(|at| &servers[at]);

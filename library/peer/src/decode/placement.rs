@@ -23,6 +23,7 @@ fn parse_notice(notice: pb::TransferNotice) -> Result<TransferNotice, DecodeErro
         Ok(Reason::SlowDisk) => Some(TransferReason::SlowDisk),
         Ok(Reason::SchedulingDelay) => Some(TransferReason::SchedulingDelay),
         Ok(Reason::Priority) => Some(TransferReason::Priority),
+        Ok(Reason::Connectivity) => Some(TransferReason::Connectivity),
         Err(_) => return Err(DecodeError::Missing("the reason for a transfer")),
     };
     Ok(TransferNotice {

@@ -33,6 +33,7 @@ fn notice(notice: TransferNotice) -> pb::TransferNotice {
         Some(TransferReason::SlowDisk) => Reason::SlowDisk,
         Some(TransferReason::SchedulingDelay) => Reason::SchedulingDelay,
         Some(TransferReason::Priority) => Reason::Priority,
+        Some(TransferReason::Connectivity) => Reason::Connectivity,
     };
     pb::TransferNotice {
         term: notice.term.0,

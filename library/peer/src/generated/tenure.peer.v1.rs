@@ -1015,6 +1015,7 @@ pub mod transfer_notice {
         SlowDisk = 2,
         SchedulingDelay = 3,
         Priority = 4,
+        Connectivity = 5,
     }
     impl Reason {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1028,6 +1029,7 @@ pub mod transfer_notice {
                 Self::SlowDisk => "SLOW_DISK",
                 Self::SchedulingDelay => "SCHEDULING_DELAY",
                 Self::Priority => "PRIORITY",
+                Self::Connectivity => "CONNECTIVITY",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1038,6 +1040,7 @@ pub mod transfer_notice {
                 "SLOW_DISK" => Some(Self::SlowDisk),
                 "SCHEDULING_DELAY" => Some(Self::SchedulingDelay),
                 "PRIORITY" => Some(Self::Priority),
+                "CONNECTIVITY" => Some(Self::Connectivity),
                 _ => None,
             }
         }

@@ -1,8 +1,8 @@
 //! Decides when a leader transfers its leadership, and to whom.
 //!
-//! A *candidate* is a voter that could take over now. The leader *prefers* a candidate that is
-//! clearly faster, or that has a higher priority and is about as fast as the fastest member. It
-//! transfers once it has preferred the candidate for that member's *hold time*.
+//! A *candidate* is a voter that could take over now. The leader *prefers* a candidate that reaches
+//! more voters, that is clearly faster, or that has a higher priority and is about as fast as the
+//! fastest member. It transfers once it has preferred the candidate for that member's *hold time*.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -29,6 +29,9 @@ const OVERLOAD_TIMEOUTS: u64 = 4_800;
 const SUSPENSION_TIMEOUTS: u64 = 4_800;
 /// The time for which a slow leader must have been fast before its slowness is no longer accepted.
 const RECOVERY_TIMEOUTS: u64 = 80;
+/// The hold time of a candidate that reaches more voters. It exceeds the time in which a relay is
+/// found, and in which all members notice that a voter has died.
+const CONNECTIVITY_TIMEOUTS: u64 = 10;
 
 /// The leader's estimates in one round. Latencies are those of a write, in microseconds.
 #[derive(Clone, Debug)]
@@ -49,6 +52,8 @@ pub(crate) struct Candidate {
     pub(crate) id: NodeId,
     pub(crate) priority: u32,
     pub(crate) latency_us: u64,
+    /// The number of voters that the candidate reaches, and the leader does not.
+    pub(crate) additional_voters: usize,
 }
 
 /// The state that gives leader placement its hysteresis.
@@ -88,6 +93,8 @@ struct Leading {
 struct Preference {
     total_us: u64,
     last_at: Time,
+    /// Whether the candidate reaches more voters. Time in the other state does not count.
+    reaches_more: bool,
 }
 
 /// A latency of the leader that is no reason for a transfer, however fast the candidates are.
@@ -167,15 +174,19 @@ impl Policy {
             let Some(reason) = self.reason_to_prefer(candidate, own, best_us) else { continue };
             // A flapping member keeps its backoff for as long as it flaps.
             self.back_off(now, candidate.id, 0);
-            let preference = self.leading.preferred.get(&candidate.id);
-            let total_us = preference.map_or(0, |it| it.total_us + round_us);
-            self.leading.preferred.insert(candidate.id, Preference { total_us, last_at: now });
+            let reaches_more = reason == TransferReason::Connectivity;
+            let earlier = self.leading.preferred.get(&candidate.id);
+            let earlier = earlier.filter(|it| it.reaches_more == reaches_more);
+            let total_us = earlier.map_or(0, |it| it.total_us + round_us);
+            let preference = Preference { total_us, last_at: now, reaches_more };
+            self.leading.preferred.insert(candidate.id, preference);
             if total_us >= self.hold_us(candidate.id, reason) {
                 due.push((candidate, reason));
             }
         }
-        let (target, reason) =
-            due.into_iter().max_by_key(|(it, _)| (it.priority, Reverse(it.latency_us)))?;
+        let (target, reason) = due
+            .into_iter()
+            .max_by_key(|(it, _)| (it.additional_voters, it.priority, Reverse(it.latency_us)))?;
         self.leading.preferred.clear();
         if self.is_undo(reason) {
             self.leading.may_undo = false;
@@ -196,6 +207,9 @@ impl Policy {
         own: &Estimates,
         best_us: u64,
     ) -> Option<TransferReason> {
+        if candidate.additional_voters > 0 {
+            return Some(TransferReason::Connectivity);
+        }
         let Leading { is_chosen, accepted, .. } = self.leading;
         let is_accepted =
             accepted.is_some_and(|it| !is_clearly_slower(own.optimistic_us, it.latency_us));
@@ -249,6 +263,11 @@ impl Policy {
     }
 
     fn hold_us(&self, target: NodeId, reason: TransferReason) -> u64 {
+        // A backoff would prolong an outage. Nor is one needed: the new leader gives way only to a
+        // member that reaches the same voters.
+        if reason == TransferReason::Connectivity {
+            return self.election_timeout_us * CONNECTIVITY_TIMEOUTS;
+        }
         let attempts = if self.is_undo(reason) { 0 } else { self.attempts(target) };
         self.election_timeout_us * 5 / 2 * BACKOFF_FACTOR.pow(attempts)
     }

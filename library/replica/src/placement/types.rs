@@ -27,12 +27,19 @@ pub enum TransferReason {
     SchedulingDelay,
     /// The target has a higher election priority.
     Priority,
+    /// The target reaches voters that the leader does not, not even through a relay.
+    Connectivity,
 }
 
 impl TransferReason {
     /// All reasons.
-    pub const ALL: [TransferReason; 4] =
-        [Self::SlowNetwork, Self::SlowDisk, Self::SchedulingDelay, Self::Priority];
+    pub const ALL: [TransferReason; 5] = [
+        Self::SlowNetwork,
+        Self::SlowDisk,
+        Self::SchedulingDelay,
+        Self::Priority,
+        Self::Connectivity,
+    ];
 
     /// The reason's name in logs and metrics.
     pub fn name(self) -> &'static str {
@@ -41,6 +48,7 @@ impl TransferReason {
             Self::SlowDisk => "slow_disk",
             Self::SchedulingDelay => "scheduling_delay",
             Self::Priority => "priority",
+            Self::Connectivity => "connectivity",
         }
     }
 }

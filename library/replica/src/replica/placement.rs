@@ -199,18 +199,26 @@ impl Placement {
         let latency_us =
             |id, report: &LatencyReport| write_latency_us(configuration, id, report, report_of);
         let priority = |id| self.priorities.get(&id).copied().unwrap_or(0);
-        let followers =
-            || configuration.voters.iter().map(|(id, _)| id).filter(|&id| node.is_caught_up(id));
+        let others = || configuration.voters.iter().map(|(id, _)| id).filter(|&id| id != node.id());
+        let (reached, unreached): (Vec<_>, Vec<_>) =
+            others().partition(|&id| node.is_caught_up(id) || typical.round_trip_us(id).is_some());
 
         let mut candidates = Vec::new();
-        for id in followers() {
+        for id in others().filter(|&id| node.is_caught_up(id)) {
             let report = report_of(id)?;
-            let reaches_all = followers().all(|to| to == id || report.round_trip_us(to).is_some());
+            let reaches = |&to: &NodeId| to == id || report.round_trip_us(to).is_some();
+            let reaches_all = reached.iter().all(reaches);
             if report.can_lead
                 && reaches_all
                 && let Some(latency_us) = latency_us(id, report)
             {
-                candidates.push(Candidate { id, priority: priority(id), latency_us });
+                let additional_voters = unreached.iter().copied().filter(reaches).count();
+                candidates.push(Candidate {
+                    id,
+                    priority: priority(id),
+                    latency_us,
+                    additional_voters,
+                });
             }
         }
         let optimistic = self.monitor.optimistic();

@@ -101,6 +101,20 @@ async fn a_leader_is_elected_through_the_only_connected_member_although_its_log_
 }
 
 #[tokio::test(start_paused = true)]
+async fn leadership_moves_to_the_middle_of_a_chain_so_that_both_ends_serve() {
+    let cluster = Cluster::new(9, 5);
+    let members = start_all(&cluster, 5).await;
+    for first in 0..5 {
+        (first + 2..5).for_each(|second| fail(&cluster, LinkFault::Dropped, first, second));
+    }
+    sleep(15 * SECOND).await;
+    assert!(members[2].leadership().borrow().is_leader);
+    for end in [0, 4] {
+        assert!(serves(&members[end]).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_relay_on_reverse_connections_carries_the_bootstrap_and_snapshots() {
     let cluster = Cluster::new(3, 3);
     for (from, to) in [(0, 1), (1, 0), (2, 0), (2, 1)] {

@@ -14,7 +14,8 @@ const MEMORY_TIMEOUTS: u64 = 750;
 
 /// Checks that a leader waits for two election timeouts before an automatic transfer, and four
 /// times as long for each recent transfer of its own to the same member. A transfer for a
-/// priority exempts one transfer by which its target gives way again.
+/// priority exempts one transfer by which its target gives way again. A transfer to a member that
+/// reaches more voters has no backoff, but takes at least eight election timeouts.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct TransferRate {
     members: BTreeMap<NodeId, Past>,
@@ -57,8 +58,10 @@ impl Checker for TransferRate {
                         past.transfers.iter().filter(|(to, _)| *to == transfer.target).count();
                     past.transfers.push((transfer.target, now));
                 }
+                let is_for_connectivity = transfer.reason == TransferReason::Connectivity;
+                let backoffs = if is_for_connectivity { 1 } else { earlier.min(4) as u32 };
                 let waited_us = now.since_us(std::mem::replace(&mut past.waits_since, now));
-                let min_us = 2 * timeout_us * 4_u64.pow(earlier.min(4) as u32);
+                let min_us = 2 * timeout_us * 4_u64.pow(backoffs);
                 return require(CHECKER, waited_us >= min_us, || {
                     format!(
                         "{member:?} waits {waited_us} us after {earlier} attempts: {transfer:?}"

@@ -10,11 +10,17 @@ struct Leader {
     policy: Policy,
     now: Time,
     candidate_priority: u32,
+    additional_voters: usize,
 }
 
 impl Leader {
     fn new(candidate_priority: u32) -> Leader {
-        Leader { policy: Policy::new(1_000_000), now: Time(0), candidate_priority }
+        Leader {
+            policy: Policy::new(1_000_000),
+            now: Time(0),
+            candidate_priority,
+            additional_voters: 0,
+        }
     }
 
     /// Plays rounds with the given latencies, and returns the whole seconds until the first
@@ -30,6 +36,7 @@ impl Leader {
                 id: NodeId::new(2).unwrap(),
                 priority: self.candidate_priority,
                 latency_us: candidate_ms * 1_000,
+                additional_voters: self.additional_voters,
             }],
         };
         (0..4 * seconds).find_map(|round| {
@@ -137,5 +144,19 @@ fn an_operators_choice_outlasts_the_absence_of_a_faster_member() {
             assert_eq!(leader.run(seconds, 50, candidate_ms), None);
         }
         assert_eq!(leader.run(60, 200, 1), Some(2));
+    }
+}
+
+#[test]
+fn a_member_that_reaches_more_voters_takes_over_after_a_fixed_time() {
+    let mut leader = Leader::new(0);
+    leader.policy.on_transferred_here(leader.now, None);
+    for (additional_voters, seconds) in [(1, 9), (0, 2), (1, 9), (0, 2)] {
+        leader.additional_voters = additional_voters;
+        assert_eq!(leader.run(seconds, 1, 99), None);
+    }
+    leader.additional_voters = 1;
+    for _ in 0..4 {
+        assert_eq!(leader.run(60, 1, 99), Some(10));
     }
 }
