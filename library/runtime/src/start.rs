@@ -193,6 +193,7 @@ impl<M: StateMachine> Recovered<M> {
             connections: Connections::default(),
             urgent_mesh,
             bulk_mesh,
+            was_dialed: false.into(),
             standing: Mutex::default(),
         });
         let limits = (options.max_handshakes, options.max_unknown_peers);

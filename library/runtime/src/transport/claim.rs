@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tenure_peer::{Lane, Request};
@@ -14,7 +15,6 @@ use tokio::time::sleep;
 
 use super::handshake::{ask, send_request};
 use super::member_list::TransportContext;
-use crate::connections::Role;
 use crate::input::HandshakeStep;
 
 /// The number of consecutive inquiries that must succeed before a claim. A claim that even one
@@ -68,11 +68,10 @@ async fn establish_identity(transport: &TransportContext) -> io::Result<()> {
 
 /// Whether a member has dialed this process, or this process listens at one of its listed URLs.
 async fn is_at_listed_address(transport: &TransportContext) -> bool {
-    // An older release also opens such a connection to a process at another member's address.
-    let is_dialed = transport.connections.in_use().any(|it| {
-        it.role == Role::Receiving && it.has_requests() && transport.is_member(it.hello.from)
-    });
-    if is_dialed {
+    for connection in transport.connections.in_use() {
+        transport.record_if_dialed(&connection);
+    }
+    if transport.was_dialed.load(Relaxed) {
         return true;
     }
     for url in &transport.listed_urls() {

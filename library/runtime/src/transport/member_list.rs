@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use tenure_net::tls::Tls;
@@ -13,7 +14,7 @@ use tenure_replica::{MemberInfo, Replica, StateMachine};
 use tokio::sync::{Mutex, mpsc, watch};
 
 use super::mesh::Mesh;
-use crate::connections::Connections;
+use crate::connections::{Connections, PeerConnection, Role};
 use crate::host::Host;
 use crate::input::Input;
 use crate::view::Leadership;
@@ -99,6 +100,8 @@ pub(crate) struct TransportContext {
     pub(crate) connections: Connections,
     pub(crate) urgent_mesh: Mesh,
     pub(crate) bulk_mesh: Mesh,
+    /// Whether a member has ever dialed this process, which shows that it is at its listed address.
+    pub(crate) was_dialed: AtomicBool,
     /// The lock is held for a whole attempt to claim the member's id.
     pub(crate) standing: Mutex<Standing>,
 }
@@ -126,6 +129,17 @@ impl TransportContext {
     /// Whether `id` is a member of the cluster, as far as this member knows.
     pub(crate) fn is_member(&self, id: NodeId) -> bool {
         self.member_list.borrow().members.contains_key(&id)
+    }
+
+    /// Sets `was_dialed` if a member has dialed `connection`.
+    pub(super) fn record_if_dialed(&self, connection: &PeerConnection) {
+        // An older release also opens such a connection to a process at another member's address.
+        if connection.role == Role::Receiving
+            && connection.has_requests()
+            && self.is_member(connection.hello.from)
+        {
+            self.was_dialed.store(true, Relaxed);
+        }
     }
 
     /// Whether `id` is this member's current leader. The leader may be missing from the member list

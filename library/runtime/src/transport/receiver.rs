@@ -60,6 +60,7 @@ impl Receiver {
                 }
             }
         }
+        transport.record_if_dialed(&connection);
         // A peer abandons its own dial when it grants a reverse connection, which is no failure.
         if !was_used && transport.connections.is_reversed(&connection) {
             return;

@@ -117,6 +117,29 @@ async fn a_member_that_cannot_be_dialed_finds_a_leader_that_was_added_in_its_abs
 }
 
 #[tokio::test(start_paused = true)]
+async fn members_that_were_dialed_once_need_no_claim() {
+    let cluster = Cluster::new(3, 3);
+    let mut members = Vec::new();
+    for number in 0..3 {
+        // In a simulation, such a listener does not show that a member is at its listed address.
+        let ip = cluster.machine(number).address().to_string();
+        let url = cluster.url(number).replace(&ip, "0.0.0.0");
+        let mut options = cluster.options(number);
+        options.listen_peer_urls = Some(vec![url.parse().unwrap()]);
+        members.push(Member::start(options, Counter::default()).await.unwrap());
+    }
+    elect(&members, 1).await;
+    for (from, to) in [(0, 1), (2, 1), (0, 2), (1, 2)] {
+        block(&cluster, from, to, Filter::Reject);
+        cluster.machine(to).reset_connections();
+    }
+    sleep(LONG).await;
+    for member in &members {
+        assert!(serves(member).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_moved_member_serves_and_its_old_directory_is_refused() {
     let cluster = Cluster::new(3, 3);
     let _members = start_all(&cluster, 3).await;
