@@ -14,8 +14,11 @@ use crate::{Proposal, Written};
 
 /// Minimum time between two proposed batches of lease renewals, in microseconds.
 const INTERVAL_US: u64 = 20_000;
+/// The interval while batches overlap, as between zones. The full interval would then add half a
+/// round trip to each renewal.
+const OVERLAPPING_INTERVAL_US: u64 = 4_000;
 /// Maximum batches in flight, which limits the entries that pile up while nothing is committed.
-const MAX_IN_FLIGHT: usize = 8;
+const MAX_IN_FLIGHT: usize = 32;
 
 /// A member's pending lease renewals. Each renewal has a `W`, which identifies the request that
 /// waits for it.
@@ -91,8 +94,9 @@ impl<W> Renewals<W> {
             ids.contains(lease) || ids.len() < MAX_LEASES_IN_ENTRY && ids.insert(*lease)
         };
         let count = self.queued.iter().take_while(fits).count();
+        let interval_us = if self.in_flight == 0 { INTERVAL_US } else { OVERLAPPING_INTERVAL_US };
+        self.not_before = now.after(interval_us);
         self.in_flight += 1;
-        self.not_before = now.after(INTERVAL_US);
         Some(RenewalBatch {
             waiters: self.queued.drain(..count).collect(),
             ids: ids.into_iter().collect(),
@@ -151,6 +155,20 @@ mod tests {
         );
         assert!(renewals.begin(Time(INTERVAL_US - 1)).is_none());
         assert_eq!(renewals.begin(Time(INTERVAL_US)).unwrap().proposal(), renew(&[5]));
+    }
+
+    #[test]
+    fn batches_are_closer_together_only_while_they_overlap() {
+        let mut renewals = Renewals::default();
+        let mut batches = Vec::new();
+        for (due_ms, is_fast) in [(0, false), (20, false), (24, true), (28, true), (48, true)] {
+            renewals.push((), 7);
+            assert_eq!(renewals.next_deadline(), Time(due_ms * 1_000));
+            batches.extend(renewals.begin(renewals.next_deadline()));
+            while is_fast && let Some(batch) = batches.pop() {
+                renewals.finish(batch, Err(Failure::NoLeader));
+            }
+        }
     }
 
     #[test]
