@@ -17,6 +17,10 @@ use tokio_util::either::Either;
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval between TCP keepalive probes on an idle connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The limit on the unsent data in a socket's buffer (`TCP_NOTSENT_LOWAT`). Tunnels and messages
+/// take turns only before the socket, which would otherwise hold a tunnel's whole window.
+#[cfg(target_os = "linux")]
+const MAX_UNSENT_BYTES: u32 = 64 << 10;
 
 /// Configures a peer socket: disables Nagle's algorithm, and enables the timeouts that detect a
 /// dead connection.
@@ -33,6 +37,8 @@ pub(crate) fn prepare(socket: &Socket) -> io::Result<()> {
     // On other systems, the system's longer default timeout applies to unacknowledged data.
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(SILENCE_TIMEOUT))?;
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_notsent_lowat(MAX_UNSENT_BYTES)?;
     Ok(())
 }
 
@@ -64,4 +70,24 @@ pub(crate) fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>
 pub(super) fn is_end(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof};
     matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | TimedOut)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::{TcpListener, TcpStream};
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_congested_socket_holds_far_less_than_the_window_of_a_tunnel() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        SockRef::from(&listener).set_recv_buffer_size(32 << 10).unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let mut socket = Either::Left(stream);
+        prepare(&socket).unwrap();
+        let data = vec![0; tenure_peer::TUNNEL_WINDOW_BYTES / 4];
+        timeout(Duration::from_millis(100), socket.write_all(&data)).await.unwrap_err();
+    }
 }
