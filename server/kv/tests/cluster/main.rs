@@ -3,6 +3,7 @@
 
 mod comparison;
 mod crashes;
+mod early_commit;
 mod feature_levels;
 mod forwarding;
 mod full_disks;
