@@ -19,7 +19,7 @@ use super::window::{SAMPLES, Window};
 const FAST_RATE: u64 = 4;
 /// The number of election timeouts without a reply after which a peer's measurements are dropped.
 const EXPIRY_TIMEOUTS: u64 = 4;
-/// The lag, in microseconds, below which the scheduling delay is too small to be worth measuring.
+/// The lag, in microseconds, below which an idle member does not measure the scheduling delay.
 const NEGLIGIBLE_LAG_US: u64 = MARGIN_US / 5;
 /// The multiple of the lag that a measurement may include. A timer waits for half a turn of the
 /// event loop on average, and a round trip for up to two turns.
@@ -98,13 +98,15 @@ impl Monitor {
         // A write that is still running counts as soon as it is known to be slow.
         let running_us = self.write_began.map(|began| now.since_us(began));
         let overdue_us = running_us.filter(|&us| us > self.disk.median().into());
-        if let Some(write_us) = self.fastest_write_us.take().or(overdue_us) {
+        let write_us = self.fastest_write_us.take().or(overdue_us);
+        if let Some(write_us) = write_us {
             let deviation_us = self.disk.push(write_us);
             self.on_deviation(now, deviation_us);
         }
         let deviation_us = self.lag.push(lag_us);
         self.on_deviation(now, deviation_us);
-        if lag_us.max(self.lag.high().into()) < NEGLIGIBLE_LAG_US {
+        // A CPU quota can throttle the threads that handle writes, and spare the timers.
+        if write_us.is_none() && lag_us.max(self.lag.high().into()) < NEGLIGIBLE_LAG_US {
             self.scheduling.push(0);
             return None;
         }
@@ -158,7 +160,9 @@ impl Monitor {
 
     pub(crate) fn on_scheduling_delay(&mut self, delay_us: u64) {
         self.is_measuring_scheduling = false;
-        self.scheduling.push(delay_us);
+        let deviation_us = self.scheduling.push(delay_us);
+        // The current time is not known here, so the next round stays where it is.
+        self.on_deviation(self.next_round, deviation_us);
     }
 
     pub(crate) fn on_write_began(&mut self, now: Time) {
@@ -218,7 +222,7 @@ impl Monitor {
         LatencyReport {
             round_trips_us: links.map(|(&id, link)| (id, estimate(&link.round_trips))).collect(),
             disk_us: estimate(&self.disk),
-            scheduling_us: scheduling_us.min(self.lag.high()),
+            scheduling_us,
             can_lead: false,
         }
     }
@@ -254,6 +258,11 @@ mod tests {
         assert_eq!(parts(after(20_000, 0, 80_000)), [0, 0, 0]);
         assert_eq!(parts(after(20_000, 20_000, 80_000)), [0, 0, 20_000]);
         assert_eq!(parts(after(0, 0, 80_000)), [80_000, 80_000, 0]);
+    }
+
+    #[test]
+    fn throttling_counts_although_timers_are_punctual() {
+        assert_eq!(after(0, 30_000, 1_000).optimistic().scheduling_us, 30_000);
     }
 
     #[test]
