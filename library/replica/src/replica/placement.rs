@@ -307,6 +307,8 @@ impl Placement {
                 if before != self.priorities {
                     self.previous_term = None;
                     self.policy.on_priorities_changed();
+                    // A peer that restarts would otherwise adopt the old backoff again.
+                    self.announced = None;
                 }
             }
             _ => {}

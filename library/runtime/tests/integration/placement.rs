@@ -7,7 +7,7 @@ use tenure_runtime::testing::Cluster;
 use tokio::time::sleep;
 
 use crate::cluster::{Counter, leader};
-use crate::one_way::{elect, start_all};
+use crate::one_way::{elect, start, start_all};
 
 async fn settled_leader(members: &[Member<Counter>]) -> usize {
     sleep(Duration::from_secs(20)).await;
@@ -41,4 +41,27 @@ async fn an_operators_choice_outlasts_the_removal_of_a_member_with_a_priority() 
     assert_eq!(settled_leader(&members).await, 0);
     members[0].remove_member(members[3].id()).await.unwrap();
     assert_eq!(settled_leader(&members).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_does_not_bring_back_a_backoff_that_was_reset() {
+    let cluster = Cluster::new(1, 3);
+    let mut members = start_all(&cluster, 3).await;
+    for priority in [10, 11] {
+        members[0].set_election_priority(members[0].id(), priority).await.unwrap();
+        sleep(Duration::from_secs(5)).await;
+    }
+    members[2].stop(None).await.unwrap();
+    members[2] = start(&cluster, 2).await;
+    sleep(Duration::from_secs(3)).await;
+    // Member 1 misses a write, so that the restarted member succeeds member 0.
+    cluster.isolate(1);
+    members[0].propose(1).await.unwrap();
+    sleep(Duration::from_millis(200)).await;
+    members[0].transfer_leadership(None).await.unwrap();
+    sleep(Duration::from_millis(200)).await;
+    cluster.heal();
+    assert_eq!(leader(&members).await, 2);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(leader(&members).await, 0);
 }
