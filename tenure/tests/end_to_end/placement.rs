@@ -165,7 +165,13 @@ async fn no_request_fails_during_transfers() {
             assert_eq!(session.call(&zookeeper::create(&format!("/{number}"), b"", 1)).await, 0);
         }
     };
-    tokio::join!(transfers, writes, reads(false), reads(true), renewals, znodes);
+    let statuses = async {
+        while !is_over.get() {
+            let status = client.status().await.expect("a status");
+            assert!(status.leader != 0 && status.errors.is_empty(), "{status:?}");
+        }
+    };
+    tokio::join!(transfers, writes, reads(false), reads(true), renewals, znodes, statuses);
 }
 
 #[tokio::test]

@@ -94,10 +94,13 @@ async fn check_replica_support(handle: &Handle) -> Result<(), Status> {
     if level.map_err(|failure| to_status(failure.into()))? >= READ_REPLICA_LEVEL {
         return Ok(());
     }
+    Err(not_capable("upgrade all members before you add a read replica"))
+}
+
+fn not_capable(reason: &'static str) -> Status {
     let mut status = Status::from(ApiError::NotCapable);
-    let reason = "upgrade all members before you add a read replica";
     status.metadata_mut().insert(REASON, MetadataValue::from_static(reason));
-    Err(status)
+    status
 }
 
 /// Validates peer URLs, and returns them sorted, as etcd does. The list must not be empty.
@@ -144,7 +147,7 @@ async fn set_priority(
     // A member that has just started may not know the cluster's level before this read.
     handle.read().await?;
     if handle.service.member().feature_level() < PRIORITY_LEVEL {
-        return Err(ApiError::NotCapable.into());
+        return Err(not_capable("upgrade all members before you set a priority"));
     }
     let (header, members) = make(handle, MemberChange::SetPriority { id, priority }, false).await?;
     let message = pb::MemberUpdateResponse { header: Some(header), members };

@@ -37,11 +37,15 @@ impl MaintenanceService {
     ) -> Result<Response<pb::StatusResponse>, Status> {
         self.handle.admit(&request)?;
         let status = self.handle.status().await?;
-        let raft_term = status.replica.raft.hard_state.current_term.0;
+        // A transfer is no outage, and ends within an election timeout.
+        let mut changes = self.handle.service.leadership().clone();
+        let leadership =
+            *changes.wait_for(|it| !it.awaits_successor).await.map_err(|_| ApiError::Stopped)?;
+        let raft_term = leadership.raft_term;
         // etcd never reports a size of zero, and etcdctl divides by the size.
         let size_bytes = status.replica.state_bytes.max(1) as i64;
-        let is_available = self.handle.service.leadership().borrow().is_available();
-        let mut errors = if is_available { Vec::new() } else { vec![NO_LEADER.to_owned()] };
+        let mut errors =
+            if leadership.is_available() { Vec::new() } else { vec![NO_LEADER.to_owned()] };
         errors.extend(
             alarms::active(&status, self.handle.service.no_space()).iter().map(alarms::text),
         );
@@ -63,7 +67,7 @@ impl MaintenanceService {
             version: API_VERSION.to_owned(),
             db_size: size_bytes,
             db_size_in_use: size_bytes,
-            leader: status.replica.raft.leader_id.map_or(0, NodeId::as_u64),
+            leader: leadership.leader_id.map_or(0, NodeId::as_u64),
             raft_index: status.replica.raft.commit_index.0,
             raft_term,
             raft_applied_index: status.replica.raft.last_applied.0,
