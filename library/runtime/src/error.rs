@@ -227,7 +227,7 @@ pub enum StartError {
     #[error(
         "{} is for a cluster whose majority is permanently lost, but others may still be running: \
          {members}. A member that is not to be part of the new cluster must be stopped first, and \
-         its data directory emptied",
+         its data directory emptied. If the cluster works, remove this option",
         names.force_new_cluster
     )]
     OthersRun {

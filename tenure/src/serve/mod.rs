@@ -88,7 +88,11 @@ fn main_logged(arguments: &ServeArguments, log: &Log) -> ExitCode {
                         fault: IdentityFault::Removed(_), ..
                     }),
                 ) => ExitCode::SUCCESS,
-                Some(ServeError::Config(_)) => ExitCode::from(BAD_COMMAND_LINE),
+                // A supervisor must not repeat a refused `--force-new-cluster`: it would succeed in
+                // the next network partition, and supersede a healthy cluster.
+                Some(ServeError::Config(_) | ServeError::Start(StartError::OthersRun { .. })) => {
+                    ExitCode::from(BAD_COMMAND_LINE)
+                }
                 _ => ExitCode::FAILURE,
             }
         }

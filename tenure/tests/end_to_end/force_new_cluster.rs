@@ -119,7 +119,7 @@ async fn force_new_cluster_is_refused_while_other_members_run() {
     let position = (cluster.leader().await + 1) % 3;
     cluster.members[position].kill();
     launch_forced(&mut cluster, position);
-    assert_eq!(cluster.members[position].ended().await.code(), Some(1));
+    assert_eq!(cluster.members[position].ended().await.code(), Some(2));
     let said = cluster.members[position].log();
     for member in cluster.members.iter().filter(|member| member.is_running()) {
         assert!(said.contains(&format!("{} at {}", member.name, member.peer_url())), "{said}");
@@ -182,7 +182,7 @@ async fn members_that_all_have_the_flag_do_not_continue_separately() {
     TcpStream::connect(("127.0.0.1", cluster.members[0].peer_port))
         .await
         .expect("it can be probed meanwhile");
-    assert_eq!(cluster.members[0].ended().await.code(), Some(1));
+    assert_eq!(cluster.members[0].ended().await.code(), Some(2));
 }
 
 #[tokio::test]
@@ -234,7 +234,7 @@ async fn a_cluster_forced_from_an_old_copy_rejects_members_added_later() {
         .expect("it is replaced");
     // The flag is refused while the added member is running.
     launch_forced(&mut cluster, 0);
-    assert_eq!(cluster.members[0].ended().await.code(), Some(1));
+    assert_eq!(cluster.members[0].ended().await.code(), Some(2));
     assert!(cluster.members[0].log().contains("it connects from"));
     cluster.members[added].kill();
     launch_forced(&mut cluster, 0);

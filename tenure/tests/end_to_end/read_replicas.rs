@@ -225,7 +225,7 @@ async fn a_cluster_is_recovered_from_a_replica_as_documented() {
     let mut forced = command(&sites.cluster, R2);
     forced.arg("--force-new-cluster");
     sites.cluster.members[R2].launch(forced);
-    assert_eq!(sites.cluster.members[R2].ended().await.code(), Some(1));
+    assert_eq!(sites.cluster.members[R2].ended().await.code(), Some(2));
     let issued = sites.write(R1, "recovered").await;
     assert!(issued.iter().zip(seen).all(|(&new, old)| new > old), "{issued:?} after {seen:?}");
     sites.follow("Make r2 a voter", R2, R1).await;

@@ -447,7 +447,7 @@ async fn a_member_whose_certificate_the_others_refuse_cannot_force_a_new_cluster
         let mut command = encrypted(&cluster, 0, &flags(name, ca));
         command.arg("--force-new-cluster");
         cluster.members[0].launch(command);
-        assert_eq!(cluster.members[0].ended().await.code(), Some(1));
+        assert_eq!(cluster.members[0].ended().await.code(), Some(2));
     }
     assert_eq!(cluster.members[0].log().matches("must be stopped first").count(), 2);
 }
