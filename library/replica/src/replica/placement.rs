@@ -172,7 +172,8 @@ impl Placement {
     // ---- Decisions ------------------------------------------------------------------------------
 
     fn transfer_if_due<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
-        let Some(estimates) = self.estimates(&shared.node) else { return };
+        let timeout_us = shared.options.raft.election_timeout_us;
+        let Some(estimates) = self.estimates(&shared.node, timeout_us) else { return };
         if let Some(transfer) = self.policy.decide(shared.now, &estimates)
             && shared.transfer_leadership(Some(transfer.target)).is_ok()
         {
@@ -188,7 +189,7 @@ impl Placement {
 
     /// Returns the leader's estimates. There are none while the voters change, or while a working
     /// voter reports nothing, as an older release does: it may be what makes this leader fast.
-    fn estimates(&self, node: &Node) -> Option<Estimates> {
+    fn estimates(&self, node: &Node, election_timeout_us: u64) -> Option<Estimates> {
         let configuration = node.configuration();
         if configuration.is_joint() || !configuration.is_voter(node.id()) {
             return None;
@@ -212,7 +213,12 @@ impl Placement {
                 && reaches_all
                 && let Some(latency_us) = latency_us(id, report)
             {
-                let additional_voters = unreached.iter().copied().filter(reaches).count();
+                // A voter that is very slow for everybody comes and goes in the reports.
+                let additional_voters = unreached
+                    .iter()
+                    .filter_map(|&to| report.round_trip_us(to))
+                    .filter(|&us| u64::from(us) < election_timeout_us)
+                    .count();
                 candidates.push(Candidate {
                     id,
                     priority: priority(id),
