@@ -14,9 +14,9 @@ use crate::{Proposal, Written};
 
 /// Minimum time between two proposed batches of lease renewals, in microseconds.
 const INTERVAL_US: u64 = 20_000;
-/// The interval while batches overlap, as between zones. The full interval would then add half a
-/// round trip to each renewal.
-const OVERLAPPING_INTERVAL_US: u64 = 4_000;
+/// The interval while a batch has been in flight for `INTERVAL_US`, as between zones. The full
+/// interval would then add up to half a round trip to each renewal.
+const SHORT_INTERVAL_US: u64 = 4_000;
 /// Maximum batches in flight, which limits the entries that pile up while nothing is committed.
 const MAX_IN_FLIGHT: usize = 32;
 
@@ -25,8 +25,8 @@ const MAX_IN_FLIGHT: usize = 32;
 #[derive(Clone, Debug)]
 pub struct Renewals<W> {
     queued: Vec<(W, i64)>,
-    /// The number of batches in flight.
-    in_flight: usize,
+    /// The times at which the batches in flight began.
+    in_flight: BTreeSet<Time>,
     not_before: Time,
 }
 
@@ -37,6 +37,7 @@ pub struct RenewalBatch<W> {
     waiters: Vec<(W, i64)>,
     /// The lease ids, sorted and without duplicates.
     ids: Vec<i64>,
+    began: Time,
 }
 
 impl<W> RenewalBatch<W> {
@@ -57,7 +58,7 @@ pub struct KeptAlive {
 
 impl<W> Default for Renewals<W> {
     fn default() -> Self {
-        Renewals { queued: Vec::new(), in_flight: 0, not_before: Time(0) }
+        Renewals { queued: Vec::new(), in_flight: BTreeSet::new(), not_before: Time(0) }
     }
 }
 
@@ -75,7 +76,7 @@ impl<W> Renewals<W> {
     /// The time at which the next batch is due; `Time::NEVER` if no renewal is queued, or too many
     /// batches are in flight.
     pub fn next_deadline(&self) -> Time {
-        if self.in_flight < MAX_IN_FLIGHT && !self.queued.is_empty() {
+        if self.in_flight.len() < MAX_IN_FLIGHT && !self.queued.is_empty() {
             self.not_before
         } else {
             Time::NEVER
@@ -94,10 +95,11 @@ impl<W> Renewals<W> {
             ids.contains(lease) || ids.len() < MAX_LEASES_IN_ENTRY && ids.insert(*lease)
         };
         let count = self.queued.iter().take_while(fits).count();
-        let interval_us = if self.in_flight == 0 { INTERVAL_US } else { OVERLAPPING_INTERVAL_US };
-        self.not_before = now.after(interval_us);
-        self.in_flight += 1;
+        let is_slow = self.in_flight.first().is_some_and(|&it| now.since_us(it) >= INTERVAL_US);
+        self.not_before = now.after(if is_slow { SHORT_INTERVAL_US } else { INTERVAL_US });
+        self.in_flight.insert(now);
         Some(RenewalBatch {
+            began: now,
             waiters: self.queued.drain(..count).collect(),
             ids: ids.into_iter().collect(),
         })
@@ -110,7 +112,7 @@ impl<W> Renewals<W> {
         batch: RenewalBatch<W>,
         outcome: Result<Written, Failure>,
     ) -> Vec<(W, Result<KeptAlive, Failure>)> {
-        self.in_flight -= 1;
+        self.in_flight.remove(&batch.began);
         let renewed = outcome.map(|written| match written.result {
             Ok(Response::Leases(LeaseResponse::Renewed(ttls))) => (ttls, written.revision),
             other => panic!("a renewal is executed as one: {other:?}"),
@@ -158,16 +160,20 @@ mod tests {
     }
 
     #[test]
-    fn batches_are_closer_together_only_while_they_overlap() {
+    fn batches_are_closer_together_only_while_commits_are_slow() {
         let mut renewals = Renewals::default();
-        let mut batches = Vec::new();
-        for (due_ms, is_fast) in [(0, false), (20, false), (24, true), (28, true), (48, true)] {
-            renewals.push((), 7);
-            assert_eq!(renewals.next_deadline(), Time(due_ms * 1_000));
-            batches.extend(renewals.begin(renewals.next_deadline()));
-            while is_fast && let Some(batch) = batches.pop() {
-                renewals.finish(batch, Err(Failure::NoLeader));
+        let mut batches: Vec<RenewalBatch<()>> = Vec::new();
+        for (latency_us, interval_us) in [(40_000, SHORT_INTERVAL_US), (10_000, INTERVAL_US)] {
+            let mut now = Time(0);
+            for _ in 0..20 {
+                renewals.push((), 7);
+                now = renewals.next_deadline();
+                for batch in batches.extract_if(.., |it| now.since_us(it.began) >= latency_us) {
+                    renewals.finish(batch, Err(Failure::NoLeader));
+                }
+                batches.extend(renewals.begin(now));
             }
+            assert_eq!(renewals.not_before, now.after(interval_us));
         }
     }
 
