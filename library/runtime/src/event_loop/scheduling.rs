@@ -31,7 +31,7 @@ pub(super) async fn measure(
     } else {
         statistics_files(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default())
     };
-    let mut previous: Option<(Instant, Duration)> = None;
+    let mut previous: Option<(Instant, Vec<Totals>)> = None;
     while let Some(due) = queue.recv().await {
         // No other job arrives before the result, so the wait ends early only if the member stops.
         if timeout_at(due, queue.recv()).await.is_ok() {
@@ -39,10 +39,11 @@ pub(super) async fn measure(
         }
         let now = Instant::now();
         let mut delay = (now - due).saturating_sub(TIMER_RESOLUTION);
-        let statistics = files.iter().filter_map(|file| fs::read_to_string(file).ok());
-        let throttled: Duration = statistics.filter_map(|text| throttled_time(&text)).sum();
-        if let Some((then, before)) = previous.replace((now, throttled)) {
-            delay = delay.max(throttling_delay(throttled.saturating_sub(before), now - then));
+        let totals: Vec<Totals> = files.iter().map(|file| Totals::read(file)).collect();
+        if let Some((then, before)) = previous.replace((now, totals.clone())) {
+            for (after, before) in totals.into_iter().zip(before) {
+                delay = delay.max(after.delay_since(before, now - then));
+            }
         }
         // Sending fails only if the member has stopped.
         let _ = inputs.send(Input::SchedulingDelay(delay)).await;
@@ -70,20 +71,49 @@ fn statistics_files(membership: &str) -> Vec<PathBuf> {
     files
 }
 
-/// Parses the total throttled time from the statistics of a cgroup of version 2 or 1.
-fn throttled_time(statistics: &str) -> Option<Duration> {
-    statistics.lines().find_map(|line| match line.split_once(' ')? {
-        ("throttled_usec", time) => time.parse().ok().map(Duration::from_micros),
-        ("throttled_time", time) => time.parse().ok().map(Duration::from_nanos),
-        _ => None,
-    })
+/// The times that a cgroup has accumulated, each summed over all CPUs. Unknown times are zero.
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    throttled: Duration,
+    running: Duration,
 }
 
-/// Returns the mean wait for the next quota period: the probability of arriving during the pause,
-/// times half of the pause.
-fn throttling_delay(throttled: Duration, elapsed: Duration) -> Duration {
-    let share = throttled.div_duration_f64(elapsed.max(QUOTA_PERIOD)).min(1.0);
-    QUOTA_PERIOD.mul_f64(share * share / 2.0)
+impl Totals {
+    fn read(statistics_file: &Path) -> Totals {
+        let mut totals = Totals::parse(&fs::read_to_string(statistics_file).unwrap_or_default());
+        if totals.running.is_zero() && !totals.throttled.is_zero() {
+            // Version 1 has this time in a file of its own.
+            let usage = fs::read_to_string(statistics_file.with_file_name("cpuacct.usage"));
+            totals.running =
+                Duration::from_nanos(usage.unwrap_or_default().trim().parse().unwrap_or(0));
+        }
+        totals
+    }
+
+    /// Parses the statistics of a cgroup of version 2 or 1.
+    fn parse(statistics: &str) -> Totals {
+        let mut totals = Totals::default();
+        for (name, value) in statistics.lines().filter_map(|line| line.split_once(' ')) {
+            let value = value.parse().unwrap_or(0);
+            match name {
+                "throttled_usec" => totals.throttled = Duration::from_micros(value),
+                "throttled_time" => totals.throttled = Duration::from_nanos(value),
+                "usage_usec" => totals.running = Duration::from_micros(value),
+                _ => {}
+            }
+        }
+        totals
+    }
+
+    /// Returns the mean wait for the next quota period: the probability of arriving during the
+    /// pause, times half of the pause.
+    fn delay_since(self, before: Totals, elapsed: Duration) -> Duration {
+        let throttled = self.throttled.saturating_sub(before.throttled);
+        // On several CPUs, this sum exceeds the elapsed time.
+        let runnable = throttled + self.running.saturating_sub(before.running);
+        let share = throttled.div_duration_f64(runnable.max(elapsed).max(QUOTA_PERIOD));
+        QUOTA_PERIOD.mul_f64(share * share / 2.0)
+    }
 }
 
 #[cfg(test)]
@@ -97,9 +127,14 @@ mod tests {
             statistics_files("3:cpuset:/other\n2:cpu,cpuacct:/pod\n0::/\n"),
             expected.map(|file| Path::new("/sys/fs/cgroup").join(file))
         );
-        for text in ["nr_throttled 9\nthrottled_usec 900000\n", "throttled_time 900000000\n"] {
-            let delay = throttling_delay(throttled_time(text).unwrap(), Duration::from_secs(1));
-            assert_eq!(delay.as_millis(), 40);
+        for (text, delay_ms) in [
+            ("nr_throttled 9\nthrottled_usec 900000\n", 40),
+            ("throttled_time 900000000\n", 40),
+            // Eight busy CPUs, each paused for a quarter of the time.
+            ("usage_usec 6000000\nthrottled_usec 2000000\n", 3),
+        ] {
+            let delay = Totals::parse(text).delay_since(Totals::default(), Duration::from_secs(1));
+            assert_eq!(delay.as_millis(), delay_ms);
         }
     }
 }
