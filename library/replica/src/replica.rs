@@ -285,7 +285,8 @@ impl<M: StateMachine> Replica<M> {
     /// Does nothing if there is no target and no other voter.
     ///
     /// [Leader placement](Options::leader_placement) respects an explicit target, which may be this
-    /// member: it stays the leader until a priority changes, or it becomes clearly slower.
+    /// member: it stays the leader until a priority changes, it becomes clearly slower, or
+    /// another member reaches more voters.
     ///
     /// # Errors
     ///

@@ -319,7 +319,8 @@ impl<M: StateMachine> Member<M> {
     /// for the outcome.
     ///
     /// [Leader placement](field@crate::Options::leader_placement) respects an explicit target: it
-    /// stays the leader until a priority changes, or it becomes clearly slower.
+    /// stays the leader until a priority changes, it becomes clearly slower, or
+    /// another member reaches more voters.
     ///
     /// # Errors
     ///

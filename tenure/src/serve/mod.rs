@@ -37,7 +37,7 @@ pub(crate) use backup::open_archive;
 pub(crate) use flags::ServeArguments;
 use logging::Log;
 
-/// The exit code for invalid flags or environment variables.
+/// The exit code for flags or environment variables with which the member must not be restarted.
 pub(crate) const BAD_COMMAND_LINE: u8 = 2;
 
 /// Runs a member until a shutdown is requested or the member fails, and returns the exit code.
