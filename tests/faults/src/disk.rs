@@ -58,7 +58,7 @@ impl Disk {
             match ballast.write(&chunk) {
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                    chunk.truncate(chunk.len() / 2)
+                    chunk.truncate(chunk.len() / 2);
                 }
                 Err(error) => return Err(error),
             }
