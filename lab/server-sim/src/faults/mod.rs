@@ -32,8 +32,10 @@ pub(crate) async fn inject(cluster: &Cluster, duration: Duration) {
 pub(crate) async fn inject_and_check(cluster: &Cluster, duration: Duration) {
     let is_partial = cluster.plan.has(Feature::PartialPartitions);
     let isolates = is_partial && cluster.percent(50);
-    // A bootstrap may need all founders, and that of a declared cluster needs direct links.
-    if isolates || is_partial && cluster.plan.is_declared {
+    // A bootstrap may need all founders, and that of a declared cluster needs direct links. A
+    // learner can be the hub only once it has joined.
+    let must_wait = cluster.plan.is_declared || cluster.plan.has(Feature::Learner);
+    if isolates || is_partial && must_wait {
         await_service(cluster, &cluster.servers, LIVENESS_BOUND, "service-resumes").await;
     }
     let partition = PartialPartition::begin(cluster, isolates);
