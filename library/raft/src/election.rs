@@ -12,6 +12,10 @@ use crate::{
     VoteRefusal,
 };
 
+/// The number of consecutive candidacies that a refused vote cuts short. Later ones get their full
+/// timeout: see the transcript `a_refused_candidate_waits_for_a_slow_voter`.
+const MAX_EARLY_RETRIES: u32 = 3;
+
 impl Node {
     // ---- Timeouts -------------------------------------------------------------------------------
 
@@ -181,7 +185,8 @@ impl Node {
             && self.outbox.is_hard_state_durable()
             && campaign.votes.insert(self.id, true).is_none()
         {
-            if campaign.votes.values().all(|&granted| granted) {
+            let is_refused = campaign.votes.values().any(|&granted| !granted);
+            if !is_refused || campaign.failed >= MAX_EARLY_RETRIES {
                 campaign.deadline = self.now.after(campaign.timeout_us);
             }
             self.count_votes();
@@ -352,7 +357,7 @@ impl Node {
         let Role::Candidate(campaign) = &mut self.role else { return };
         let is_first_refusal = !granted && campaign.votes.values().all(|&granted| granted);
         *campaign.votes.entry(from).or_default() |= granted;
-        if is_first_refusal {
+        if is_first_refusal && campaign.failed < MAX_EARLY_RETRIES {
             // This server won the pre-vote, so the voter has probably just voted for a rival. If
             // the rival wins, its messages arrive promptly. After a split vote, waiting for the
             // full timeout gains nothing. So retry within ten times the latency of this reply. The
