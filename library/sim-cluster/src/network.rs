@@ -101,7 +101,8 @@ pub struct Network {
     disturbances: Vec<Option<Disturbance>>,
     /// The additional delay of the links of each machine, in microseconds.
     machine_delays_us: Vec<u64>,
-    /// The latest arrival time of any message, except for latency probes, which never pause.
+    /// The latest arrival time of any message. Latency probes never pause, so they count only
+    /// while the network injects long delays.
     last_arrival_us: u64,
 }
 
@@ -210,7 +211,8 @@ impl Network {
         } else {
             let detour_us = if is_relayed { self.plan.round_trip_us() / 2 } else { 0 };
             let at_us = self.arrival_us(way, next_us) + detour_us;
-            if !matches!(message, PeerMessage::Placement(_)) {
+            // A probe with a long delay holds up the messages behind it on an ordered link.
+            if !matches!(message, PeerMessage::Placement(_)) || self.plan.tail_ppm > 0 {
                 self.last_arrival_us = self.last_arrival_us.max(at_us);
             }
             let doubled = self.random.chance(self.plan.duplication_ppm);
@@ -276,7 +278,7 @@ impl Network {
         self.links[link].iter_mut().flat_map(Link::empty).collect()
     }
 
-    /// Whether no message is queued or in flight, except for latency probes.
+    /// Whether no message is queued or in flight, except for latency probes with ordinary delays.
     pub fn is_idle(&self, now_us: u64) -> bool {
         self.links.iter().flatten().all(|link| link.lane.is_empty())
             && self.last_arrival_us <= now_us
