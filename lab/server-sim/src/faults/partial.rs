@@ -27,7 +27,9 @@ impl PartialPartition<'_> {
         }
         let mut random = cluster.split_random();
         let mut servers = cluster.shuffled();
-        let voters = servers.len() - usize::from(cluster.plan.has(Feature::Learner));
+        let has_learner =
+            cluster.plan.has(Feature::Learner) || cluster.plan.has(Feature::ReadReplica);
+        let voters = servers.len() - usize::from(has_learner);
         // Three servers stay, so that there is something to relay.
         let spare = ((voters - 1) / 2).min(servers.len() - 3) as u64;
         let outside = if isolates { random.between(spare.min(1), spare) as usize } else { 0 };
@@ -36,7 +38,7 @@ impl PartialPartition<'_> {
         for second in 0..servers.len() {
             // A server outside may keep one link, and lead from three links away. Leadership does
             // not move for a learner.
-            let keeps_link = second >= connected && voters == servers.len() && random.percent(60);
+            let keeps_link = second >= connected && !has_learner && random.percent(60);
             let neighbor = keeps_link.then(|| random.between(1, second as u64 - 1) as usize);
             for first in (0..second).filter(|&first| Some(first) != neighbor) {
                 if second >= connected || first > 0 && random.percent(percent) {
