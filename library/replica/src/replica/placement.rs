@@ -207,8 +207,8 @@ impl Placement {
         let mut candidates = Vec::new();
         for id in others().filter(|&id| node.is_caught_up(id)) {
             let report = report_of(id)?;
-            let reaches = |&to: &NodeId| to == id || report.round_trip_us(to).is_some();
-            let reaches_all = reached.iter().all(reaches);
+            let reaches_all =
+                reached.iter().all(|&to| to == id || report.round_trip_us(to).is_some());
             if report.can_lead
                 && reaches_all
                 && let Some(latency_us) = latency_us(id, report)

@@ -9,8 +9,7 @@ use crate::members::add;
 
 /// Returns a cluster that commits early, with its leader and a follower.
 fn cluster() -> (Cluster, u64, u64) {
-    let mut options = Options::default();
-    options.early_commit = EarlyCommit::Always;
+    let options = Options { early_commit: EarlyCommit::Always, ..Options::default() };
     let mut cluster = Cluster::new(options);
     let leader = cluster.await_leader();
     let request = cluster.put(leader, "k", "v");
