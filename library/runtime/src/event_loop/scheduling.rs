@@ -5,6 +5,7 @@
 //! Linux enforces a cgroup's CPU quota for each CPU separately, and a thread that uses almost no
 //! CPU time can escape it. So the cgroup's own count of throttled time is read too.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -26,12 +27,7 @@ pub(super) async fn measure(
     inputs: mpsc::Sender<Input>,
     host: Host,
 ) -> Result<(), String> {
-    let files = if host.is_simulated() {
-        Vec::new()
-    } else {
-        statistics_files(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default())
-    };
-    let mut previous: Option<(Instant, Vec<Totals>)> = None;
+    let mut previous: Option<(Instant, Cgroups)> = None;
     while let Some(due) = queue.recv().await {
         // No other job arrives before the result, so the wait ends early only if the member stops.
         if timeout_at(due, queue.recv()).await.is_ok() {
@@ -39,16 +35,35 @@ pub(super) async fn measure(
         }
         let now = Instant::now();
         let mut delay = (now - due).saturating_sub(TIMER_RESOLUTION);
-        let totals: Vec<Totals> = files.iter().map(|file| Totals::read(file)).collect();
-        if let Some((then, before)) = previous.replace((now, totals.clone())) {
-            for (after, before) in totals.into_iter().zip(before) {
-                delay = delay.max(after.delay_since(before, now - then));
+        if !host.is_simulated() {
+            let cgroups = read_cgroups();
+            if let Some((then, before)) = &previous {
+                delay = delay.max(longest_delay(before, &cgroups, now - *then));
             }
+            previous = Some((now, cgroups));
         }
         // Sending fails only if the member has stopped.
         let _ = inputs.send(Input::SchedulingDelay(delay)).await;
     }
     Ok(())
+}
+
+/// The totals of this process's cgroups, by their statistics files.
+type Cgroups = BTreeMap<PathBuf, Totals>;
+
+/// Reads the membership too, because a running process can be moved to another cgroup.
+fn read_cgroups() -> Cgroups {
+    let files = statistics_files(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default());
+    files.iter().map(|file| (file.clone(), Totals::read(file))).collect()
+}
+
+/// Returns the longest delay among the cgroups that this process was in at both measurements.
+fn longest_delay(before: &Cgroups, after: &Cgroups, elapsed: Duration) -> Duration {
+    after
+        .iter()
+        .filter_map(|(file, totals)| Some(totals.delay_since(*before.get(file)?, elapsed)))
+        .max()
+        .unwrap_or_default()
 }
 
 /// Returns the CPU statistics files of the cgroups in `membership`, the text of
@@ -136,5 +151,14 @@ mod tests {
             let delay = Totals::parse(text).delay_since(Totals::default(), Duration::from_secs(1));
             assert_eq!(delay.as_millis(), delay_ms);
         }
+    }
+
+    #[test]
+    fn throttling_before_a_move_into_the_cgroup_does_not_count() {
+        let cgroups = |name: &str, text| Cgroups::from([(name.into(), Totals::parse(text))]);
+        let after = cgroups("new", "throttled_usec 900000");
+        let delay = |before| longest_delay(&before, &after, Duration::from_secs(1)).as_millis();
+        assert_eq!(delay(cgroups("old", "")), 0);
+        assert_eq!(delay(cgroups("new", "")), 40);
     }
 }
