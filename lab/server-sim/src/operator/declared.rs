@@ -79,13 +79,14 @@ impl DeclaredOperator {
     }
 
     /// Waits until the members are the declared ones, are voters, and have ids that `accepts`.
-    async fn await_members(&self, accepts: impl Fn(u64) -> bool) -> BTreeMap<String, u64> {
+    async fn await_members(&self, accepts: impl Fn(&[u64]) -> bool) -> BTreeMap<String, u64> {
         let declared = self.edit(|declaration| declaration.members.clone());
         let list = async |client: Client| {
             let request = MemberListRequest { linearizable: true };
             let mut service = ClusterClient::new(client.grpc());
             let members = client.with_timeout(service.member_list(request)).await.ok()?.members;
-            let is_settled = members.iter().all(|it| !it.is_learner && accepts(it.id));
+            let listed: Vec<u64> = members.iter().map(|it| it.id).collect();
+            let is_settled = members.iter().all(|it| !it.is_learner) && accepts(&listed);
             let ids: BTreeMap<_, _> = members.into_iter().map(|it| (it.name, it.id)).collect();
             (is_settled && ids.keys().eq(declared.iter().map(|it| &it.name))).then_some(ids)
         };
@@ -97,7 +98,7 @@ impl DeclaredOperator {
     /// Waits until each of `servers` has become a new member.
     async fn await_replacement(&self, servers: &[Rc<Server>]) {
         let old: Vec<u64> = servers.iter().map(|it| self.ids.borrow()[&it.name()]).collect();
-        self.await_members(|id| !old.contains(&id)).await;
+        self.await_members(|ids| !ids.iter().any(|id| old.contains(id))).await;
     }
 
     async fn resize(&self) {
@@ -232,8 +233,15 @@ impl DeclaredOperator {
         start(cluster, &survivors[1..]).await;
         cluster.pause(6000).await;
         despite_faults(cluster, start(cluster, survivors)).await;
-        self.await_replacement(&servers[1..]).await;
-        self.converge(&servers[1..]).await;
+        // Two survivors can form a quorum before they read the declaration. The second one then
+        // catches up, so either may be the one that keeps its id.
+        let old = self.ids.borrow().clone();
+        let kept_count = |ids: &[u64]| old.values().filter(|id| ids.contains(id)).count();
+        let new = self.await_members(|ids| kept_count(ids) <= 1).await;
+        let kept = survivors.iter().position(|it| old[&it.name()] == new[&it.name()]);
+        let mut replaced = servers.clone();
+        replaced.remove(kept.unwrap_or(0));
+        self.converge(&replaced).await;
         recovery.end(checkers).await;
     }
 
