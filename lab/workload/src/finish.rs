@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::checkers::Violation;
-use crate::client::Members;
+use crate::client::{Failure, Members};
 use crate::history::{GroupRequest, Origin, Recorder, Scope};
 use crate::load::{generation_at, groups_of};
 
@@ -25,21 +25,29 @@ pub async fn read_everything(recorder: &Arc<Recorder>, members: &Members) -> Res
     let groups = 0..groups_of(generation_at(recorder.now_us())).end;
     let mut readers = JoinSet::new();
     for member in 0..members.count {
-        let connecting = (members.connect)(member, TIMEOUT);
+        let connect = members.connect.clone();
         let recorder = recorder.clone();
         let groups = groups.clone();
         readers.spawn(async move {
-            let client = connecting.await.ok_or("it does not listen".to_owned())?;
+            let mut client = connect(member, TIMEOUT).await.ok_or("it does not listen")?;
             // Use client and connection numbers that the workload's clients do not have.
             let number = u64::MAX - member as u64;
             let asker = Origin { client: number, member, connection: number };
             for group in groups {
                 let ask = GroupRequest::Get(Scope::All);
                 let id = recorder.invoke(asker, group, ask, true);
-                let response = client
-                    .execute(group, ask, id, true)
-                    .await
-                    .map_err(|failure| format!("{failure:?}"))?;
+                let give_up = Instant::now() + TIMEOUT;
+                let response = loop {
+                    match client.execute(group, ask, id, true).await {
+                        // After an election, a member with a wrong clock may consider a token
+                        // expired. Like any client, this one then logs in again.
+                        Err(Failure::Unauthenticated) if Instant::now() < give_up => {
+                            tokio::time::sleep(POLL_INTERVAL).await;
+                            client = connect(member, TIMEOUT).await.unwrap_or(client);
+                        }
+                        result => break result.map_err(|failure| format!("{failure:?}"))?,
+                    }
+                };
                 recorder.complete(id, response);
             }
             Ok::<(), String>(())
