@@ -18,8 +18,9 @@ const PRODUCTS: [&str; 3] = ["library", "server", "lab"];
 /// The name of the crate that builds the `tenure` executable.
 const BINARY: &str = "tenure";
 /// Crates that must always give the same result from the same inputs.
-const DETERMINISTIC: [&str; 12] = [
+const DETERMINISTIC: [&str; 13] = [
     "raft",
+    "raft-tester",
     "disk",
     "wal",
     "store",
@@ -68,7 +69,8 @@ const BANNED: [&str; 14] = [
     "libc",
 ];
 /// The crates that may read a clock.
-const WITH_CLOCK: [&str; 17] = [
+const WITH_CLOCK: [&str; 18] = [
+    "grader",
     "backup",
     "server-sim",
     "workload",
