@@ -23,6 +23,9 @@ pub mod protocol;
 mod random;
 mod rule;
 mod script;
+mod trace;
+
+mod checkers;
 
 pub use plan::{Disk, Ending, Plan};
 pub use program::{Program, ProgramError};
@@ -30,3 +33,6 @@ pub use protocol::NodeId;
 pub use random::Random;
 pub use rule::{Rule, Violation};
 pub use script::{Action, Link, LinkFault, Links, Operation, Step, parse_script};
+pub use trace::{
+    Entry, Event, EventKind, Exchange, Health, Message, NodeState, Request, StateChange, Trace,
+};

@@ -1,0 +1,238 @@
+//! The record of a run, from which any moment of it can be drawn. Times are in milliseconds.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use crate::protocol::{NodeId, ReportedState, Role, kind_of};
+use crate::rule::Violation;
+use crate::script::{Link, Step};
+
+/// The record of a run. Its texts include the program's output, which is untrusted.
+#[derive(Default)]
+pub struct Trace {
+    /// The time at which the run ended.
+    pub length_ms: u64,
+    /// The steps that were executed, including those of the recovery phase.
+    pub steps: Vec<Step>,
+    /// The nodes' states, with one element for each change.
+    pub states: Vec<StateChange>,
+    /// The messages between nodes, in the order in which they were sent.
+    pub messages: Vec<Message>,
+    /// The cuts and repairs of links: the time, the link, and whether it is now cut.
+    pub links: Vec<(u64, Link, bool)>,
+    /// The clients' requests, in the order in which they were sent.
+    pub requests: Vec<Request>,
+    /// The notable events, in words.
+    pub events: Vec<Event>,
+    /// All inputs and outputs of the nodes.
+    pub exchanges: Vec<Exchange>,
+    /// Whether the check of linearizability gave up, so that the run proves nothing about it.
+    pub is_inconclusive: bool,
+    /// The violation that ended the run, if any.
+    pub violation: Option<Violation>,
+}
+
+/// The status of a node's process.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum Health {
+    /// The process is not running.
+    #[default]
+    Down,
+    /// The process is running.
+    Up,
+    /// The process is paused.
+    Paused,
+}
+
+/// The state of a node, which is valid until that node's next change.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StateChange {
+    /// The time of the change.
+    pub at_ms: u64,
+    /// The node.
+    pub node: NodeId,
+    /// The status of the node's process.
+    pub health: Health,
+    /// The time at which the node asked for its next tick, and the time of that tick.
+    pub timer_ms: Option<(u64, u64)>,
+    /// The state that the node reported last.
+    pub state: Rc<NodeState>,
+}
+
+/// The variables of the paper's figure 2, as a node has reported them.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct NodeState {
+    /// The role.
+    pub role: Role,
+    /// The current term.
+    pub term: u64,
+    /// The vote in the current term.
+    pub voted_for: Option<NodeId>,
+    /// The commit index.
+    pub commit_index: u64,
+    /// The index of the last compacted entry; 0 for none.
+    pub snapshot_index: u64,
+    /// The term of the last compacted entry, if the node reports it.
+    pub snapshot_term: Option<u64>,
+    /// The entries after `snapshot_index`.
+    pub log: Rc<Vec<Entry>>,
+    /// A leader's nextIndex for each follower.
+    pub next_index: BTreeMap<NodeId, u64>,
+    /// A leader's matchIndex for each follower.
+    pub match_index: BTreeMap<NodeId, u64>,
+}
+
+/// A log entry.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Entry {
+    /// The term in which the entry was created.
+    pub term: u64,
+    /// The command, as JSON with sorted keys.
+    pub command: Rc<str>,
+}
+
+impl NodeState {
+    /// Returns the index of the last entry; 0 for none.
+    pub fn last_index(&self) -> u64 {
+        self.snapshot_index + self.log.len() as u64
+    }
+
+    /// Returns the entry at `index`, unless it is compacted or beyond the log.
+    pub fn entry(&self, index: u64) -> Option<&Entry> {
+        self.log.get(usize::try_from(index.checked_sub(self.snapshot_index + 1)?).ok()?)
+    }
+
+    /// Returns the entries with their indexes.
+    pub fn entries(&self) -> impl Iterator<Item = (u64, &Entry)> {
+        (self.snapshot_index + 1..).zip(self.log.iter())
+    }
+
+    /// Whether the log has `entry` at `index`, or the snapshot covers that index.
+    pub(crate) fn contains(&self, index: u64, entry: &Entry) -> bool {
+        index <= self.snapshot_index || self.entry(index) == Some(entry)
+    }
+
+    /// Returns the state after `report`, which may omit the unchanged beginning of the log.
+    pub(crate) fn updated(&self, report: ReportedState) -> Result<NodeState, String> {
+        let snapshot_index = u64::from(report.snapshot_index);
+        let log_from = report.log_from.map_or(snapshot_index + 1, u64::from);
+        if log_from <= snapshot_index {
+            return Err("log_from must be greater than snapshot_index".to_owned());
+        }
+        let mut log = Vec::new();
+        for index in snapshot_index + 1..log_from {
+            let entry = self.entry(index).ok_or_else(|| {
+                format!("log_from is {log_from}, but the previous state has no entry {index}")
+            })?;
+            log.push(entry.clone());
+        }
+        for mut entry in report.log.unwrap_or_default() {
+            if entry.term == 0 {
+                return Err("an entry has term 0; leave out a placeholder at index 0".to_owned());
+            }
+            entry.command.sort_all_objects();
+            log.push(Entry { term: entry.term, command: entry.command.to_string().into() });
+        }
+        let is_leader = report.role == Role::Leader;
+        let is_same_log = snapshot_index == self.snapshot_index && log == *self.log;
+        Ok(NodeState {
+            role: report.role,
+            term: report.term,
+            voted_for: report.voted_for,
+            commit_index: report.commit_index.into(),
+            snapshot_index,
+            snapshot_term: report.snapshot_term.filter(|_| snapshot_index > 0),
+            log: if is_same_log { Rc::clone(&self.log) } else { Rc::new(log) },
+            next_index: report.next_index.filter(|_| is_leader).unwrap_or_default(),
+            match_index: report.match_index.filter(|_| is_leader).unwrap_or_default(),
+        })
+    }
+}
+
+/// A message between two nodes. A duplicate is a message of its own.
+#[derive(Clone, Debug)]
+pub struct Message {
+    /// The time at which the message was sent.
+    pub sent_ms: u64,
+    /// The time at which the message arrives, or would have arrived if it is lost.
+    pub arrives_ms: u64,
+    /// The time at which the network dropped the message, if it did.
+    pub lost_ms: Option<u64>,
+    /// The sender and the receiver.
+    pub link: Link,
+    /// The sender's term.
+    pub term: u64,
+    /// The client, if the message is a forwarded request.
+    pub client: Option<String>,
+    /// The body, which is JSON.
+    pub body: Rc<str>,
+}
+
+impl Message {
+    /// Returns the `type` of the body.
+    pub fn kind(&self) -> String {
+        kind_of(&self.body)
+    }
+}
+
+/// A client's request.
+#[derive(Clone, Debug)]
+pub struct Request {
+    /// The node to which the request was sent.
+    pub node: NodeId,
+    /// The request in words, such as `write a=1`.
+    pub text: String,
+    /// The time at which the request was sent, and arrived.
+    pub sent_ms: u64,
+    /// The time of the response, and the response in words.
+    pub response: Option<(u64, String)>,
+}
+
+/// A notable event of a run.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Event {
+    /// The time of the event.
+    pub at_ms: u64,
+    /// The node that the event concerns, if it concerns a single one.
+    pub node: Option<NodeId>,
+    /// The category.
+    pub kind: EventKind,
+    /// The description.
+    pub text: String,
+}
+
+/// The category of an [`Event`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum EventKind {
+    /// A node becomes the leader, or steps down.
+    Leader,
+    /// A node begins an election, or votes.
+    Vote,
+    /// A log or a commit index changes.
+    Log,
+    /// A client sends a request, or receives a response.
+    Client,
+    /// A fault begins.
+    Fault,
+    /// A fault is repaired.
+    Repair,
+}
+
+/// One input of a node, with the resulting output.
+#[derive(Clone, Debug)]
+pub struct Exchange {
+    /// The time of the input.
+    pub at_ms: u64,
+    /// The node.
+    pub node: NodeId,
+    /// The line on the node's stdin.
+    pub input: String,
+    /// The number of the first output line, counted from 1 since the node's latest `init`.
+    pub first_line: usize,
+    /// The lines on the node's stdout.
+    pub output: Vec<String>,
+    /// The number of output lines that took effect, if the node crashed during this step.
+    pub crashed_after: Option<usize>,
+    /// The text on the node's stderr.
+    pub stderr: String,
+}
