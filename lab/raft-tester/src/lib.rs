@@ -26,7 +26,9 @@ mod script;
 mod trace;
 
 mod checkers;
+mod cluster;
 
+pub use cluster::play;
 pub use plan::{Disk, Ending, Plan};
 pub use program::{Program, ProgramError};
 pub use protocol::NodeId;

@@ -1,0 +1,118 @@
+//! Executes faults, repairs and client requests.
+
+use super::{Cluster, CrashPoint};
+use crate::protocol::NodeId;
+use crate::rule::Violation;
+use crate::script::{Action, Link, LinkFault, Links, Step};
+use crate::trace::{EventKind, Health};
+
+impl Cluster<'_> {
+    /// Executes `action` now. An action that does not fit the node's health has no effect.
+    pub(crate) fn apply(&mut self, action: Action) -> Result<(), Violation> {
+        self.trace.steps.push(Step { at_ms: self.now_ms, action: action.clone() });
+        match action {
+            Action::Crash(node) if self.health(node) != Health::Down => {
+                self.crash(node, format!("{node} crashes"));
+            }
+            Action::Interrupt(node, lines) => {
+                let point = lines.map_or(CrashPoint::BeforeLastChange, CrashPoint::AfterLines);
+                self.machines[node.0].pending_crash = Some(point);
+            }
+            Action::Start(node) if self.health(node) == Health::Down => self.start(node)?,
+            Action::Pause(node) if self.health(node) == Health::Up => {
+                self.set_health(node, Health::Paused);
+                self.record_event(Some(node), EventKind::Fault, format!("{node} is paused"));
+            }
+            Action::Resume(node) if self.health(node) == Health::Paused => self.resume(node)?,
+            Action::Crash(_) | Action::Start(_) | Action::Pause(_) | Action::Resume(_) => {}
+            Action::Timeout(node) => self.advance_clock(node),
+            Action::Break(fault, links) => self.break_links(fault, &links),
+            Action::Heal(links) => self.heal_links(&links),
+            Action::Drop(link, nth) => {
+                let kind = self.network.drop_message(link, nth, self.now_ms);
+                self.record_message_fault(kind, link, "dropped");
+            }
+            Action::Hold(link, nth, ms) => {
+                let kind = self.network.hold_message(link, nth, ms);
+                self.record_message_fault(kind, link, &format!("delayed by {ms} ms"));
+            }
+            Action::Request(node, operation, key) => {
+                let (client, body, text) = self.clients.request(self.now_ms, node, operation, key);
+                let text = format!("{client} sends “{text}” to {node}");
+                self.record_event(Some(node), EventKind::Client, text);
+                self.deliver(node, &client, &body)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn crash(&mut self, node: NodeId, description: String) {
+        let machine = &mut self.machines[node.0];
+        machine.held.clear();
+        machine.timer_ms = None;
+        machine.pending_crash = None;
+        self.set_health(node, Health::Down);
+        self.record_event(Some(node), EventKind::Fault, description);
+    }
+
+    pub(super) fn set_health(&mut self, node: NodeId, health: Health) {
+        self.machines[node.0].health = health;
+        self.record_state(node);
+    }
+
+    fn resume(&mut self, node: NodeId) -> Result<(), Violation> {
+        self.set_health(node, Health::Up);
+        self.record_event(Some(node), EventKind::Repair, format!("{node} resumes"));
+        let held = std::mem::take(&mut self.machines[node.0].held);
+        held.iter().try_for_each(|(source, body)| self.deliver(node, source, body))
+    }
+
+    fn advance_clock(&mut self, node: NodeId) {
+        let jump_ms = self.capabilities.timeout_ms();
+        let machine = &mut self.machines[node.0];
+        machine.clock_offset_ms += jump_ms;
+        if let Some((_, tick_ms)) = &mut machine.timer_ms {
+            *tick_ms = tick_ms.saturating_sub(jump_ms).max(self.now_ms);
+        }
+        let text = format!("{node}'s timer expires early: its clock jumps by {jump_ms} ms");
+        self.record_event(Some(node), EventKind::Fault, text);
+    }
+
+    fn break_links(&mut self, fault: LinkFault, links: &Links) {
+        for from in self.nodes() {
+            for link in self.nodes().map(|to| (from, to)).filter(|link| links.contains(*link)) {
+                if self.network.faults.insert((link, fault)) && fault == LinkFault::Cut {
+                    self.trace.links.push((self.now_ms, link, true));
+                }
+            }
+        }
+        let verb = match fault {
+            LinkFault::Cut => "drops all",
+            LinkFault::Lose => "drops half of the",
+            LinkFault::Delay => "delays",
+            LinkFault::Double => "duplicates",
+            LinkFault::Reorder => "delays some",
+        };
+        let text = format!("the network {verb} messages {}", links.describe());
+        self.record_event(None, EventKind::Fault, text);
+    }
+
+    fn heal_links(&mut self, links: &Links) {
+        let healed: Vec<_> =
+            self.network.faults.extract_if(.., |it| links.contains(it.0)).collect();
+        for (link, _) in healed.iter().filter(|(_, fault)| *fault == LinkFault::Cut) {
+            self.trace.links.push((self.now_ms, *link, false));
+        }
+        if !healed.is_empty() {
+            let text = format!("the network heals {}", links.describe());
+            self.record_event(None, EventKind::Repair, text);
+        }
+    }
+
+    fn record_message_fault(&mut self, kind: Option<String>, (from, to): Link, effect: &str) {
+        if let Some(kind) = kind {
+            let text = format!("one {kind} from {from} to {to} is {effect}");
+            self.record_event(None, EventKind::Fault, text);
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! The simulated cluster: the nodes' clocks, disks and network, on one time line.
+
+mod actions;
+mod exchange;
+mod narration;
+mod network;
+mod recovery;
+
+use std::rc::Rc;
+
+use crate::checkers::{Clients, Elections, Logs};
+use crate::plan::{Disk, Plan};
+use crate::program::Program;
+use crate::protocol::{Capabilities, NodeId, Role, TESTER};
+use crate::rule::{Finding, Rule, Violation};
+use crate::script::Step;
+use crate::trace::{Event, EventKind, Health, NodeState, StateChange, Trace};
+use network::Network;
+
+/// Plays `plan` until it ends or violates a rule. A deterministic program always gives the same
+/// trace for the same plan.
+pub fn play(program: &mut dyn Program, plan: &Plan) -> Trace {
+    let mut steps: Vec<&Step> = plan.steps.iter().filter(|it| it.at_ms <= plan.length_ms).collect();
+    steps.sort_by_key(|step| step.at_ms);
+    Cluster::run(program, plan, |cluster| {
+        for step in steps {
+            cluster.run_until(step.at_ms, |_| false)?;
+            cluster.apply(step.action.clone())?;
+        }
+        cluster.run_until(plan.length_ms, |_| false).map(drop)
+    })
+}
+
+/// The environment of one node.
+#[derive(Default)]
+struct Machine {
+    health: Health,
+    disk: Disk,
+    starts: u64,
+    /// The time by which the node's clock is ahead of the cluster's.
+    clock_offset_ms: u64,
+    /// The time at which the next tick was requested, and its time, both on the cluster's clock.
+    timer_ms: Option<(u64, u64)>,
+    /// The source and the body of each message that has arrived during a pause.
+    held: Vec<(String, String)>,
+    pending_crash: Option<CrashPoint>,
+    /// The number of output lines since the latest `init`.
+    lines: usize,
+    /// Whether the node has reported a state since the latest `init`.
+    has_reported: bool,
+}
+
+/// The place of a crash within the output of a step.
+#[derive(Clone, Copy)]
+enum CrashPoint {
+    BeforeLastChange,
+    AfterLines(usize),
+}
+
+pub(crate) struct Cluster<'a> {
+    program: &'a mut dyn Program,
+    plan: &'a Plan,
+    machines: Vec<Machine>,
+    elections: Elections,
+    logs: Logs,
+    clients: Clients,
+    /// The memory that the nodes' output and their states have used, in bytes.
+    output_bytes: usize,
+    stderr_bytes: usize,
+    pub(crate) now_ms: u64,
+    pub(crate) capabilities: Capabilities,
+    pub(crate) states: Vec<Rc<NodeState>>,
+    pub(crate) network: Network,
+    pub(crate) trace: Trace,
+}
+
+impl Cluster<'_> {
+    /// Starts the nodes, lets `script` inject faults, and then checks the recovery. The plan's own
+    /// steps and length are left to `script`.
+    pub(crate) fn run(
+        program: &mut dyn Program,
+        plan: &Plan,
+        script: impl FnOnce(&mut Cluster<'_>) -> Result<(), Violation>,
+    ) -> Trace {
+        let machine = |number: usize| Machine {
+            disk: plan.disks.get(number).cloned().unwrap_or_default(),
+            ..Machine::default()
+        };
+        let mut cluster = Cluster {
+            program,
+            plan,
+            machines: (0..plan.nodes).map(machine).collect(),
+            elections: Elections::default(),
+            logs: Logs::default(),
+            clients: Clients::default(),
+            output_bytes: 0,
+            stderr_bytes: 0,
+            now_ms: 0,
+            capabilities: Capabilities::default(),
+            states: (0..plan.nodes).map(|_| Rc::default()).collect(),
+            network: Network::new(plan.seed),
+            trace: Trace::default(),
+        };
+        cluster.nodes().for_each(|node| cluster.record_state(node));
+        let result = (cluster.nodes().try_for_each(|node| cluster.start(node)))
+            .and_then(|()| script(&mut cluster))
+            .and_then(|()| cluster.recover());
+        Trace {
+            length_ms: cluster.now_ms,
+            messages: cluster.network.messages,
+            is_inconclusive: cluster.clients.is_inconclusive,
+            requests: cluster.clients.into_requests(),
+            violation: result.err().filter(|violation| !plan.ignored.contains(&violation.rule)),
+            ..cluster.trace
+        }
+    }
+
+    /// Handles the events before `deadline_ms`, or until `is_done` holds. Returns whether it holds.
+    ///
+    /// Always stops before the first event of a millisecond. So an action that reacts to the
+    /// cluster's state can be replayed from its time alone.
+    pub(crate) fn run_until(
+        &mut self,
+        deadline_ms: u64,
+        is_done: impl Fn(&Self) -> bool,
+    ) -> Result<bool, Violation> {
+        while !is_done(self) {
+            let ticks = self.nodes().filter_map(|node| self.next_tick_ms(node));
+            let next_ms = ticks.chain(self.network.next_arrival_ms()).min().unwrap_or(u64::MAX);
+            self.now_ms = self.now_ms.max(next_ms.min(deadline_ms));
+            if self.now_ms >= deadline_ms {
+                return Ok(false);
+            }
+            self.handle_due_events()?;
+            self.now_ms += 1;
+        }
+        Ok(true)
+    }
+
+    fn handle_due_events(&mut self) -> Result<(), Violation> {
+        for node in self.nodes() {
+            if self.next_tick_ms(node).is_some_and(|at_ms| at_ms <= self.now_ms) {
+                self.deliver(node, TESTER, r#"{"type":"tick"}"#)?;
+            }
+        }
+        while self.network.next_arrival_ms().is_some_and(|at_ms| at_ms <= self.now_ms) {
+            if let Some(message) = self.network.receive() {
+                let (from, to) = message.link;
+                let source = message.client.unwrap_or_else(|| from.to_string());
+                self.deliver(to, &source, &message.body)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn next_tick_ms(&self, node: NodeId) -> Option<u64> {
+        let (_, at_ms) = self.machines[node.0].timer_ms?;
+        (self.health(node) == Health::Up).then_some(at_ms)
+    }
+
+    fn deliver(&mut self, node: NodeId, source: &str, body: &str) -> Result<(), Violation> {
+        match self.health(node) {
+            Health::Up => self.exchange(node, source, body)?,
+            Health::Paused => self.machines[node.0].held.push((source.to_owned(), body.to_owned())),
+            Health::Down => {}
+        }
+        Ok(())
+    }
+
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
+        (0..self.plan.nodes).map(NodeId)
+    }
+
+    pub(crate) fn health(&self, node: NodeId) -> Health {
+        self.machines[node.0].health
+    }
+
+    pub(crate) fn running(&self) -> Vec<NodeId> {
+        self.nodes().filter(|node| self.health(*node) == Health::Up).collect()
+    }
+
+    /// Whether the program reports its state, which is optional.
+    pub(crate) fn has_states(&self) -> bool {
+        self.machines.iter().any(|machine| machine.has_reported)
+    }
+
+    /// Returns the running leader with the highest term. Without states, returns a guess.
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        if !self.has_states() {
+            return self.clients.last_server;
+        }
+        let leaders =
+            self.running().into_iter().filter(|id| self.states[id.0].role == Role::Leader);
+        leaders.max_by_key(|node| self.states[node.0].term)
+    }
+
+    fn violation(&self, rule: Rule, cause: String) -> Violation {
+        Violation { at_ms: self.now_ms, rule, cause }
+    }
+
+    /// Fails with the most fundamental of the `findings` that are not ignored.
+    fn report(&self, findings: Vec<Finding>) -> Result<(), Violation> {
+        let finding = findings.into_iter().filter(|it| !self.plan.ignored.contains(&it.0)).min();
+        finding.map_or(Ok(()), |(rule, cause)| Err(self.violation(rule, cause)))
+    }
+
+    fn record_event(&mut self, node: Option<NodeId>, kind: EventKind, text: String) {
+        self.trace.events.push(Event { at_ms: self.now_ms, node, kind, text });
+    }
+
+    fn record_state(&mut self, node: NodeId) {
+        let Machine { health, timer_ms, .. } = self.machines[node.0];
+        let state = Rc::clone(&self.states[node.0]);
+        self.trace.states.push(StateChange { at_ms: self.now_ms, node, health, timer_ms, state });
+    }
+}

@@ -1,0 +1,174 @@
+//! The recovery phase, which ends a run: repairs the faults, and checks that the cluster makes
+//! progress, first with only a majority of its nodes and then with all of them.
+
+use super::Cluster;
+use crate::plan::Ending;
+use crate::protocol::{NodeId, Role};
+use crate::rule::{Rule, Violation};
+use crate::script::{Action, Links, Operation};
+use crate::trace::Health;
+
+/// The time for each kind of progress, in election timeouts. A leader that decrements nextIndex
+/// only once for each heartbeat must pass.
+const DEADLINE_TIMEOUTS: u64 = 40;
+/// The time for which a leader must stay, in election timeouts.
+const STABLE_TIMEOUTS: u64 = 2;
+/// The key of this phase's writes. Scripts do not use it, so no write here hides a lost write.
+const PROBE_KEY: char = 'z';
+
+impl Cluster<'_> {
+    pub(super) fn recover(&mut self) -> Result<(), Violation> {
+        if self.plan.ending == Ending::Stop {
+            return Ok(());
+        }
+        if self.plan.ending == Ending::Elect && !self.has_states() {
+            let cause = "n1 has sent no idle with a state, without which no leader can be seen";
+            return Err(self.violation(Rule::Protocol, cause.to_owned()));
+        }
+        if !self.network.faults.is_empty() {
+            self.apply(Action::Heal(Links::All))?;
+        }
+        self.revive(self.plan.nodes / 2 + 1)?;
+        if self.running().len() < self.plan.nodes {
+            self.await_progress()?;
+            self.revive(self.plan.nodes)?;
+        }
+        self.await_progress()?;
+        if self.plan.ending == Ending::Compact {
+            self.await_compaction()?;
+        }
+        for key in self.clients.keys() {
+            self.await_response(Operation::Get, key)?;
+        }
+        if self.has_states() {
+            self.await_catch_up()?;
+            self.await_stable_leader()?;
+        }
+        Ok(())
+    }
+
+    /// Starts and resumes nodes until `count` are running.
+    fn revive(&mut self, count: usize) -> Result<(), Violation> {
+        for node in self.nodes() {
+            match self.health(node) {
+                _ if self.running().len() >= count => break,
+                Health::Down => self.apply(Action::Start(node))?,
+                Health::Paused => self.apply(Action::Resume(node))?,
+                Health::Up => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn await_progress(&mut self) -> Result<(), Violation> {
+        let is_elected = |it: &Self| !it.has_states() || it.accepted_term().is_some();
+        if !self.run_until(self.deadline_ms(), is_elected)? {
+            return Err(self.stalled("there is no leader whom all running nodes follow"));
+        }
+        if self.plan.ending >= Ending::Serve {
+            self.await_response(Operation::Put, PROBE_KEY)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the leader's term, if all other running nodes are followers in that term.
+    fn accepted_term(&self) -> Option<u64> {
+        let leader = self.leader()?;
+        let term = self.states[leader.0].term;
+        let follows = |node: NodeId| {
+            let state = &self.states[node.0];
+            node == leader || (state.role == Role::Follower && state.term == term)
+        };
+        self.running().into_iter().all(follows).then_some(term)
+    }
+
+    /// Sends new requests until one succeeds.
+    fn await_response(&mut self, operation: Operation, key: char) -> Result<(), Violation> {
+        let deadline_ms = self.deadline_ms();
+        let count = self.clients.count();
+        let guesses = self.leader().into_iter().chain(self.running().into_iter().cycle());
+        for guess in guesses {
+            let node = self.leader().filter(|_| self.has_states()).unwrap_or(guess);
+            self.apply(Action::Request(node, operation, key))?;
+            let retry_ms = self.now_ms + 2 * self.capabilities.timeout_ms();
+            if self.run_until(retry_ms, |it| it.clients.is_served_after(count))? {
+                break;
+            }
+            if self.now_ms >= deadline_ms {
+                let last = self.clients.describe_last();
+                return Err(self.stalled(&format!("no request succeeds: {last}")));
+            }
+        }
+        Ok(())
+    }
+
+    fn await_catch_up(&mut self) -> Result<(), Violation> {
+        let target = self.states.iter().map(|state| state.commit_index).max().unwrap_or(0);
+        if target == 0 && self.plan.ending >= Ending::Serve {
+            let cause = "a write has succeeded, but every node reports commit_index 0";
+            self.report(vec![(Rule::MajorityCommit, cause.to_owned())])?;
+        }
+        let behind = |it: &Self| it.nodes().find(|node| it.states[node.0].commit_index < target);
+        let deadline_ms = self.deadline_ms();
+        let mut term = None;
+        while let Some(node) = behind(self) {
+            if self.now_ms >= deadline_ms {
+                return Err(self.stalled(&format!("{node} has not committed entry {target}")));
+            }
+            self.run_until(self.now_ms + self.capabilities.timeout_ms(), |it| {
+                behind(it).is_none()
+            })?;
+            // A new leader learns the commit index only by committing an entry (paper §5.4.2).
+            let is_new_term = std::mem::replace(&mut term, self.accepted_term()) != term;
+            if is_new_term && behind(self).is_some() && self.plan.ending >= Ending::Serve {
+                self.await_response(Operation::Put, PROBE_KEY)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn await_stable_leader(&mut self) -> Result<(), Violation> {
+        let deadline_ms = self.deadline_ms();
+        let stable_ms = STABLE_TIMEOUTS * self.capabilities.timeout_ms();
+        while self.now_ms < deadline_ms {
+            let term = self.accepted_term();
+            let changes =
+                self.run_until(self.now_ms + stable_ms, |it| it.accepted_term() != term)?;
+            if term.is_some() && !changes {
+                return Ok(());
+            }
+        }
+        Err(self.stalled(&format!("no leader keeps all its followers for {stable_ms} ms")))
+    }
+
+    fn await_compaction(&mut self) -> Result<(), Violation> {
+        let Some(threshold) = self.plan.snapshot_entries else { return Ok(()) };
+        // A node may keep some entries for slow followers, and may compact a little later.
+        let limit = 3 * threshold;
+        let kept = |it: &Self, node: NodeId| {
+            it.states[node.0].commit_index.saturating_sub(it.states[node.0].snapshot_index)
+        };
+        let too_long = |it: &Self| it.nodes().find(|node| kept(it, *node) > limit);
+        self.run_until(self.deadline_ms(), |it| too_long(it).is_none())?;
+        let Some(node) = too_long(self) else { return Ok(()) };
+        let cause = format!(
+            "{node} keeps {} committed entries in its log, although snapshot_entries is {threshold}",
+            kept(self, node)
+        );
+        self.report(vec![(Rule::LogCompaction, cause)])
+    }
+
+    fn deadline_ms(&self) -> u64 {
+        self.now_ms + DEADLINE_TIMEOUTS * self.capabilities.timeout_ms()
+    }
+
+    fn stalled(&self, symptom: &str) -> Violation {
+        let cause = format!(
+            "after {DEADLINE_TIMEOUTS} election timeouts with a healthy network and {} of {} nodes \
+             running, {symptom}",
+            self.running().len(),
+            self.plan.nodes
+        );
+        self.violation(Rule::Liveness, cause)
+    }
+}
