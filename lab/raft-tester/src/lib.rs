@@ -15,7 +15,6 @@
 //! program as processes, and `tenure-lab-models` has one that runs in memory.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
-#![allow(dead_code, unused_imports, reason = "the upper layers follow")]
 
 mod plan;
 mod program;
@@ -27,6 +26,7 @@ mod trace;
 
 mod checkers;
 mod cluster;
+mod search;
 
 pub use cluster::play;
 pub use plan::{Disk, Ending, Plan};
@@ -35,6 +35,7 @@ pub use protocol::NodeId;
 pub use random::Random;
 pub use rule::{Rule, Violation};
 pub use script::{Action, Link, LinkFault, Links, Operation, Step, parse_script};
+pub use search::{Case, Run, Stage, compare_runs, shrink};
 pub use trace::{
     Entry, Event, EventKind, Exchange, Health, Message, NodeState, Request, StateChange, Trace,
 };

@@ -1,0 +1,76 @@
+//! A test case: the cluster and the attacks that a stage and a seed determine.
+
+use super::nemesis::{self, Attack};
+use super::stage::Stage;
+use crate::cluster::Cluster;
+use crate::plan::{Ending, Plan};
+use crate::program::Program;
+use crate::random::Random;
+use crate::rule::Rule;
+use crate::trace::Trace;
+
+/// A cluster, and a list of attacks that choose their times and targets during the run.
+#[derive(Clone, Debug)]
+pub struct Case {
+    stage: Stage,
+    /// The parameters of the run, without steps.
+    pub(super) plan: Plan,
+    pub(super) attacks: Vec<Attack>,
+}
+
+/// A trace, and the plan that reproduces it.
+pub struct Run {
+    /// The plan.
+    pub plan: Plan,
+    /// The trace.
+    pub trace: Trace,
+}
+
+impl Run {
+    /// Returns the rule that the run violates, if any.
+    pub fn violated(&self) -> Option<Rule> {
+        self.trace.violation.as_ref().map(|violation| violation.rule)
+    }
+}
+
+impl Case {
+    /// Returns the case of a seed, which does not check the `ignored` rules.
+    pub fn new(stage: Stage, seed: u64, ignored: &[Rule]) -> Case {
+        let mut random = Random::keyed(&[stage as u64, seed]);
+        // An even number of nodes shows whether half of them count as a majority.
+        let nodes = [3, 3, 3, 3, 3, 4, 5, 5][random.below(8) as usize];
+        let has_snapshots =
+            stage == Stage::Snapshots || (stage == Stage::KeyValue && random.one_in(2));
+        let plan = Plan {
+            snapshot_entries: has_snapshots.then(|| 2 + random.below(4)),
+            ending: match stage {
+                Stage::Election => Ending::Elect,
+                Stage::Snapshots => Ending::Compact,
+                Stage::Replication | Stage::Persistence | Stage::KeyValue => Ending::Serve,
+            },
+            ignored: ignored.to_vec(),
+            ..Plan::new(nodes, seed, 0)
+        };
+        Case { stage, plan, attacks: nemesis::draw(stage, &mut random) }
+    }
+
+    /// Runs the case. The returned plan has the steps that the attacks took.
+    pub fn run(&self, program: &mut dyn Program) -> Run {
+        self.clone().run_and_trim(program)
+    }
+
+    /// Runs the case, and removes the attacks that come after a violation.
+    pub(super) fn run_and_trim(&mut self, program: &mut dyn Program) -> Run {
+        let mut attacks = self.attacks.iter();
+        let mut plan = self.plan.clone();
+        let trace = Cluster::run(program, &self.plan, |cluster| {
+            let result = attacks.try_for_each(|attack| attack.run(cluster, self.stage));
+            plan.steps.clone_from(&cluster.trace.steps);
+            // A violation happens within a millisecond, which the script must include.
+            plan.length_ms = cluster.now_ms + u64::from(result.is_err());
+            result
+        });
+        self.attacks.truncate(self.attacks.len() - attacks.len());
+        Run { plan, trace }
+    }
+}

@@ -1,0 +1,368 @@
+//! The generator of faults and requests.
+//!
+//! Faults at random times mostly hit an idle cluster. So an attack watches the nodes' states, and
+//! strikes when they change: at a new leader, or at an entry that is half replicated. Each case has
+//! its own mix of attacks (A. Groce et al., *Swarm testing*, ISSTA 2012).
+
+use super::stage::Stage;
+use crate::cluster::Cluster;
+use crate::protocol::{NodeId, Role};
+use crate::random::Random;
+use crate::rule::Violation;
+use crate::script::{Action, LinkFault, Links, Operation};
+use crate::trace::Health;
+
+/// The minimum number of attacks in a case. The maximum is four times as large.
+const MIN_ATTACKS: u64 = 12;
+
+/// A few related steps. An attack has a seed of its own, so that it behaves alike when the shrinker
+/// has removed others.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Attack {
+    kind: Kind,
+    seed: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    Repair,
+    Failover,
+    Partition,
+    Disturb,
+    Message,
+    Pause,
+    Election,
+    Requests,
+    Comeback,
+    Crash,
+    Interrupt,
+}
+
+/// The kinds of attack, each with its first stage and its maximum weight.
+const KINDS: [(Kind, Stage, u64); 11] = [
+    (Kind::Repair, Stage::Election, 3),
+    (Kind::Failover, Stage::Election, 12),
+    (Kind::Partition, Stage::Election, 3),
+    (Kind::Disturb, Stage::Election, 3),
+    (Kind::Message, Stage::Election, 6),
+    (Kind::Pause, Stage::Election, 1),
+    (Kind::Election, Stage::Election, 5),
+    (Kind::Requests, Stage::Replication, 8),
+    (Kind::Comeback, Stage::Replication, 3),
+    (Kind::Crash, Stage::Persistence, 5),
+    (Kind::Interrupt, Stage::Persistence, 4),
+];
+
+/// Draws the attacks of a case.
+pub(super) fn draw(stage: Stage, random: &mut Random) -> Vec<Attack> {
+    let mut mix = vec![Kind::Repair, Kind::Requests];
+    for (kind, first_stage, weight) in KINDS {
+        if stage >= first_stage && !random.one_in(3) {
+            mix.extend((0..=random.below(weight)).map(|_| kind));
+        }
+    }
+    (0..MIN_ATTACKS + random.below(3 * MIN_ATTACKS))
+        .filter_map(|_| Some(Attack { kind: random.pick(&mix)?, seed: random.below(u64::MAX) }))
+        .collect()
+}
+
+impl Attack {
+    pub(super) fn run(self, cluster: &mut Cluster<'_>, stage: Stage) -> Result<(), Violation> {
+        let timeout_ms = cluster.capabilities.timeout_ms();
+        let mut nemesis = Nemesis { cluster, stage, timeout_ms, random: Random(self.seed) };
+        match self.kind {
+            Kind::Repair => nemesis.repair(),
+            Kind::Failover => nemesis.fail_over(),
+            Kind::Partition => nemesis.partition(),
+            Kind::Disturb => nemesis.disturb(),
+            Kind::Message => nemesis.hold_message(),
+            Kind::Pause => nemesis.pause(),
+            Kind::Election => nemesis.contest_election(),
+            Kind::Requests => nemesis.await_leader().and_then(|()| nemesis.send_requests()),
+            Kind::Comeback => nemesis.come_back(),
+            Kind::Crash => nemesis.crash(),
+            Kind::Interrupt => nemesis.interrupt(),
+        }?;
+        nemesis.wait()
+    }
+}
+
+/// An attack in progress.
+struct Nemesis<'a, 'b> {
+    cluster: &'a mut Cluster<'b>,
+    stage: Stage,
+    timeout_ms: u64,
+    random: Random,
+}
+
+impl Nemesis<'_, '_> {
+    // ---- Attacks --------------------------------------------------------------------------------
+
+    fn repair(&mut self) -> Result<(), Violation> {
+        self.cluster.apply(Action::Heal(Links::All))?;
+        self.revive()
+    }
+
+    fn revive(&mut self) -> Result<(), Violation> {
+        for node in self.cluster.nodes() {
+            match self.cluster.health(node) {
+                Health::Down => self.cluster.apply(Action::Start(node))?,
+                Health::Paused => self.cluster.apply(Action::Resume(node))?,
+                Health::Up => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Leaves the leader in a minority, with uncommitted entries, and waits for its successor.
+    /// Repeated, this gives the diverging logs of the paper's figures 7 and 8.
+    fn fail_over(&mut self) -> Result<(), Violation> {
+        let leader = self.isolate_leader()?;
+        if !self.random.one_in(3) {
+            self.send_requests()?;
+        }
+        let is_hurried = self.random.one_in(2);
+        self.await_successor(leader, is_hurried)
+    }
+
+    /// Lets a leader lose entries to its successor and then lead again, while a message from its
+    /// first term is still on the way.
+    fn come_back(&mut self) -> Result<(), Violation> {
+        let leader = self.isolate_leader()?;
+        for key in ['a', 'b'] {
+            self.cluster.apply(Action::Request(leader, Operation::Put, key))?;
+        }
+        // The entries have arrived by then, and the replies have not.
+        self.sleep(self.timeout_ms / 16)?;
+        let links = self.cluster.network.busy_links();
+        if let Some(&link) = links.iter().rfind(|link| link.1 == leader)
+            && !self.cluster.capabilities.ordered_links
+        {
+            let newest = links.iter().filter(|other| **other == link).count();
+            self.cluster.apply(Action::Hold(link, newest, self.timeout_ms))?;
+        }
+        self.await_successor(leader, true)?;
+        self.cluster.apply(Action::Heal(Links::All))?;
+        let successor = self.leader();
+        self.cluster.apply(Action::Request(successor, Operation::Put, 'a'))?;
+        self.sleep(self.timeout_ms / 4)?;
+        self.time_out(leader)
+    }
+
+    /// Leaves the leader in a minority, and returns it.
+    fn isolate_leader(&mut self) -> Result<NodeId, Violation> {
+        self.await_leader()?;
+        let leader = self.leader();
+        self.revive()?;
+        // Lasting disturbances stay, unless there are cuts to heal.
+        if self.cluster.trace.links.last().is_some_and(|(_, _, is_cut)| *is_cut) {
+            self.cluster.apply(Action::Heal(Links::All))?;
+        }
+        let mut side = vec![leader];
+        if self.cluster.states.len() >= 5 && !self.random.one_in(3) {
+            side.push(self.other_than(leader));
+        }
+        self.cluster.apply(Action::Break(LinkFault::Cut, Links::Around(side)))?;
+        Ok(leader)
+    }
+
+    fn await_successor(&mut self, leader: NodeId, is_hurried: bool) -> Result<(), Violation> {
+        let term = self.cluster.states[leader.0].term;
+        if is_hurried {
+            let successor = self.other_than(leader);
+            self.time_out(successor)?;
+        }
+        self.wait_for(3, |it| it.leader().is_some_and(|node| it.states[node.0].term > term))
+    }
+
+    fn partition(&mut self) -> Result<(), Violation> {
+        let node = self.target();
+        let other = self.other_than(node);
+        let links = match self.random.below(7) {
+            0 => Links::From(node),
+            1 => Links::To(node),
+            2 => Links::One((node, other)),
+            3 => Links::Between(node, other),
+            4 => Links::Around(vec![node, other]),
+            _ => Links::Around(vec![other]),
+        };
+        if self.random.one_in(2) {
+            self.cluster.apply(Action::Heal(Links::All))?;
+        }
+        self.cluster.apply(Action::Break(LinkFault::Cut, links))
+    }
+
+    fn disturb(&mut self) -> Result<(), Violation> {
+        let fault = match self.random.below(6) {
+            0 => LinkFault::Lose,
+            1 => LinkFault::Delay,
+            2 | 3 if !self.cluster.capabilities.ordered_links => LinkFault::Double,
+            _ => LinkFault::Reorder,
+        };
+        let node = self.target();
+        let links = match self.random.below(3) {
+            0 => Links::All,
+            1 => Links::Around(vec![node]),
+            _ => Links::Between(node, self.other_than(node)),
+        };
+        self.cluster.apply(Action::Break(fault, links))
+    }
+
+    /// Drops a message, or delays it so that it is stale when it arrives.
+    fn hold_message(&mut self) -> Result<(), Violation> {
+        if self.random.one_in(2) {
+            self.send_requests()?;
+            self.wait()?;
+        }
+        self.wait_for(1, |it| !it.network.busy_links().is_empty())?;
+        let links = self.cluster.network.busy_links();
+        let Some(link) = self.random.pick(&links) else { return Ok(()) };
+        let count = links.iter().filter(|other| **other == link).count();
+        let nth = 1 + self.random.below(count as u64) as usize;
+        if self.cluster.capabilities.ordered_links || self.random.one_in(5) {
+            return self.cluster.apply(Action::Drop(link, nth));
+        }
+        let limit_ms = (self.timeout_ms / 2) << self.random.below(5);
+        self.cluster.apply(Action::Hold(link, nth, 1 + self.random.below(limit_ms)))
+    }
+
+    fn pause(&mut self) -> Result<(), Violation> {
+        let node = self.target();
+        self.cluster.apply(Action::Pause(node))
+    }
+
+    /// Lets two nodes time out together. One candidate's request to a voter may be late, and the
+    /// voter may restart in the meantime.
+    fn contest_election(&mut self) -> Result<(), Violation> {
+        let voter = self.leader();
+        let first = self.other_than(voter);
+        let second = self.other_than(voter);
+        self.time_out(first)?;
+        if second == first {
+            return Ok(());
+        }
+        if self.random.one_in(2) {
+            self.cluster.apply(Action::Break(LinkFault::Delay, Links::Around(vec![second])))?;
+        }
+        self.time_out(second)?;
+        if self.stage >= Stage::Persistence && self.random.one_in(2) {
+            let term = self.cluster.states[voter.0].term;
+            self.wait_for(1, |it| it.states[voter.0].term > term)?;
+            self.cluster.apply(Action::Crash(voter))?;
+            self.cluster.apply(Action::Start(voter))?;
+        }
+        Ok(())
+    }
+
+    fn send_requests(&mut self) -> Result<(), Violation> {
+        if self.stage < Stage::Replication {
+            return Ok(());
+        }
+        let limit = if self.random.one_in(4) { 6 } else { 2 };
+        for _ in 0..=self.random.below(limit) {
+            let is_leader = |node: &NodeId| self.cluster.states[node.0].role == Role::Leader;
+            let leaders: Vec<NodeId> = self.cluster.nodes().filter(is_leader).collect();
+            let node = match self.random.pick(&leaders) {
+                // This may be a deposed leader.
+                Some(node) if self.random.one_in(2) => node,
+                Some(_) if !self.random.one_in(4) => self.leader(),
+                _ => self.target(),
+            };
+            let operation = match self.random.below(5) {
+                0 | 1 if self.stage == Stage::KeyValue => Operation::Get,
+                2 if self.stage == Stage::KeyValue => Operation::Cas,
+                _ => Operation::Put,
+            };
+            // Concurrent reads need few keys to conflict. Final reads need many to see a loss.
+            let keys = if self.stage == Stage::KeyValue { 2 } else { 6 };
+            let key = char::from(b'a' + self.random.below(keys) as u8);
+            self.cluster.apply(Action::Request(node, operation, key))?;
+        }
+        Ok(())
+    }
+
+    fn crash(&mut self) -> Result<(), Violation> {
+        let victims =
+            if self.random.one_in(8) { self.cluster.running() } else { vec![self.target()] };
+        for node in victims {
+            self.cluster.apply(Action::Crash(node))?;
+            if !self.random.one_in(4) {
+                self.cluster.apply(Action::Start(node))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn interrupt(&mut self) -> Result<(), Violation> {
+        let node = self.any_node();
+        let lines = self.random.one_in(3).then(|| 1 + self.random.below(4) as usize);
+        self.cluster.apply(Action::Interrupt(node, lines))
+    }
+
+    fn time_out(&mut self, node: NodeId) -> Result<(), Violation> {
+        if self.cluster.capabilities.steady_clock {
+            return Ok(());
+        }
+        self.cluster.apply(Action::Timeout(node))
+    }
+
+    // ---- Times and targets ----------------------------------------------------------------------
+
+    /// Waits not at all, for the next few events, or for a random time.
+    fn wait(&mut self) -> Result<(), Violation> {
+        let limit_ms = match self.random.below(8) {
+            0 | 1 => return Ok(()),
+            2..=4 => {
+                let count = self.cluster.trace.events.len() + self.random.below(3) as usize;
+                return self.wait_for(1, |it| it.trace.events.len() > count);
+            }
+            5 | 6 => self.timeout_ms / 3,
+            _ => 2 * self.timeout_ms,
+        };
+        let duration_ms = self.random.below(limit_ms);
+        self.sleep(duration_ms)
+    }
+
+    fn sleep(&mut self, duration_ms: u64) -> Result<(), Violation> {
+        self.cluster.run_until(self.cluster.now_ms + duration_ms, |_| false).map(drop)
+    }
+
+    fn await_leader(&mut self) -> Result<(), Violation> {
+        self.wait_for(2, |it| it.leader().is_some())
+    }
+
+    /// Waits until `is_done` holds, for at most this many election timeouts.
+    fn wait_for(
+        &mut self,
+        timeouts: u64,
+        is_done: impl Fn(&Cluster<'_>) -> bool,
+    ) -> Result<(), Violation> {
+        self.cluster.run_until(self.cluster.now_ms + timeouts * self.timeout_ms, is_done).map(drop)
+    }
+
+    fn any_node(&mut self) -> NodeId {
+        NodeId(self.random.below(self.cluster.states.len() as u64) as usize)
+    }
+
+    fn other_than(&mut self, node: NodeId) -> NodeId {
+        let count = self.cluster.states.len();
+        NodeId((node.0 + 1 + self.random.below(count as u64 - 1) as usize) % count)
+    }
+
+    /// Returns the leader, or any node if there is none.
+    fn leader(&mut self) -> NodeId {
+        let any = self.any_node();
+        self.cluster.leader().unwrap_or(any)
+    }
+
+    /// Returns the leader, the node of the latest event, or any node.
+    fn target(&mut self) -> NodeId {
+        let any = self.any_node();
+        let node = match self.random.below(3) {
+            0 => self.cluster.leader(),
+            1 => self.cluster.trace.events.last().and_then(|event| event.node),
+            _ => None,
+        };
+        node.unwrap_or(any)
+    }
+}

@@ -1,0 +1,38 @@
+//! The stages of a test, in the order in which a Raft is usually written.
+
+/// A part of Raft to test. Each stage also has the faults and checks of the stages before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Stage {
+    /// Network faults, pauses and early timeouts, without clients (paper §5.2).
+    Election,
+    /// Writes during the faults, and reads after them (paper §5.3 and §5.4).
+    Replication,
+    /// Crashes, also between two lines of output.
+    Persistence,
+    /// Log compaction and InstallSnapshot (paper §7).
+    Snapshots,
+    /// Reads and compare-and-set during the faults (paper §8).
+    KeyValue,
+}
+
+impl Stage {
+    /// All stages, in order.
+    pub const ALL: [Stage; 5] = [
+        Stage::Election,
+        Stage::Replication,
+        Stage::Persistence,
+        Stage::Snapshots,
+        Stage::KeyValue,
+    ];
+
+    /// Returns the stage's name on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Stage::Election => "election",
+            Stage::Replication => "replication",
+            Stage::Persistence => "persistence",
+            Stage::Snapshots => "snapshots",
+            Stage::KeyValue => "kv",
+        }
+    }
+}
