@@ -9,7 +9,9 @@
 //! lost”, “all or nothing” and “one order for all”. The laboratory shows their runs beside those of
 //! Raft.
 //!
-//! This crate does not depend on Raft, and uses no sockets, threads or real time.
+//! The module [`raft`] has the Raft of the paper, which runs on the Raft tester instead.
+//!
+//! This crate does not depend on Tenure's Raft, and uses no sockets, threads or real time.
 //!
 //! ```
 //! use tenure_lab_models::{Act, Id, Plan, Protocol, bully};
@@ -35,8 +37,9 @@ mod view;
 
 mod checker;
 mod network;
-mod random;
 mod trace;
+
+pub mod raft;
 
 pub mod bully;
 pub mod zab;

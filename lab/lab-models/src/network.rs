@@ -6,8 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tenure_raft_tester::Random;
+
 use crate::checker::Checker;
-use crate::random::Random;
 use crate::server::{ClientResponse, Effects, Id, Io, Mistake, Request, Server, Times};
 use crate::trace::{Flight, Health, Moment, RequestRecord, Seen, Trace};
 use crate::view::{Part, View};

@@ -3,7 +3,8 @@
 
 use std::fmt;
 
-use crate::random::Random;
+use tenure_raft_tester::Random;
+
 use crate::view::View;
 
 /// The id of a server, counted from 0. It is displayed counted from 1: `Id(0)` is `n1`.

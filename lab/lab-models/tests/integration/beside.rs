@@ -143,7 +143,7 @@ fn f3_an_arbiter_is_a_single_point_of_failure() {
         vec![(300, Act::Put(Id(1), 'a')), (400, Act::Crash(Id(0))), (900, Act::Put(Id(1), 'a'))];
     let run = Protocol::Arbiter.play(&plan(3, 1_500, &[], steps));
     assert_eq!(responses(&run), ["done", "refused"]);
-    assert_eq!(leaders_at(&run, 1_500), []);
+    assert!(leaders_at(&run, 1_500).is_empty());
 }
 
 #[test]

@@ -1,0 +1,197 @@
+//! Connects the model to the tester's protocol.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tenure_raft_tester::protocol::{Role, TESTER, VERSION};
+use tenure_raft_tester::{Disk, NodeId, Program, ProgramError, Random};
+
+use super::io::{ELECTION_TIMEOUT_MS, Io};
+use super::log::{Entry, Log};
+use super::server::{Persistent, Server};
+use super::state_machine::Command;
+use super::switch::Switch;
+
+/// A cluster of the paper's Raft, which runs in memory.
+pub struct PaperRaft {
+    switches: Vec<Switch>,
+    nodes: BTreeMap<NodeId, Node>,
+    output: VecDeque<String>,
+}
+
+impl PaperRaft {
+    /// Creates a cluster whose servers all make the mistakes of these `switches`.
+    pub fn new(switches: &[Switch]) -> PaperRaft {
+        PaperRaft { switches: switches.to_vec(), nodes: BTreeMap::new(), output: VecDeque::new() }
+    }
+}
+
+impl Program for PaperRaft {
+    fn start(&mut self, node: NodeId) -> Result<(), ProgramError> {
+        self.nodes.insert(node, Node::new(&self.switches));
+        Ok(())
+    }
+
+    fn send(&mut self, node: NodeId, line: &str) -> Result<(), ProgramError> {
+        let node = self.nodes.get_mut(&node).expect("the node was started");
+        self.output = node.handle(line).map_err(ProgramError::Exit)?.into();
+        Ok(())
+    }
+
+    fn receive(&mut self, _: NodeId) -> Result<String, ProgramError> {
+        Ok(self.output.pop_front().expect("the output of a step ends with idle"))
+    }
+
+    fn take_stderr(&mut self, _: NodeId) -> String {
+        String::new()
+    }
+
+    fn abort(&mut self, node: NodeId) {
+        self.nodes.remove(&node);
+    }
+}
+
+/// Returns the disk of a server in `current_term` whose log has entries of these `terms`, as in
+/// the paper's figures. The entries write the key `x`, which a script must not read.
+pub fn disk(current_term: u64, terms: &[u64]) -> Disk {
+    let entry = |(value, &term)| Entry { term, command: Command::Write { key: "x".into(), value } };
+    let log = Log { entries: (1..).zip(terms).map(entry).collect(), ..Log::default() };
+    let stored = json!(Persistent { current_term, voted_for: None, log });
+    serde_json::from_str(&stored.to_string()).expect("the persistent state is an object")
+}
+
+/// One server of the paper's Raft, which turns a line of input into lines of output.
+pub struct Node {
+    switches: Vec<Switch>,
+    server: Option<Server>,
+    stored: Persistent,
+    /// The state of the latest `idle`.
+    reported: Option<State>,
+}
+
+#[derive(Deserialize)]
+struct Input {
+    src: String,
+    now: u64,
+    body: Value,
+}
+
+#[derive(Deserialize)]
+struct Init {
+    node_id: NodeId,
+    node_ids: Vec<NodeId>,
+    seed: u64,
+    snapshot_entries: Option<u64>,
+    stored: Persistent,
+}
+
+#[derive(PartialEq, serde::Serialize)]
+struct State {
+    role: Role,
+    term: u64,
+    voted_for: Option<NodeId>,
+    commit_index: u64,
+    snapshot_index: u64,
+    snapshot_term: u64,
+    next_index: BTreeMap<NodeId, u64>,
+    match_index: BTreeMap<NodeId, u64>,
+    #[serde(skip)]
+    log: Vec<Entry>,
+}
+
+impl Node {
+    /// Creates a node that makes the mistakes of these `switches`, and waits for its `init`.
+    pub fn new(switches: &[Switch]) -> Node {
+        let switches = switches.to_vec();
+        Node { switches, server: None, stored: Persistent::default(), reported: None }
+    }
+
+    /// Returns the output for one line from the tester. Fails with the reason if it is malformed.
+    pub fn handle(&mut self, line: &str) -> Result<Vec<String>, String> {
+        let invalid = |error: serde_json::Error| format!("received an invalid line: {error}");
+        let Input { src, now, body } = serde_json::from_str(line).map_err(invalid)?;
+        let caller = (src, body["msg_id"].as_u64().unwrap_or(0));
+        if body["type"] == "init" {
+            self.start(now, Init::deserialize(&body).map_err(invalid)?);
+        }
+        let server = self.server.as_mut().ok_or("received a message before init")?;
+        server.io.now_ms = now;
+        match body["type"].as_str() {
+            Some("init") => {
+                let response = json!({
+                    "type": "init_ok",
+                    "lockstep": VERSION,
+                    "election_timeout": ELECTION_TIMEOUT_MS,
+                });
+                server.io.respond(caller, response);
+            }
+            Some("tick") => server.on_timer(),
+            Some("read" | "write" | "cas") => {
+                server.on_request(caller, serde_json::from_value(body).map_err(invalid)?);
+            }
+            _ => {
+                let from = server.io.others().find(|id| caller.0.parse() == Ok(*id));
+                let from = from.ok_or("received a message from an unknown node")?;
+                server.on_message(from, serde_json::from_value(body).map_err(invalid)?);
+            }
+        }
+        server.apply_committed();
+        persist(server, &mut self.stored);
+        report(server, &mut self.reported);
+        Ok(std::mem::take(&mut server.io.lines))
+    }
+
+    fn start(&mut self, now_ms: u64, init: Init) {
+        let io = Io {
+            me: init.node_id,
+            servers: init.node_ids.len(),
+            switches: self.switches.clone(),
+            snapshot_entries: init.snapshot_entries,
+            random: Random(init.seed),
+            now_ms,
+            timer_ms: 0,
+            lines: Vec::new(),
+        };
+        self.stored = self.server.insert(Server::start(init.stored, io)).persistent();
+        self.reported = None;
+    }
+}
+
+/// Stores a changed persistent state, ahead of all messages of this step (figure 2).
+fn persist(server: &mut Server, stored: &mut Persistent) {
+    let persistent = server.persistent();
+    if persistent != *stored {
+        server.io.send(TESTER, &json!({ "type": "store", "values": persistent }));
+        if !server.io.is_on(Switch::ReplyBeforePersist) {
+            server.io.lines.rotate_right(1);
+        }
+        *stored = persistent;
+    }
+}
+
+/// Ends the step with `idle`, which has the state if it has changed.
+fn report(server: &mut Server, reported: &mut Option<State>) {
+    let state = State {
+        role: server.role,
+        term: server.current_term,
+        voted_for: server.voted_for,
+        commit_index: server.commit_index,
+        snapshot_index: server.log.snapshot_index(),
+        snapshot_term: server.log.snapshot.last_included_term,
+        next_index: server.next_index.clone(),
+        match_index: server.match_index.clone(),
+        log: server.log.entries.clone(),
+    };
+    let mut idle = json!({ "type": "idle", "wake": server.io.timer_ms });
+    if reported.as_ref() != Some(&state) {
+        let previous = reported.iter().filter(|it| it.snapshot_index == state.snapshot_index);
+        let pairs = previous.flat_map(|it| &it.log).zip(&state.log);
+        let unchanged = pairs.take_while(|(old, new)| old == new).count();
+        idle["state"] = json!(state);
+        idle["state"]["log_from"] = json!(state.snapshot_index + unchanged as u64 + 1);
+        idle["state"]["log"] = json!(state.log[unchanged..]);
+        *reported = Some(state);
+    }
+    server.io.send(TESTER, &idle);
+}
