@@ -8,6 +8,7 @@
 //! Unlike the other models, this one is a program for `tenure-raft-tester`, as a student's Raft
 //! is. The tester checks the properties of figure 3, and has found each switch's counterexample.
 
+mod counterexamples;
 mod io;
 mod log;
 mod message;
@@ -16,5 +17,6 @@ mod server;
 mod state_machine;
 mod switch;
 
+pub use counterexamples::Counterexample;
 pub use program::{Node, PaperRaft, disk};
 pub use switch::Switch;

@@ -7,4 +7,5 @@ mod beside;
 mod bully;
 mod common;
 mod consensus;
+mod raft;
 mod storage;
