@@ -1,0 +1,98 @@
+//! The subcommands of `tenure lab` that concern the Raft tester.
+
+use std::path::PathBuf;
+
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::value_parser;
+use tenure_lab_models::raft::Switch;
+use tenure_raft_tester::{Rule, Stage};
+
+/// A subcommand of `tenure lab`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub enum Command {
+    /// Test your own Raft, in any language, under simulated faults
+    Test(TestArguments),
+    /// Run one node of the paper's Raft, as a program for `tenure lab test`
+    Node {
+        /// Mistakes that the node makes
+        #[arg(long = "mistake", value_name = "NAME", value_delimiter = ',', value_parser = switch())]
+        mistakes: Vec<Switch>,
+    },
+}
+
+/// The arguments of `tenure lab test`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "Exit status: 0 if all stages pass, 1 if one fails, \
+        2 if the test cannot be run.\n\n\
+        Examples:\n  tenure lab test --stage election -- python3 raft.py\n  \
+        tenure lab test -- tenure lab node --mistake commit-old-terms")]
+pub struct TestArguments {
+    /// The stages to run [default: all]
+    #[arg(long = "stage", value_name = "NAME", value_delimiter = ',', value_parser = stage())]
+    pub(crate) stages: Vec<Stage>,
+    /// The number of seeds for each stage
+    #[arg(long, value_name = "N", default_value_t = 300, value_parser = value_parser!(u32).range(1..))]
+    pub(crate) seeds: u32,
+    /// The first seed
+    #[arg(long, value_name = "SEED", default_value_t = 1)]
+    pub(crate) from: u32,
+    /// Replay one seed, and write its report even if it passes
+    #[arg(long, conflicts_with_all = ["seeds", "from"])]
+    pub(crate) seed: Option<u32>,
+    /// Run the later stages even if one fails
+    #[arg(long)]
+    pub(crate) keep_going: bool,
+    /// Report a failure as it was found, without shrinking it
+    #[arg(long)]
+    pub(crate) no_shrink: bool,
+    /// Rules that are not checked
+    #[arg(long = "ignore", value_name = "RULE", value_delimiter = ',', value_parser = rule())]
+    pub(crate) ignored: Vec<Rule>,
+    /// The directory for the HTML reports
+    #[arg(long, value_name = "DIR", default_value = "raft-reports")]
+    pub(crate) reports: PathBuf,
+    /// Write the results as JUnit XML, with one test case for each stage
+    #[arg(long, value_name = "FILE")]
+    pub(crate) junit: Option<PathBuf>,
+    /// The real time that a node may take to start, or to handle one input
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
+    pub(crate) step_timeout: u32,
+    /// The command that starts one node
+    #[arg(value_name = "PROGRAM", required = true, trailing_var_arg = true)]
+    pub(crate) program: Vec<String>,
+}
+
+impl TestArguments {
+    /// Returns the shell command that repeats one seed of this test.
+    pub(crate) fn replay_command(&self, stage: Stage, seed: u64) -> String {
+        let mut words = vec![format!("tenure lab test --stage {} --seed {seed}", stage.name())];
+        words.extend(self.ignored.iter().map(|rule| format!("--ignore {}", flag_value(*rule))));
+        words.extend(self.no_shrink.then(|| "--no-shrink".to_owned()));
+        let program = shlex::try_join(self.program.iter().map(String::as_str));
+        format!("{} -- {}", words.join(" "), program.expect("an argument has no NUL"))
+    }
+}
+
+fn flag_value(rule: Rule) -> String {
+    rule.name().to_lowercase().replace(' ', "-")
+}
+
+fn stage() -> impl TypedValueParser<Value = Stage> {
+    PossibleValuesParser::new(Stage::ALL.map(Stage::name))
+        .try_map(|name| Stage::ALL.into_iter().find(|it| it.name() == name).ok_or("unknown stage"))
+}
+
+fn switch() -> impl TypedValueParser<Value = Switch> {
+    let switches = || Switch::ALL.iter().copied();
+    PossibleValuesParser::new(switches().map(|it| PossibleValue::new(it.name()).help(it.label())))
+        .try_map(move |name| switches().find(|it| it.name() == name).ok_or("unknown mistake"))
+}
+
+fn rule() -> impl TypedValueParser<Value = Rule> {
+    |name: &str| {
+        let rules = || Rule::GUARANTEES.into_iter().chain(Rule::INVARIANTS).chain(Rule::PROGRESS);
+        rules().find(|rule| flag_value(*rule) == name).ok_or_else(|| {
+            format!("the rules are {}", rules().map(flag_value).collect::<Vec<_>>().join(", "))
+        })
+    }
+}

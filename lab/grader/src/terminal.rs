@@ -1,0 +1,143 @@
+//! The progress line and the results, as text. A node's text cannot control the terminal.
+
+use std::io::{IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+use tenure_raft_tester::protocol::quote;
+use tenure_raft_tester::{EventKind, Rule, Stage, Trace, Violation};
+
+use crate::stage::StageResult;
+
+/// The maximum number of events in the description of a failure, besides earlier faults.
+const MAX_EVENTS: usize = 30;
+/// The maximum number of lines that are shown of each output of the last step.
+const MAX_OUTPUT_LINES: usize = 24;
+const ERASE_LINE: &str = "\r\x1b[K";
+
+/// The progress of a stage, on stderr: one changing line on a terminal, and a few lines in a file.
+pub(crate) struct Progress {
+    stage: Stage,
+    is_terminal: bool,
+    shown: Instant,
+}
+
+impl Progress {
+    pub(crate) fn new(stage: Stage) -> Progress {
+        Progress { stage, is_terminal: std::io::stderr().is_terminal(), shown: Instant::now() }
+    }
+
+    pub(crate) fn show(&mut self, text: &str) {
+        let line = format!("{:<12} {text}", self.stage.name());
+        // A test must not fail because nobody reads its progress.
+        if self.is_terminal {
+            let _ = std::io::stderr().write_all(format!("{ERASE_LINE}{line}").as_bytes());
+        } else if self.shown.elapsed() > Duration::from_secs(10) {
+            self.shown = Instant::now();
+            let _ = writeln!(std::io::stderr(), "{line}");
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if self.is_terminal {
+            let _ = write!(std::io::stderr(), "{ERASE_LINE}");
+        }
+    }
+}
+
+/// Prints a result. The exit status and the files still matter if stdout is closed.
+pub(crate) fn print(text: &str) {
+    let _ = writeln!(std::io::stdout(), "{}", printable(text));
+}
+
+/// Replaces the characters that would control a terminal, or that XML does not allow.
+pub(crate) fn printable(text: &str) -> String {
+    let is_unsafe = |character: char| match character {
+        '\n' | '\t' => false,
+        '\u{fffe}' | '\u{ffff}' => true,
+        _ => character.is_control(),
+    };
+    text.replace(is_unsafe, "\u{fffd}")
+}
+
+/// Describes the result of a stage.
+pub(crate) fn describe(result: &StageResult) -> String {
+    let StageResult { stage, seed, run, passed, inconclusive, simulated, elapsed, .. } = result;
+    let name = stage.name();
+    let Some(violation) = &run.trace.violation else {
+        let mut parts = vec![format!(
+            "{name:<12} passed {}: {:.0} s of simulated time in {:.1} s",
+            count(*passed as usize, "seed"),
+            simulated.as_secs_f64(),
+            elapsed.as_secs_f64()
+        )];
+        if *inconclusive > 0 {
+            parts.push(format!("linearizability could not be decided for {inconclusive}"));
+        }
+        if run.trace.states.iter().all(|change| change.state.term == 0) {
+            parts.push("the nodes report no state, so only responses were checked".to_owned());
+        }
+        return parts.join("; ");
+    };
+    let Violation { at_ms, rule, cause } = violation;
+    let faults = run.plan.faults();
+    let shrunk = (faults < result.original_faults)
+        .then(|| format!(", shrunk from {}", result.original_faults));
+    let mut lines = vec![
+        format!("{name:<12} FAILED with seed {seed}: {}\n", rule.name()),
+        format!("  At {at_ms} ms, {cause}."),
+        format!("  The rule: {}\n", rule.statement()),
+        format!(
+            "  The run has {} nodes and {}{}.",
+            run.plan.nodes,
+            count(faults, "fault"),
+            shrunk.unwrap_or_default()
+        ),
+    ];
+    lines.extend(events(&run.trace, violation));
+    if !Rule::PROGRESS.contains(rule) && *rule != Rule::Determinism {
+        lines.extend(last_step(&run.trace));
+    }
+    lines.join("\n") + "\n"
+}
+
+fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// Lists all faults and repairs, and the last other events before the violation.
+fn events(trace: &Trace, violation: &Violation) -> Vec<String> {
+    let end = trace.events.partition_point(|event| event.at_ms <= violation.at_ms);
+    let mut lines = Vec::new();
+    for (position, event) in trace.events[..end].iter().enumerate() {
+        let is_fault = event.kind == EventKind::Fault;
+        if is_fault || event.kind == EventKind::Repair || position + MAX_EVENTS >= end {
+            let mark = if is_fault { '!' } else { ' ' };
+            lines.push(format!("  {:>6} ms {mark} {}", event.at_ms, event.text));
+        } else {
+            lines.push(format!("  {:>6}", "…"));
+        }
+    }
+    lines.dedup();
+    lines
+}
+
+fn last_step(trace: &Trace) -> Vec<String> {
+    let Some(exchange) = trace.exchanges.last() else { return Vec::new() };
+    let mut lines = vec![
+        format!("\n  The last step of {}:", exchange.node),
+        format!("    stdin        {}", quote(&exchange.input)),
+    ];
+    let stdout = (exchange.first_line..).zip(&exchange.output);
+    let stdout = stdout.map(|(number, line)| format!("    stdout {number:<5} {}", quote(line)));
+    let stderr = exchange.stderr.lines().map(|line| format!("    stderr       {}", quote(line)));
+    for mut output in [stdout.collect::<Vec<_>>(), stderr.collect()] {
+        if output.len() > MAX_OUTPUT_LINES {
+            let half = MAX_OUTPUT_LINES / 2;
+            output.splice(half..output.len() - half, ["    …".to_owned()]);
+        }
+        lines.extend(output);
+    }
+    lines
+}
