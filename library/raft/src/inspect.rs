@@ -209,6 +209,12 @@ impl Node {
         self.followers().map(|(id, progress)| (id, progress.match_index))
     }
 
+    /// The index of the next entry to send to each follower, in the order of
+    /// [`match_indexes`](Node::match_indexes). Empty unless this server is the leader.
+    pub fn next_indexes(&self) -> impl Iterator<Item = (NodeId, Index)> + '_ {
+        self.followers().map(|(id, progress)| (id, progress.next_index))
+    }
+
     fn followers(&self) -> impl Iterator<Item = (NodeId, &Progress)> + '_ {
         self.leader()
             .into_iter()
