@@ -73,6 +73,10 @@ pub enum Act {
     Cut(Vec<(Id, Id)>),
     /// Restores these directed links, each given as sender and receiver.
     Heal(Vec<(Id, Id)>),
+    /// Delays a message in flight on a link by some microseconds, or drops it if they are `None`.
+    /// The number is its position on that link, from 0 for the oldest. The trace keeps the time at
+    /// which the message was first due.
+    Intercept((Id, Id), usize, Option<u64>),
     /// Sends a client's write of this key to a server.
     Put(Id, char),
     /// Sends a client's read of this key to a server.
@@ -307,6 +311,7 @@ impl<S: Server> Network<S> {
             Act::Heal(links) => links.iter().for_each(|link| {
                 self.cuts.remove(link);
             }),
+            Act::Intercept(link, position, delay_us) => self.intercept(link, position, delay_us),
             Act::Put(to, key) => self.ask(to, key, true),
             Act::Get(to, key) => self.ask(to, key, false),
             Act::Reseed(seed) => {
@@ -316,6 +321,20 @@ impl<S: Server> Network<S> {
                 }
             }
             Act::Start(_) | Act::Pause(_) | Act::EndTimer(_) => {}
+        }
+    }
+
+    fn intercept(&mut self, link: (Id, Id), position: usize, delay_us: Option<u64>) {
+        let on_link = self.events.iter().filter(
+            |(_, event)| matches!(event, Event::Arrives { from, to, .. } if (*from, *to) == link),
+        );
+        let mut keys: Vec<(u64, u64)> = on_link.map(|(key, _)| *key).collect();
+        keys.sort_unstable_by_key(|&(_, planned)| planned);
+        if let Some(&(at_us, planned)) = keys.get(position)
+            && let Some(event) = self.events.remove(&(at_us, planned))
+            && let Some(delay_us) = delay_us
+        {
+            self.events.insert((at_us + delay_us, planned), event);
         }
     }
 

@@ -52,6 +52,16 @@ pub enum Intervention {
         /// The links to heal, as pairs of the sending and the receiving machine.
         links: Vec<(usize, usize)>,
     },
+    /// Drops or delays one message in flight.
+    Intercept {
+        /// The sending and the receiving machine.
+        link: (usize, usize),
+        /// The position among the link's messages in flight, from 0 for the oldest. Only Raft's
+        /// messages, forwarded requests and their responses count.
+        position: usize,
+        /// The additional delay in microseconds; `None` drops the message.
+        delay_us: Option<u64>,
+    },
     /// Stalls the disk that holds a member's log.
     StallDisk {
         /// The machine whose disk stalls.
@@ -170,6 +180,7 @@ impl Intervention {
             | Intervention::ZooKeeper { machine, .. }
             | Intervention::Change { machine, .. } => vec![*machine],
             Intervention::Transfer { machine, target } => vec![*machine, *target],
+            Intervention::Intercept { link: (from, to), .. } => vec![*from, *to],
             Intervention::Cut { links }
             | Intervention::Disturb { links, .. }
             | Intervention::Heal { links } => {

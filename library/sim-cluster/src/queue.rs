@@ -35,6 +35,27 @@ impl<E> Queue<E> {
         self.heap.push(Reverse((at_us, self.added, slot)));
     }
 
+    /// Postpones an event by `delay_us`, or removes it if that is `None`. The event is the one at
+    /// `position` among those that match, in the order in which they were added.
+    pub(crate) fn intercept(
+        &mut self,
+        is_match: impl Fn(&E) -> bool,
+        position: usize,
+        delay_us: Option<u64>,
+    ) {
+        let mut keys: Vec<_> = self.heap.iter().map(|Reverse(key)| *key).collect();
+        keys.retain(|&(_, _, slot)| self.slots[slot as usize].as_ref().is_some_and(&is_match));
+        keys.sort_unstable_by_key(|&(_, added, _)| added);
+        let Some(&(at_us, added, slot)) = keys.get(position) else { return };
+        self.heap.retain(|Reverse((_, _, other))| *other != slot);
+        if let Some(delay_us) = delay_us {
+            self.heap.push(Reverse((at_us.saturating_add(delay_us), added, slot)));
+        } else {
+            self.slots[slot as usize] = None;
+            self.free.push(slot);
+        }
+    }
+
     /// The time of the next event.
     pub(crate) fn next_at_us(&self) -> Option<u64> {
         self.heap.peek().map(|Reverse((at_us, _, _))| *at_us)

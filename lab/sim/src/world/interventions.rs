@@ -1,5 +1,7 @@
 //! Carries out external interventions in the simulation.
 
+use tenure_replica::PeerMessage;
+
 use super::World;
 use super::clients::{requests, waiting, zookeeper};
 use super::event::Event;
@@ -28,6 +30,9 @@ pub(super) fn carry_out(world: &mut World, intervention: Intervention) {
         Intervention::Cut { links } => world.cut_links(links),
         Intervention::Disturb { links, how } => world.disturb(&links, Some(how)),
         Intervention::Heal { links } => world.heal_links(links),
+        Intervention::Intercept { link, position, delay_us } => {
+            world.intercept(link, is_about_consensus, position, delay_us);
+        }
         Intervention::StallDisk { machine, lasts_us } => {
             world.stall(machine, DiskPart::Log, lasts_us);
         }
@@ -61,4 +66,18 @@ pub(super) fn carry_out(world: &mut World, intervention: Intervention) {
         }
         Intervention::Change { machine, change } => world.ask(machine, &change, false),
     }
+}
+
+/// Whether `message` is one that the laboratory shows, as opposed to housekeeping.
+fn is_about_consensus(message: &PeerMessage) -> bool {
+    matches!(
+        message,
+        PeerMessage::Raft(_)
+            | PeerMessage::Forward(_)
+            | PeerMessage::ForwardRefused(_)
+            | PeerMessage::ForwardProbe(_)
+            | PeerMessage::ForwardMissing(_)
+            | PeerMessage::ChangeMembers(_)
+            | PeerMessage::MembersChanged(_)
+    )
 }

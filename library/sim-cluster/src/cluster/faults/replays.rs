@@ -13,6 +13,7 @@ use tenure_replica::PeerMessage;
 use crate::cluster::event::Event;
 use crate::cluster::member::machine_of;
 use crate::cluster::{Cluster, Workload};
+use crate::observation::Observation;
 use crate::observation::kind_of;
 use crate::random::Random;
 use crate::trace::TraceHash;
@@ -71,6 +72,15 @@ impl<W: Workload> Cluster<W> {
                     self.plan.network.min_delay_us + self.plan.network.mean_extra_delay_us,
                 );
             if !self.network.is_cut(machine, machine_of(to)) {
+                let departed = Observation::Departed {
+                    from,
+                    to,
+                    relay: None,
+                    message: &message,
+                    at_us,
+                    again_at_us: None,
+                };
+                emit!(self, departed);
                 self.queue.add(at_us, Event::Arrival { from, to, message });
             }
         }

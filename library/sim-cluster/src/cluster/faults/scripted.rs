@@ -2,7 +2,10 @@
 
 use tenure_disk::Crash;
 use tenure_raft::{RoleKind, Time};
+use tenure_replica::PeerMessage;
 
+use crate::cluster::event::Event;
+use crate::cluster::member::machine_of;
 use crate::cluster::{Cluster, Workload};
 use crate::hosted::AnyReplica;
 use crate::network::Cut;
@@ -55,6 +58,24 @@ impl<W: Workload> Cluster<W> {
             }
             self.heal_cut(&Cut::from_links(links.clone()));
         }
+    }
+
+    /// Delays one message in flight by `delay_us` microseconds, or drops it if that is `None`.
+    ///
+    /// `link` has the sending and the receiving machine. The message is the one at `position` among
+    /// those for which `is_counted` holds, oldest first. A duplicate precedes its original.
+    pub fn intercept(
+        &mut self,
+        link: (usize, usize),
+        is_counted: fn(&PeerMessage) -> bool,
+        position: usize,
+        delay_us: Option<u64>,
+    ) {
+        let is_match = |event: &Event<W::Event>| {
+            matches!(event, Event::Arrival { from, to, message }
+                if (machine_of(*from), machine_of(*to)) == link && is_counted(message))
+        };
+        self.queue.intercept(is_match, position, delay_us);
     }
 
     /// Makes a member take a checkpoint, unless it is down or paused.
