@@ -73,8 +73,8 @@ pub(crate) enum Command {
     /// Run the simulator: the server's code under crashes, partitions and power loss, from a seed
     #[cfg(feature = "lab")]
     Sim(crate::sim::SimArguments),
-    /// Open the laboratory: an interactive visualization of Raft on the server's code, with fault
-    /// injection
+    /// Open the laboratory: an interactive visualization of Raft with fault injection, and a tester
+    /// for your own Raft
     #[cfg(feature = "lab")]
     Lab(crate::lab::LabArguments),
     /// Print the completion script of a shell: `source <(tenure completions bash)`

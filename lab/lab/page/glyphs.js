@@ -35,6 +35,7 @@ export function glyph(kind) {
   if (!answer) return svg('g', {}, ...about);
   if (question === 'Heartbeat') return svg('g', {}, svg('circle', { r: 2.8, class: 'hollow' }));
   const shape = question === 'AppendEntries' ? svg('rect', { x: -6.5, y: -6.5, width: 13, height: 13, rx: 3, class: 'hollow' }) : svg('circle', { r: 8, class: 'hollow' });
+  if (answer === 'reply') return svg('g', {}, shape);
   const mark = answer === 'yes' ? 'M-3.2.4-1 2.8 3.4-2.6' : 'M-2.7-2.7 2.7 2.7M2.7-2.7-2.7 2.7';
   return svg('g', {}, shape, svg('path', { d: mark, class: 'mark' }));
 }

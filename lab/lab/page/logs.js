@@ -1,36 +1,52 @@
 // The view of the logs: a row of entries for each member, coloured by term. All rows show the same
-// range of indexes.
+// range of indexes. A follower's row also has the leader's nextIndex and matchIndex for it.
 
 import { html, set } from './dom.js';
-import { termAt } from './recording.js';
+import { compact, termAt } from './recording.js';
 import { termClass } from './theme.js';
 
-/** @typedef {import('./player.js').Player} Player */
+/**
+ * @typedef {import('./player.js').Player} Player
+ * @typedef {import('./recording.js').State} State
+ */
 
 /** The width of a cell in CSS pixels: with the entry's content, and with only its term. */
-const [CELL, TIGHT_CELL] = [46, 27];
-const NAMES = 34;
+const [CELL, TIGHT_CELL] = [46, 22];
+/** The widths of the column of names, and of each of the columns for nextIndex and matchIndex. */
+const [NAMES, NUMBER] = [26, 36];
 const MANY_TERMS = 4;
 
 export class Logs {
   /** @param {Player} player */
   constructor(player) {
     this.player = player;
+    const { run } = player;
+    const ever = (/** @type {(state: State) => unknown} */ holds) => run.tracks.some((track) => track.some(({ state }) => holds(state)));
+    this.hasProgress = ever((state) => state.progress?.length);
     this.grid = html('div', { class: 'logs', role: 'img' });
-    this.element = html('section', { class: 'box logs-box' }, html('h2', {}, 'Logs'), this.grid, html('p', { class: 'legend' },
-      html('span', { class: 'cell t1 committed' }), 'committed ', html('span', { class: 'cell t1' }), 'on its disk ', html('span', { class: 'cell t1 volatile' }), 'in memory only'));
+    this.owner = html('span');
+    /** The number of entries by which the user has scrolled back. */
+    this.back = 0;
+    this.pagers = [1, -1].map((way) => html('button', { 'aria-label': way > 0 ? 'Earlier entries' : 'Later entries', onclick: () => {
+      this.back += way * (this.columns - 1);
+      player.draw();
+    } }, way > 0 ? '‹' : '›'));
+    const key = (/** @type {string} */ look, /** @type {string} */ text) => html('span', {}, html('span', { class: look }), text);
+    this.element = html('section', { class: 'box logs-box' }, html('h2', {}, 'Logs'), html('div', { class: 'zoom' }, ...this.pagers), this.grid,
+      html('p', { class: 'legend' }, key('cell t1 committed', run.engine === 'model' ? 'committed' : 'up to commitIndex'), key('cell t1', run.isTested ? 'after it' : 'on disk'),
+        !run.isTested && key('cell t1 volatile', 'in memory'), ever((state) => state.start) && key('cell gone', 'in a snapshot')),
+      this.hasProgress && html('p', { class: 'legend' }, key('slot next', 'nextIndex'), key('slot matched', 'matchIndex'), this.owner));
     // Hide the box if no member ever has an entry, as in protocols that only elect a leader.
-    this.element.hidden = player.run.tracks.every((track) => track.every(({ state }) => !state.last));
+    this.element.hidden = run.engine !== 'paper' && !ever((state) => state.last);
     this.columns = 0;
-    /** @type {any[][]} */
+    /** @type {{slots: any[], numbers: HTMLElement[]}[]} */
     this.rows = [];
     new ResizeObserver(([entry]) => {
-      const room = entry.contentRect.width - NAMES;
-      const ends = player.run.tracks.map((track) => track.at(-1)?.state);
-      const longest = Math.max(...ends.map((state) => state?.last ?? 0));
+      const room = entry.contentRect.width - NAMES - (this.hasProgress ? 2 * NUMBER : 0);
+      const longest = run.tracks.flat().reduce((most, { state }) => Math.max(most, state.last + 1), 0);
       const wide = Math.floor(room / CELL);
-      // In a run with many terms, showing more entries matters more than showing their content.
-      const isTight = wide < longest && ends.some((state) => (state?.term ?? 0) > MANY_TERMS);
+      // In a scene with many terms, showing more entries matters more than showing their content.
+      const isTight = !run.report && wide < longest && ever((state) => state.term > MANY_TERMS);
       const columns = Math.max(4, isTight ? Math.min(longest, Math.floor(room / TIGHT_CELL)) : Math.min(wide, 24));
       this.grid.classList.toggle('tight', isTight);
       if (columns !== this.columns) this.build(columns);
@@ -40,36 +56,71 @@ export class Logs {
   /** Rebuilds the grid with this number of entries per row. @param {number} columns */
   build(columns) {
     this.columns = columns;
-    this.grid.style.gridTemplateColumns = `${NAMES}px repeat(${columns}, minmax(0, 1fr))`;
-    const cells = (/** @type {string} */ name) => Array.from({ length: columns }, () => html('span', { class: name }, html('b'), html('i')));
+    const titles = this.hasProgress ? ['next', 'match'] : [];
+    this.grid.style.gridTemplateColumns = `${NAMES}px repeat(${columns}, minmax(0, 1fr))${` ${NUMBER}px`.repeat(titles.length)}`;
     this.heads = Array.from({ length: columns }, () => html('span', { class: 'head' }));
-    this.rows = Array.from({ length: this.player.run.machines }, () => cells('cell'));
-    const rows = this.rows.flatMap((row, machine) => [html('span', { class: 'who' }, `n${machine + 1}`), ...row]);
-    this.grid.replaceChildren(html('span'), ...this.heads, ...rows);
+    this.rows = this.player.run.tracks.map(() => ({
+      slots: Array.from({ length: columns }, () => html('span', {}, html('span', {}, html('b'), html('i')))),
+      numbers: titles.map((title) => html('span', { class: `number ${title}-index` })),
+    }));
+    const rows = this.rows.flatMap(({ slots, numbers }, machine) => [html('span', { class: 'who' }, `n${machine + 1}`), ...slots, ...numbers]);
+    this.grid.replaceChildren(html('span'), ...this.heads, ...titles.map((title) => html('span', { class: 'head' }, title)), ...rows);
     this.player.draw();
   }
 
   draw() {
-    const { run, t } = this.player;
+    const { run, t, selection } = this.player;
     const states = this.rows.map((_, machine) => run.stateAt(machine, t));
-    const last = Math.max(0, ...states.map((state) => state.last));
-    const first = Math.max(1, last - this.columns + 1);
-    this.heads?.forEach((head, column) => set(head, { text: String(first + column) }));
-    states.forEach((state, machine) => this.rows[machine].forEach((cell, column) => {
-      const index = first + column;
-      const term = termAt(state, index);
-      const isGone = index <= state.start && state.last >= index;
-      const how = !term ? (isGone ? ' gone' : ' none') : index <= state.commit ? ' committed' : index <= state.durable ? '' : ' volatile';
-      set(cell, { class: `cell ${termClass(term)}${how}${state.health === 'down' ? ' down' : ''}${term && index <= state.applied ? ' applied' : ''}` });
-      set(cell.firstChild, { text: term && run.termName ? String(term) : isGone ? '·' : '' });
-      set(cell.lastChild, { text: term ? short(state.texts[index - 1] ?? run.entry(index, term)) : '' });
-    }));
-    set(this.grid, { 'aria-label': states.map((state, machine) => `n${machine + 1}: ${state.last} entries, ${state.commit} committed`).join('; ') });
+    const chosen = selection && 'machine' in selection ? states[selection.machine] : undefined;
+    // Of several leaders, show the selected one, or else the newest.
+    const leader = [chosen, ...states.toSorted((one, other) => other.term - one.term)].find((state) => state?.progress?.length);
+    const first = this.scroll(chosen ? [chosen] : states);
+    set(this.owner, { text: leader ? `as leader n${states.indexOf(leader) + 1} has them` : '(no leader)' });
+    this.heads?.forEach((head, column) => set(head, { text: compact(first + column), title: first + column }));
+    const descriptions = states.map((state, machine) => {
+      const [, next = null, matched = null] = leader?.progress?.find(([follower]) => follower === machine) ?? [];
+      const { slots, numbers } = this.rows[machine];
+      slots.forEach((slot, column) => {
+        const index = first + column;
+        set(slot, { class: `slot${index === next ? ' next' : ''}${index <= (matched ?? 0) ? ' matched' : ''}` });
+        this.drawCell(slot.firstChild, state, index);
+      });
+      numbers.forEach((number, at) => {
+        const value = at ? matched : next;
+        set(number, { text: value === null ? '' : compact(value) });
+      });
+      return `n${machine + 1}: ${state.last} entries, ${state.commit} committed${next === null ? '' : `, nextIndex ${next}`}${matched === null ? '' : `, matchIndex ${matched}`}`;
+    });
+    set(this.grid, { 'aria-label': descriptions.join('; ') });
+  }
+
+  /**
+   * Returns the first index to show. Unless the user has scrolled, the range ends with the longest
+   * of these logs, and has room for a nextIndex after it.
+   * @param {State[]} states
+   */
+  scroll(states) {
+    const hidden = Math.max(0, ...states.map((state) => state.last + Number(this.hasProgress) - this.columns));
+    this.back = Math.max(0, Math.min(this.back, hidden));
+    set(this.pagers[0], { class: this.back < hidden ? '' : 'useless' });
+    set(this.pagers[1], { class: this.back > 0 ? '' : 'useless' });
+    return 1 + hidden - this.back;
+  }
+
+  /** @param {any} cell @param {State} state @param {number} index */
+  drawCell(cell, state, index) {
+    const { run } = this.player;
+    const term = termAt(state, index);
+    const isGone = index <= state.start && state.last >= index;
+    const label = term ? state.texts.at(index - state.last - 1) ?? run.entry(index, term) : '';
+    const how = !term ? (isGone ? ' gone' : ' none') : index <= state.commit ? ' committed' : index <= state.durable ? '' : ' volatile';
+    set(cell, { class: `cell ${termClass(term)}${how}${state.health === 'down' ? ' down' : ''}${term && index <= state.applied ? ' applied' : ''}`, title: label });
+    set(cell.firstChild, { text: term && run.termName ? compact(term) : '' });
+    set(cell.lastChild, { text: short(run.report ? label : label.split(' ')[0]) });
   }
 }
 
-/** Returns the first word of an entry's label, shortened to fit a cell. @param {string} text */
+/** Shortens an entry's label to fit a cell. @param {string} text */
 function short(text) {
-  const word = text.split(' ')[0];
-  return word.length > 7 ? `${word.slice(0, 6)}…` : word;
+  return text.length > 7 ? `${text.slice(0, 6)}…` : text;
 }

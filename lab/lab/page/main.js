@@ -8,9 +8,11 @@ import { Guide } from './guide.js';
 import { Lanes } from './lanes.js';
 import { list } from './list.js';
 import { Logs } from './logs.js';
+import { Output } from './output.js';
 import { Panel } from './panel.js';
 import { Player } from './player.js';
 import { Recording } from './recording.js';
+import { summary } from './report.js';
 import { Ring } from './ring.js';
 import { plays, recorded, source } from './source.js';
 import { Captions, Story } from './text.js';
@@ -166,6 +168,25 @@ function open(run, wanted, before = null, other = before?.run ?? null) {
 }
 
 /**
+ * Shows the run of a tested program, at its violation.
+ * @param {Recording} run
+ * @param {import('./report.js').Report} report
+ */
+function openReport(run, report) {
+  const its = new Player(run);
+  player = its;
+  its.t = run.verdict?.t ?? 0;
+  const views = [new Verdict(its, null), new Ring(its), new Logs(its), new Story(its), new Output(its, report), new Lanes(its), new Panel(its, null), new Timeline(its)];
+  its.views = views.map((view) => () => view.draw());
+  const [verdict, ring, logs, story, output, lanes, dock, bar] = views.map((view) => view.element);
+  document.title = `${run.title} · Tenure`;
+  main.replaceChildren(html('div', { class: 'report' },
+    html('h1', {}, run.title), html('div', { class: 'outcome' }, verdict, summary(its, report)), ring, html('div', { class: 'state' }, logs, story), output, lanes), bar);
+  bar.prepend(dock);
+  its.draw();
+}
+
+/**
  * Returns the run for the second ring: the run without the last change, or else another scene with
  * the same faults. Returns null if there is neither.
  * @param {Player} its
@@ -211,8 +232,11 @@ addEventListener('keydown', (event) => {
   event.preventDefault();
 });
 
-if (recorded) open(new Recording(JSON.parse(recorded)), { set: '', steps: [], at: null });
-else {
+if (recorded) {
+  const run = new Recording(JSON.parse(recorded));
+  if (run.report) openReport(run, run.report);
+  else open(run, { set: '', steps: [], at: null });
+} else {
   addEventListener('hashchange', follow);
   follow();
 }

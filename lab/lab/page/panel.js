@@ -53,7 +53,7 @@ export class Panel {
     const name = `n${machine + 1}`;
     const { machines } = this.player.run;
     const isCut = [...this.player.run.cutsAt(this.player.t)].filter((link) => link.split('>').includes(String(machine))).length >= 2 * (machines - 1);
-    const votes = [state.vote ? `voted for n${state.vote}` : 'has not voted', `counts ${state.members}`];
+    const votes = [state.vote ? `voted for n${state.vote}` : 'has not voted', state.members && `configuration ${state.members}`];
     const log = `${state.commit} of ${state.last} entries committed`;
     const facts = [roleOf(state), termOf(this.player.run, state), ...(state.does ? [] : votes), state.does && !state.last ? '' : log].filter(Boolean);
     /** @type {[string, string][]} */
@@ -123,9 +123,9 @@ export class Panel {
   flight(flight) {
     const { from, to, left, end, isLost, kind, term, text } = flight;
     const [name, answer] = kind.split(' ');
-    return [`${left} ${from} ${to} ${kind}`, () => [
-      html('h2', {}, `n${from + 1} → n${to + 1}: ${answer ? `answer to ${name}` : name}`),
-      html('p', {}, `“${text}”`),
+    return [`message ${this.player.run.flights.indexOf(flight)}`, () => [
+      html('h2', {}, `n${from + 1} → n${to + 1}: ${flight.name ?? (answer ? `response to ${name}` : name)}`),
+      html('p', { class: 'body' }, text),
       html('p', { class: 'quiet' }, `${term && this.player.run.termName ? `${this.player.run.termName}${term}, ` : ''}sent at ${left.toFixed(1)} ms, ${isLost ? 'lost' : `arrives at ${end.toFixed(1)} ms`}`),
     ]];
   }

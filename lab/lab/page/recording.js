@@ -20,8 +20,10 @@
  * @property {number} commit
  * @property {number} applied
  * @property {string} members The member's configuration, as text such as `n1 n2 n3`.
- * @property {string[]} texts The labels of the member's log entries, in protocols where these may
+ * @property {string[]} texts The labels of the member's last log entries, in runs where these may
  *   differ between members.
+ * @property {[number, number | null, number | null][]} [progress] A leader's view of each follower:
+ *   its machine, its nextIndex and its matchIndex.
  *
  * @typedef {object} Flight A message between two members.
  * @property {number} left The time at which the message was sent.
@@ -29,7 +31,8 @@
  * @property {boolean} isLost
  * @property {number} from
  * @property {number} to
- * @property {string} kind
+ * @property {string} kind One of the engine's constants, which selects the symbol.
+ * @property {string} [name] A tested program's own name for the kind.
  * @property {number} term
  * @property {string} text
  *
@@ -55,8 +58,10 @@ const NOTHING = {
   id: 0, health: 'down', role: 'follower', does: '', term: 0, vote: 0, leader: 0, timer: [0, 0],
   start: 0, terms: [], last: 0, durable: 0, commit: 0, applied: 0, members: '', texts: [],
 };
-/** The number of time slices by which messages are indexed. */
+/** The maximum number of time slices by which messages are indexed. */
 const SLICES = 4096;
+/** The minimum length of a slice. In a very short run, each message would be in all slices. */
+const MIN_SLICE = 5;
 /** The maximum number of messages that `flightsBetween` returns. More would be illegible. */
 const MANY = 2500;
 /** Returns whether a message is a heartbeat, or the response to one. */
@@ -83,6 +88,11 @@ export class Recording {
     const { run } = shown;
     const ms = (/** @type {number} */ us) => us / 1000;
     const orNever = (/** @type {number} */ us) => (us ? us / 1000 : Infinity);
+    this.engine = /** @type {'server' | 'paper' | 'model' | 'program'} */ (shown.engine);
+    /** Whether the Raft tester has played the run. It has whole milliseconds, and opaque disks. */
+    this.isTested = this.engine === 'paper' || this.engine === 'program';
+    this.report = /** @type {import('./report.js').Report | null} */ (shown.report);
+    this.completeFrom = ms(run.complete_from_us);
     this.title = /** @type {string} */ (shown.title);
     this.claim = /** @type {string} */ (shown.claim);
     this.source = /** @type {string} */ (shown.source);
@@ -135,7 +145,7 @@ export class Recording {
    * @returns {Flight[]}
    */
   flightsAt(t) {
-    const slice = this.slices[Math.floor((t / this.length) * SLICES)] ?? [];
+    const slice = this.slices[sliceOf(t, this.length)] ?? [];
     return slice.filter((flight) => flight.left <= t && t < flight.end);
   }
 
@@ -146,8 +156,7 @@ export class Recording {
    * @param {number} to
    */
   flightsBetween(from, to) {
-    const place = (/** @type {number} */ t) => Math.max(0, Math.min(SLICES, Math.floor((t / this.length) * SLICES)));
-    const found = new Set(this.slices.slice(place(from), place(to) + 1).flat());
+    const found = new Set(this.slices.slice(sliceOf(from, this.length), sliceOf(to, this.length) + 1).flat());
     const flights = [...found].filter((flight) => flight.end >= from && flight.left <= to);
     return flights.length > MANY ? flights.filter((flight) => !isRoutine(flight)).slice(-MANY) : flights;
   }
@@ -182,13 +191,16 @@ export class Recording {
   }
 }
 
+/** Formats a term or an index, which a faulty program may make huge. @param {number} number */
+export const compact = (number) => (number < 1e7 ? String(number) : `…${number > Number.MAX_SAFE_INTEGER ? '' : String(number).slice(-3)}`);
+
 /**
  * Formats a member's term, such as “term 3”. Returns an empty string if no term applies.
  * @param {Recording} run
  * @param {State} state
  */
 export function termOf(run, { term, does }) {
-  return run.termName && (term || !does) ? run.termName + term : '';
+  return run.termName && (term || !does) ? run.termName + compact(term) : '';
 }
 
 /**
@@ -233,9 +245,18 @@ function unroll(changes, machines) {
 function flightsOf(rows) {
   const delays = rows.filter(([, arrives]) => arrives).map(([left, arrives]) => arrives - left);
   const usual = delays.sort((one, other) => one - other)[delays.length >> 1] ?? 10_000;
-  return rows.map(([left, arrives, from, to, kind, term, text]) => ({
-    left: left / 1000, end: (arrives || left + usual) / 1000, isLost: !arrives, from, to, kind, term, text,
+  return rows.map(([left, arrives, from, to, kind, term, text, details = {}]) => ({
+    left: left / 1000, end: (arrives || Math.max(left + usual, details.dropped_us ?? 0)) / 1000, name: details.name, isLost: !arrives, from, to, kind, term, text,
   }));
+}
+
+/**
+ * Returns the number of the slice that contains time `t`, in a run of this length.
+ * @param {number} t
+ * @param {number} length
+ */
+function sliceOf(t, length) {
+  return Math.floor(Math.max(0, Math.min(t, length)) / Math.max(MIN_SLICE, length / SLICES));
 }
 
 /**
@@ -247,8 +268,7 @@ function sliced(flights, length) {
   /** @type {Flight[][]} */
   const slices = [];
   for (const flight of flights) {
-    const place = (/** @type {number} */ t) => Math.min(SLICES, Math.floor((t / length) * SLICES));
-    for (let at = place(flight.left); at <= place(flight.end); at++) (slices[at] ??= []).push(flight);
+    for (let at = sliceOf(flight.left, length); at <= sliceOf(flight.end, length); at++) (slices[at] ??= []).push(flight);
   }
   return slices;
 }

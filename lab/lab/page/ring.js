@@ -20,6 +20,8 @@ const ASIDE = 7;
 const LINGER = 25;
 /** The maximum number of client requests that are shown beside one member. */
 const SHOWN_REQUESTS = 2;
+/** The maximum number of messages on the ring. A faulty program may have thousands in flight. */
+const SHOWN_FLIGHTS = 200;
 
 /** @type {Record<string, string>} */
 const ROLES = { follower: 'follower', precandidate: 'pre-candidate', candidate: 'candidate', leader: 'leader' };
@@ -142,7 +144,7 @@ export class Ring {
 
   drawFlights() {
     const { run, t, selection } = this.player;
-    const flights = run.flightsAt(t);
+    const flights = run.flightsAt(t).slice(-SHOWN_FLIGHTS);
     const now = new Set(flights);
     for (const [flight, element] of this.shown) {
       if (now.has(flight)) continue;
@@ -155,7 +157,7 @@ export class Ring {
       const element = this.shown.get(flight) ?? this.launch(flight);
       const part = (t - flight.left) / (flight.end - flight.left || 1);
       const [from, to] = [this.places[flight.from], this.places[flight.to]];
-      const edge = (this.radius + 6) / Math.hypot(to.x - from.x, to.y - from.y);
+      const edge = (this.radius + 6) / (Math.hypot(to.x - from.x, to.y - from.y) || 1);
       // A lost message travels only half of the way.
       const { x, y } = between(from, to, edge + (1 - 2 * edge) * (flight.isLost ? part / 2 : part), ASIDE);
       const isChosen = selection !== null && 'flight' in selection && selection.flight === flight;
@@ -186,7 +188,8 @@ export class Ring {
     const open = run.requests.filter((request) => request.asked <= t && t < Math.min(request.known, run.length) + LINGER);
     /** @type {number[]} */
     const places = [];
-    const texts = open.flatMap((request) => {
+    // The newest come first, because requests that never get a response would hide all others.
+    const texts = open.reverse().flatMap((request) => {
       const place = (places[request.machine] = (places[request.machine] ?? -1) + 1);
       return place < SHOWN_REQUESTS ? [this.requestText(request, place)] : [];
     });
@@ -209,8 +212,8 @@ export class Ring {
     // Labels are above the members in the upper half of the ring, and below the other members.
     const isUpper = y < HEIGHT / 2;
     const down = isUpper ? y - this.radius - 17 - place * 16 : y + this.radius + 26 + place * 16;
-    const mark = isKnown ? ` → ${request.response}` : ' …';
-    return { x: x.toFixed(0), y: down.toFixed(0), class: isKnown ? `known ${request.response}` : 'open', text: request.text + mark };
+    const mark = isKnown ? ` → ${request.response.replace(/^(error \d+) .*/, '$1')}` : ' …';
+    return { x: x.toFixed(0), y: down.toFixed(0), class: isKnown ? `known${/^(unknown|not|error)\b/.test(request.response) ? ' failed' : ''}` : 'open', text: request.text + mark };
   }
 }
 

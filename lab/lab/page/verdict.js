@@ -32,7 +32,9 @@ export class Verdict {
     this.button = html('button', { onclick: () => this.ask() }, 'Which moment decided it?');
     this.found = html('p', { class: 'quiet', role: 'status' });
     this.element = html('section', { class: 'box checked', hidden: !verdict, 'aria-label': 'A broken rule' },
-      verdict && html('p', { class: 'verdict' }, `A rule was broken after ${verdict.t.toFixed(1)} ms (${verdict.checker}): ${verdict.cause}`),
+      verdict && html('h2', { class: 'verdict' }, `A rule was broken: ${verdict.checker} `, html('button', { onclick: () => player.rest(verdict.t) }, `at ${Number(verdict.t.toFixed(1))} ms`)),
+      verdict && html('p', { class: 'cause' }, verdict.cause),
+      verdict && html('p', { class: 'quiet' }, verdict.statement && `The rule: ${verdict.statement}`),
       verdict && branch && html('div', { class: 'choices' }, this.button), this.found);
   }
 

@@ -106,6 +106,7 @@ fn recording_of(trace: Trace, plan: &Plan) -> Recording {
         kind: words.kind,
         term: words.term,
         text: words.text,
+        ..Flight::default()
     };
     Recording {
         machines: plan.servers,
@@ -118,6 +119,7 @@ fn recording_of(trace: Trace, plan: &Plan) -> Recording {
         verdict: trace.verdict.map(|verdict| Verdict {
             at_us: verdict.at_us,
             checker: verdict.rule,
+            statement: "",
             cause: verdict.cause,
         }),
         ..Recording::default()

@@ -39,13 +39,14 @@ mod recorder;
 mod recording;
 mod state;
 mod story;
+mod tester;
 mod znodes;
 
 mod page;
 
 pub use decide::{Branches, decide};
 pub use order::{RunSpec, RunSpecError, Source};
-pub use page::{PageFile, PageQuery, catalogue, exported, page_file, page_with, shown};
+pub use page::{PageFile, PageQuery, catalogue, exported, page_file, page_with, report, shown};
 pub use play::play;
 pub use recording::{Fact, Flight, Moment, Recording, Request, Verdict};
 pub use scene::Scene;

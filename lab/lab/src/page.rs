@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use tenure_lab_models::Protocol;
+use tenure_raft_tester::Run;
 
 use crate::beside;
 use crate::decide::decide;
@@ -17,6 +18,7 @@ use crate::scene::Scene;
 use crate::scenes::{CHAPTERS, scenes};
 use crate::script::Step;
 use crate::settings::{Setting, settings_of};
+use crate::tester::{self, Report};
 
 /// A static file of the page, embedded in the binary.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,12 +48,12 @@ const STYLE_LINK: &str = "<link rel=\"stylesheet\" href=\"lab.css\">";
 const MAIN_SCRIPT: &str = "<script type=\"module\" src=\"main.js\"></script>";
 const STYLE: &str = include_str!("../page/lab.css");
 /// The page's JavaScript modules.
-const MODULES: [PageFile; 27] = files!(
+const MODULES: [PageFile; 29] = files!(
     "text/javascript; charset=utf-8":
     "address.js" "changes.js" "dom.js" "engine.js" "etcdctl.js" "futures.js" "glyphs.js" "guide.js"
     "lanes.js" "list.js" "logs.js" "main.js" "now.js" "panel.js" "player.js" "prompt.js"
-    "recording.js" "ring.js" "settings.js" "source.js" "strip.js" "text.js" "theme.js" "timeline.js"
-    "tours.js" "twin.js" "verdict.js"
+    "output.js" "recording.js" "report.js" "ring.js" "settings.js" "source.js" "strip.js" "text.js"
+    "theme.js" "timeline.js" "tours.js" "twin.js" "verdict.js"
 );
 
 /// Returns the static file with this name, if there is one. The empty name is the HTML page.
@@ -110,8 +112,27 @@ pub fn catalogue() -> String {
 
 /// Plays `order`, and returns a self-contained HTML page that shows the run without a server.
 pub fn page_with(order: &RunSpec) -> String {
+    embedded(&shown(order))
+}
+
+/// Returns a self-contained HTML page for a run of the Raft tester, with the program's own output
+/// and the command that replays the run. Of a very large run, the page has only the end.
+pub fn report(title: &str, replay_command: &str, run: &Run) -> String {
+    let shown = Shown {
+        title: title.to_owned(),
+        engine: "program",
+        term_name: TERM_NAME,
+        report: Some(Report::new(replay_command, run)),
+        run: tester::recording(&run.trace, run.plan.nodes),
+        ..Shown::default()
+    };
+    embedded(&serde_json::to_string(&shown).expect("text and numbers are JSON"))
+}
+
+/// Returns the page with the JSON of one run in it.
+fn embedded(json: &str) -> String {
     // Inside a script element, `<` could begin the closing tag.
-    let run = shown(order).replace('<', "\\u003c");
+    let run = json.replace('<', "\\u003c");
     one_file(&format!("<script type=\"application/json\" id=\"recorded\">{run}</script>"))
 }
 
@@ -171,8 +192,10 @@ const TERM_NAME: &str = "term ";
 
 /// The JSON document that the page receives for a run: the scene's texts, the settings, the
 /// interventions and the recording.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct Shown<'a> {
+    /// The implementation that ran: `server`, `model` or `program`.
+    engine: &'a str,
     title: String,
     claim: &'a str,
     source: &'a str,
@@ -189,7 +212,8 @@ struct Shown<'a> {
     unknown: &'a [&'a str],
     script: &'a [Step],
     added: &'a [Step],
-    run: &'a Recording,
+    report: Option<Report>,
+    run: Recording,
 }
 
 #[derive(Serialize)]
@@ -274,21 +298,17 @@ pub fn shown(order: &RunSpec) -> String {
             },
             script: &order.script,
             added: &order.added,
-            run: &run,
+            engine: if scene.settings.protocol.is_some() { "model" } else { "server" },
+            report: None,
+            run,
         },
         Source::Seed(seed) => Shown {
             title: format!("Seed {seed}"),
-            claim: "",
-            source: "",
-            numbers: &[],
-            captions: &[],
-            settings: Vec::new(),
-            beside: Vec::new(),
+            engine: "server",
             term_name: TERM_NAME,
-            unknown: &[],
-            script: &order.script,
             added: &order.added,
-            run: &run,
+            run,
+            ..Shown::default()
         },
     };
     serde_json::to_string(&shown).expect("text and numbers are JSON")

@@ -57,7 +57,12 @@ pub fn play(order: &RunSpec) -> Recording {
         if let Err(failure) = run.play_until((before_us + CHECK_INTERVAL_US).min(length_us)) {
             let at_us = failure.at_us;
             let violation = failure.violation;
-            verdict = Some(Verdict { at_us, checker: violation.checker, cause: violation.cause });
+            verdict = Some(Verdict {
+                at_us,
+                checker: violation.checker,
+                statement: "",
+                cause: violation.cause,
+            });
             break;
         }
         if run.now_us() == before_us {

@@ -215,6 +215,7 @@ impl Recorder {
         if health == Health::Down {
             // A crash loses the volatile state.
             (state.role, state.leader, state.timer) = (Role::Follower, 0, (0, 0));
+            state.progress.clear();
             self.latest[machine].deadline = None;
         }
         self.set(at_us, machine, state);
@@ -280,7 +281,16 @@ impl Recorder {
         let Some((kind, term, text)) = messages::describe(message, &self.names) else { return };
         let from = machine_of(from);
         let to = machine_of(to);
-        self.recording.flights.push(Flight { left_us, arrives_us, from, to, kind, term, text });
+        self.recording.flights.push(Flight {
+            left_us,
+            arrives_us,
+            from,
+            to,
+            kind,
+            term,
+            text,
+            ..Flight::default()
+        });
     }
 
     fn cut(&mut self, at_us: u64, links: &[(usize, usize)]) {

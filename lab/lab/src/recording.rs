@@ -17,6 +17,8 @@ pub struct Recording {
     pub hash: String,
     /// Whether the recording ends early because it reached its size limit.
     pub is_cut_short: bool,
+    /// The time before which the recording of a tested program has gaps, to limit its size.
+    pub complete_from_us: u64,
     /// The states of all members over time.
     #[serde(serialize_with = "write_changes")]
     pub(crate) states: Vec<Seen>,
@@ -39,7 +41,7 @@ pub struct Recording {
 
 /// A message from one machine to another, with its send and arrival times. Serialized as a JSON
 /// array.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Flight {
     /// The time at which the message was sent, in microseconds.
     pub left_us: u64,
@@ -55,12 +57,29 @@ pub struct Flight {
     pub term: u64,
     /// A description of the message's content.
     pub text: String,
+    /// The properties that most messages do not have.
+    pub(crate) details: Details,
+}
+
+/// The optional properties of a [`Flight`].
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize)]
+pub(crate) struct Details {
+    /// A tested program's own name for the kind of the message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) name: Option<String>,
+    /// The time until which a lost message was in flight, unless it was lost at once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) dropped_us: Option<u64>,
 }
 
 impl Serialize for Flight {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Flight { left_us, arrives_us, from, to, kind, term, text } = self;
-        (left_us, arrives_us, from, to, kind, term, text).serialize(serializer)
+        let Flight { left_us, arrives_us, from, to, kind, term, text, details } = self;
+        if *details == Details::default() {
+            (left_us, arrives_us, from, to, kind, term, text).serialize(serializer)
+        } else {
+            (left_us, arrives_us, from, to, kind, term, text, details).serialize(serializer)
+        }
     }
 }
 
@@ -112,6 +131,8 @@ pub struct Verdict {
     /// The name of the checker, as in docs/internals/simulation.md. For a protocol other than Raft,
     /// the name of the violated rule.
     pub checker: &'static str,
+    /// The definition of the rule, if the Raft tester has checked it; otherwise empty.
+    pub statement: &'static str,
     /// A description of the violation.
     pub cause: String,
 }

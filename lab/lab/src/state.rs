@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use serde::{Serialize, Serializer};
 use tenure_raft::{Index, RaftLog, RoleKind};
-use tenure_sim::MemberView;
+use tenure_sim::{MemberView, machine_of};
 
 use crate::labels;
 
@@ -35,6 +35,9 @@ pub enum Role {
     /// The member has won the election of its term.
     Leader,
 }
+
+/// A follower's machine, nextIndex and matchIndex. A tested program need not report the indexes.
+type Progress = (usize, Option<u64>, Option<u64>);
 
 /// The displayed state of a member at one moment. In numeric fields, 0 stands for none.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -70,9 +73,11 @@ pub struct State {
     pub applied: u64,
     /// The configuration that the member uses, as text such as `n1 n2 n3`.
     pub members: Rc<str>,
-    /// The labels of the member's log entries. Empty for Raft, where index and term identify an
-    /// entry; in other protocols the content may differ between members.
+    /// The labels of the member's last log entries. Empty for the server's Raft, where index and
+    /// term identify an entry; elsewhere the content may differ between members.
     pub texts: Rc<Vec<String>>,
+    /// A leader's view of each follower: its machine, its nextIndex and its matchIndex.
+    pub progress: Vec<Progress>,
 }
 
 impl State {
@@ -110,6 +115,9 @@ impl State {
                 members.into()
             },
             texts: Rc::default(),
+            progress: (node.next_indexes().zip(node.match_indexes()))
+                .map(|((id, next), (_, matched))| (machine_of(id), Some(next.0), Some(matched.0)))
+                .collect(),
         }
     }
 
@@ -205,6 +213,8 @@ struct Change<'a> {
     members: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     texts: Option<&'a [String]>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    progress: Option<&'a [Progress]>,
 }
 
 /// Serializes `states` as a sequence of `Change`s, each relative to the previous state of the same
@@ -248,5 +258,6 @@ fn change_of<'a>(seen: &'a Seen, old: &State) -> Change<'a> {
         applied: new(now.applied, old.applied),
         members: (now.members != old.members).then_some(&*now.members),
         texts: (now.texts != old.texts).then(|| now.texts.as_slice()),
+        progress: (now.progress != old.progress).then_some(&now.progress),
     }
 }

@@ -1,5 +1,5 @@
 //! `tenure lab`: serves the laboratory's page on this machine, exports it as a static site, or
-//! records one run as an HTML file.
+//! records one run as an HTML file. Its subcommands are those of `tenure-grader`.
 //!
 //! The engine is `tenure-lab`, which plays scenes in the simulator. This module adds the HTTP
 //! server and the file I/O.
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use tenure_lab::{RunSpec, RunSpecError, decide, exported, page_with, play, scenes};
+use tenure_lab::{RunSpec, RunSpecError, decide, exported, page_with, play, report, scenes};
 use tokio::net::TcpListener;
 
 use crate::stdout::{print_line, write};
@@ -28,7 +28,10 @@ pub(crate) fn default_url() -> String {
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "A run is a scene name (see --list, or the page's URL), or a number: \
         a seed, as in `tenure sim`.")]
+#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct LabArguments {
+    #[command(subcommand)]
+    command: Option<tenure_grader::Command>,
     /// The local port; 0 for any free port
     #[arg(long, default_value_t = DEFAULT_PORT)]
     port: u16,
@@ -64,6 +67,9 @@ pub(crate) struct LabArguments {
 
 /// Runs `tenure lab`.
 pub(crate) fn main(arguments: &LabArguments) -> ExitCode {
+    if let Some(command) = &arguments.command {
+        return tenure_grader::main(command, report);
+    }
     let result = if arguments.list {
         for scene in scenes() {
             print_line(&format!("{:<20} {}: {}", scene.name, scene.title, scene.claim));
