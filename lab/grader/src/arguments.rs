@@ -15,7 +15,8 @@ pub enum Command {
     /// Run one node of the paper's Raft, as a program for `tenure lab test`
     Node {
         /// Mistakes that the node makes
-        #[arg(long = "mistake", value_name = "NAME", value_delimiter = ',', value_parser = switch())]
+        #[arg(long = "mistake", value_name = "NAME")]
+        #[arg(value_delimiter = ',', value_parser = switch())]
         mistakes: Vec<Switch>,
     },
 }
@@ -31,7 +32,7 @@ pub struct TestArguments {
     #[arg(long = "stage", value_name = "NAME", value_delimiter = ',', value_parser = stage())]
     pub(crate) stages: Vec<Stage>,
     /// The number of seeds for each stage
-    #[arg(long, value_name = "N", default_value_t = 300, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 300, value_parser = positive())]
     pub(crate) seeds: u32,
     /// The first seed
     #[arg(long, value_name = "SEED", default_value_t = 1)]
@@ -55,7 +56,7 @@ pub struct TestArguments {
     #[arg(long, value_name = "FILE")]
     pub(crate) junit: Option<PathBuf>,
     /// The real time that a node may take to start, or to handle one input
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = positive())]
     pub(crate) step_timeout: u32,
     /// The command that starts one node
     #[arg(value_name = "PROGRAM", required = true, trailing_var_arg = true)]
@@ -77,6 +78,10 @@ fn flag_value(rule: Rule) -> String {
     rule.name().to_lowercase().replace(' ', "-")
 }
 
+fn positive() -> impl TypedValueParser<Value = u32> {
+    value_parser!(u32).range(1..)
+}
+
 fn stage() -> impl TypedValueParser<Value = Stage> {
     PossibleValuesParser::new(Stage::ALL.map(Stage::name))
         .try_map(|name| Stage::ALL.into_iter().find(|it| it.name() == name).ok_or("unknown stage"))
@@ -84,7 +89,8 @@ fn stage() -> impl TypedValueParser<Value = Stage> {
 
 fn switch() -> impl TypedValueParser<Value = Switch> {
     let switches = || Switch::ALL.iter().copied();
-    PossibleValuesParser::new(switches().map(|it| PossibleValue::new(it.name()).help(it.label())))
+    let help = |it: Switch| format!("{} (stage {})", it.label(), it.stage().name());
+    PossibleValuesParser::new(switches().map(|it| PossibleValue::new(it.name()).help(help(it))))
         .try_map(move |name| switches().find(|it| it.name() == name).ok_or("unknown mistake"))
 }
 

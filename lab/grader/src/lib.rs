@@ -22,8 +22,6 @@ use tenure_lab_models::raft::{Node, Switch};
 
 pub use arguments::{Command, TestArguments};
 pub use grade::Render;
-pub use processes::Processes;
-pub use stage::{StageResult, Tester};
 
 /// The exit status if the tester could not do its work, as for invalid arguments.
 const CANNOT_TEST: u8 = 2;

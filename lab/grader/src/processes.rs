@@ -8,7 +8,7 @@ use tenure_raft_tester::{NodeId, Program, ProgramError};
 use crate::process::Process;
 
 /// A program whose nodes are child processes. Dropping it kills them and their descendants.
-pub struct Processes {
+pub(crate) struct Processes {
     command: Vec<String>,
     step_timeout: Duration,
     /// Whether a node's process is kept for its next `init`, which is much faster than a new one.
@@ -19,7 +19,7 @@ pub struct Processes {
 impl Processes {
     /// Returns a program that starts one process for each node, with `command`: an executable and
     /// its arguments. A node may take `step_timeout` of real time for each input.
-    pub fn new(command: &[String], step_timeout: Duration) -> Processes {
+    pub(crate) fn new(command: &[String], step_timeout: Duration) -> Processes {
         assert!(!command.is_empty(), "a command has an executable");
         let command = command.to_vec();
         Processes { command, step_timeout, is_reusing: true, running: BTreeMap::new() }

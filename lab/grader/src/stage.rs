@@ -9,91 +9,90 @@ use crate::processes::Processes;
 
 /// The interval, in seeds, at which a passing run is repeated with new processes.
 const CONFIRMATION_INTERVAL: u64 = 100;
+/// The number of faults above which a shrunk run is hard to read, so that later seeds are tried.
+const READABLE_FAULTS: usize = 10;
+/// The maximum number of failures that are shrunk in a stage.
+const MAX_FAILURES: usize = 4;
 
 /// A program under test, and the options of its test.
-pub struct Tester {
-    /// The program.
-    pub program: Processes,
+pub(crate) struct Tester {
+    pub(crate) program: Processes,
     /// The rules that are not checked.
-    pub ignored: Vec<Rule>,
+    pub(crate) ignored: Vec<Rule>,
     /// Whether a failure is shrunk.
-    pub is_shrinking: bool,
+    pub(crate) is_shrinking: bool,
 }
 
 /// The result of a stage.
-pub struct StageResult {
-    /// The stage.
-    pub stage: Stage,
-    /// The last seed that was run.
-    pub seed: u64,
+pub(crate) struct StageResult {
+    pub(crate) stage: Stage,
+    /// The seed that failed, or else the last one.
+    pub(crate) seed: u64,
     /// The run of that seed. The stage has failed if it violates a rule.
-    pub run: Run,
+    pub(crate) run: Run,
     /// The number of faults that the run had before it was shrunk.
-    pub original_faults: usize,
-    /// The number of seeds that passed.
-    pub passed: u64,
-    /// The number of those seeds whose history was too complex to check for linearizability.
-    pub inconclusive: u64,
-    /// The simulated time of the seeds that passed.
-    pub simulated: Duration,
+    pub(crate) original_faults: usize,
+    pub(crate) totals: Totals,
     /// The real time of the stage, including the shrinking.
-    pub elapsed: Duration,
+    pub(crate) elapsed: Duration,
+}
+
+/// The sums over the seeds that passed.
+#[derive(Default)]
+pub(crate) struct Totals {
+    pub(crate) passed: usize,
+    /// The number of seeds whose history was too complex to check for linearizability.
+    pub(crate) inconclusive: usize,
+    pub(crate) simulated: Duration,
 }
 
 impl Tester {
-    /// Runs `seeds`, of which there must be at least one, until one fails. Calls `on_progress` with
-    /// a line of text after each seed, and while a failure is shrunk.
-    pub fn run_stage(
+    /// Runs `seeds`, of which there must be at least one, until one fails with few faults. Calls
+    /// `on_progress` with a line of text before each seed, and while a failure is shrunk.
+    pub(crate) fn run_stage(
         &mut self,
         stage: Stage,
         seeds: Range<u64>,
         on_progress: &mut dyn FnMut(&str),
     ) -> StageResult {
         let began = Instant::now();
-        let total = seeds.end - seeds.start;
-        let mut passed = 0;
-        let mut inconclusive = 0;
-        let mut simulated = Duration::ZERO;
-        loop {
-            on_progress(&format!("{passed} of {total} seeds"));
-            let seed = seeds.start + passed;
+        let mut totals = Totals::default();
+        let mut last_pass = None;
+        let mut failures = Vec::new();
+        for (done, seed) in (0..).zip(seeds.clone()) {
+            on_progress(&format!("{done} of {} seeds", seeds.end - seeds.start));
             let case = Case::new(stage, seed, &self.ignored);
             let mut run = case.run(&mut self.program);
             let original_faults = run.plan.faults();
-            if run.violated().is_some() || passed % CONFIRMATION_INTERVAL == 0 {
+            if run.violated().is_some() || done % CONFIRMATION_INTERVAL == 0 {
                 run = self.confirm(run);
             }
-            match run.violated() {
-                None => {
-                    passed += 1;
-                    inconclusive += u64::from(run.trace.is_inconclusive);
-                    simulated += Duration::from_millis(run.trace.length_ms);
-                }
-                Some(rule) if self.is_shrinking && rule != Rule::Determinism => {
-                    let mut on_shrunk = |run: &Run| {
-                        let steps = run.plan.steps.len();
-                        on_progress(&format!("seed {seed} fails; shrinking, {steps} steps left"));
-                    };
-                    on_shrunk(&run);
-                    run = shrink(&mut self.program, &case, run, &mut on_shrunk);
-                    run = self.confirm(run);
-                }
-                Some(_) => {}
-            }
-            if run.violated().is_some() || passed == total {
-                let elapsed = began.elapsed();
-                return StageResult {
-                    stage,
-                    seed,
-                    run,
-                    original_faults,
-                    passed,
-                    inconclusive,
-                    simulated,
-                    elapsed,
+            let Some(rule) = run.violated() else {
+                totals.passed += 1;
+                totals.inconclusive += usize::from(run.trace.is_inconclusive);
+                totals.simulated += Duration::from_millis(run.trace.length_ms);
+                last_pass = Some((seed, run, original_faults));
+                continue;
+            };
+            let is_shrinking = self.is_shrinking && !matches!(rule, Rule::Determinism | Rule::Hang);
+            if is_shrinking {
+                let mut on_shrunk = |run: &Run| {
+                    let steps = run.plan.steps.len();
+                    on_progress(&format!("seed {seed} fails; shrinking, {steps} steps left"));
                 };
+                on_shrunk(&run);
+                run = shrink(&mut self.program, &case, run, &mut on_shrunk);
+                run = self.confirm(run);
+            }
+            let is_final = !is_shrinking || run.plan.faults() <= READABLE_FAULTS;
+            failures.push((seed, run, original_faults));
+            if is_final || failures.len() == MAX_FAILURES {
+                break;
             }
         }
+        let shortest = failures.into_iter().min_by_key(|(_, run, _)| run.plan.faults());
+        let (seed, run, original_faults) = shortest.or(last_pass).expect("a stage has a seed");
+        StageResult { stage, seed, run, original_faults, totals, elapsed: began.elapsed() }
     }
 
     /// Repeats `run` with a new process for each start of a node. If the output differs, that is

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tenure_raft_tester::protocol::quote;
 use tenure_raft_tester::{EventKind, Rule, Stage, Trace, Violation};
 
-use crate::stage::StageResult;
+use crate::stage::{StageResult, Totals};
 
 /// The maximum number of events in the description of a failure, besides earlier faults.
 const MAX_EVENTS: usize = 30;
@@ -63,12 +63,13 @@ pub(crate) fn printable(text: &str) -> String {
 
 /// Describes the result of a stage.
 pub(crate) fn describe(result: &StageResult) -> String {
-    let StageResult { stage, seed, run, passed, inconclusive, simulated, elapsed, .. } = result;
+    let StageResult { stage, seed, run, totals, elapsed, .. } = result;
+    let Totals { passed, inconclusive, simulated } = totals;
     let name = stage.name();
     let Some(violation) = &run.trace.violation else {
         let mut parts = vec![format!(
             "{name:<12} passed {}: {:.0} s of simulated time in {:.1} s",
-            count(*passed as usize, "seed"),
+            count(*passed, "seed"),
             simulated.as_secs_f64(),
             elapsed.as_secs_f64()
         )];
