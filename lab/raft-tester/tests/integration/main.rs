@@ -1,0 +1,138 @@
+//! Tests with canned output, for the rules and inputs that no switch of the paper's Raft reaches.
+//! `tenure-lab-models` tests the rest of the tester.
+
+#![forbid(unsafe_code)]
+
+use std::collections::VecDeque;
+
+use serde_json::{Value, json};
+use tenure_raft_tester::{
+    Ending, NodeId, Plan, Program, ProgramError, Rule, Trace, parse_script, play,
+};
+
+/// A program whose output is a function of its input line. The `init_ok` is added.
+struct Canned<F> {
+    respond: F,
+    output: VecDeque<String>,
+}
+
+impl<F: FnMut(&Value) -> Vec<String>> Program for Canned<F> {
+    fn start(&mut self, _: NodeId) -> Result<(), ProgramError> {
+        let body = json!({ "type": "init_ok", "lockstep": 1, "election_timeout": 300 });
+        self.output = [line("c0", &body)].into();
+        Ok(())
+    }
+
+    fn send(&mut self, _: NodeId, line: &str) -> Result<(), ProgramError> {
+        self.output.extend((self.respond)(&serde_json::from_str(line).unwrap()));
+        Ok(())
+    }
+
+    fn receive(&mut self, _: NodeId) -> Result<String, ProgramError> {
+        Ok(self.output.pop_front().unwrap())
+    }
+
+    fn take_stderr(&mut self, _: NodeId) -> String {
+        String::new()
+    }
+
+    fn abort(&mut self, _: NodeId) {}
+}
+
+fn line(destination: &str, body: &impl std::fmt::Display) -> String {
+    format!(r#"{{"src":"n1","dest":"{destination}","body":{body}}}"#)
+}
+
+fn idle(wake: Option<u64>, state: &Value) -> String {
+    line("lab", &json!({ "type": "idle", "wake": wake, "state": state }))
+}
+
+/// Plays a script on a single node.
+fn run(script: &str, ending: Ending, respond: impl FnMut(&Value) -> Vec<String>) -> Trace {
+    let steps = parse_script(script, 1).unwrap();
+    let plan = Plan { steps, ending, snapshot_entries: Some(1), ..Plan::new(1, 1, 100) };
+    play(&mut Canned { respond, output: VecDeque::new() }, &plan)
+}
+
+fn rule(trace: Trace) -> Option<Rule> {
+    trace.violation.map(|violation| violation.rule)
+}
+
+#[test]
+fn an_illegal_change_of_state_violates_its_rule() {
+    let log = json!([{ "term": 1, "command": "a" }, { "term": 2, "command": "b" }]);
+    let before = json!({ "role": "leader", "term": 2, "commit_index": 1, "log": log });
+    for (change, expected) in [
+        (json!({ "commit_index": 2, "log_from": 3, "log": null }), None),
+        (json!({ "term": 1 }), Some(Rule::MonotonicTerm)),
+        (json!({ "commit_index": 0 }), Some(Rule::MonotonicCommit)),
+        (json!({ "log_from": 2, "log": [] }), Some(Rule::LeaderAppendOnly)),
+        (json!({ "role": "follower", "log": [{ "term": 1 }] }), Some(Rule::LogMatching)),
+        (
+            json!({ "role": "follower", "snapshot_index": 1, "snapshot_term": 2, "log": [] }),
+            Some(Rule::StateMachineSafety),
+        ),
+        (json!({ "log_from": u32::MAX }), Some(Rule::Protocol)),
+        (json!({ "snapshot_index": u64::MAX }), Some(Rule::Protocol)),
+        (json!({ "commitIndex": 1 }), Some(Rule::Protocol)),
+        (json!({ "log": [{ "term": 0 }] }), Some(Rule::Protocol)),
+    ] {
+        let mut after = before.clone();
+        after.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());
+        let mut lines = vec![idle(None, &after), idle(Some(1), &before)];
+        let trace = run("", Ending::Stop, |_| Vec::from_iter(lines.pop()));
+        assert_eq!(rule(trace), expected, "{change}");
+    }
+}
+
+/// Returns a node that has no keys but `z`, with `value`, and that responds to writes with `write`.
+fn server(write: Value, value: u64, state: Value) -> impl FnMut(&Value) -> Vec<String> {
+    move |input| {
+        let mut body = match input["body"]["type"].as_str() {
+            Some("write") => write.clone(),
+            Some("read") => json!({ "type": "read_ok", "value": value }),
+            _ => return vec![idle(None, &state)],
+        };
+        body["in_reply_to"] = input["body"]["msg_id"].clone();
+        vec![line(input["src"].as_str().unwrap(), &body), idle(None, &state)]
+    }
+}
+
+#[test]
+fn only_a_definite_error_promises_that_a_write_has_no_effect() {
+    for (code, expected) in [(11, Some(Rule::Linearizability)), (13, None), (1000, None)] {
+        let node = server(json!({ "type": "error", "code": code }), 1, Value::Null);
+        assert_eq!(rule(run("1 put n1 z, 2 get n1 z", Ending::Stop, node)), expected);
+    }
+}
+
+#[test]
+fn each_ending_requires_its_progress() {
+    let ok = json!({ "type": "write_ok" });
+    let refusal = json!({ "type": "error", "code": 11 });
+    for (role, write, ending, expected) in [
+        ("candidate", &ok, Ending::Elect, Some(Rule::Liveness)),
+        ("leader", &refusal, Ending::Elect, None),
+        ("leader", &refusal, Ending::Serve, Some(Rule::Liveness)),
+        ("leader", &ok, Ending::Serve, None),
+        ("leader", &ok, Ending::Compact, Some(Rule::LogCompaction)),
+    ] {
+        let log = vec![json!({ "term": 1 }); 4];
+        let state = json!({ "role": role, "term": 1, "commit_index": 4, "log": log });
+        assert_eq!(rule(run("", ending, server(write.clone(), 1, state))), expected, "{ending:?}");
+    }
+}
+
+#[test]
+fn a_crash_keeps_exactly_the_lines_before_it() {
+    // This number would not survive a conversion to a float.
+    let body = r#"{"type":"x","id":123456789012345678901234567890}"#;
+    let store = |values: &str| line("lab", &format!(r#"{{"type":"store","values":{values}}}"#));
+    let trace = run("1 interrupt n1, 1 put n1 a", Ending::Stop, |input| {
+        let lines = [store(r#"{"a":1}"#), line("n1", &body), store(r#"{"b":2}"#)];
+        let lines = lines.into_iter().filter(|_| input["body"]["type"] == "write");
+        lines.chain([idle(None, &Value::Null)]).collect()
+    });
+    assert!(trace.exchanges[2].input.contains(r#""stored":{"a":1}"#));
+    assert!(trace.exchanges[3].input.contains(body));
+}
