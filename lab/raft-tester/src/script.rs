@@ -52,7 +52,7 @@ pub enum Operation {
     Put,
     /// Reads the value.
     Get,
-    /// Replaces the value that a client saw last (compare-and-set).
+    /// Compares and sets. Most expect the value that a client saw last.
     Cas,
 }
 

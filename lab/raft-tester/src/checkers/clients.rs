@@ -149,7 +149,9 @@ impl Clients {
             }
             Operation::Cas => {
                 let mut earlier = self.calls.iter().rev().filter(|call| call.key == key);
-                let from = earlier.find_map(Call::observed).unwrap_or(0);
+                // Some expect the next request's value. They fail, unless they are applied again.
+                let seen = earlier.find_map(Call::observed).filter(|_| !number.is_multiple_of(3));
+                let from = seen.unwrap_or(number + 1);
                 let body = json!({ "type": "cas", "from": from, "to": number });
                 (Command::Cas { from, to: number }, format!("cas {key} {from}→{number}"), body)
             }

@@ -36,10 +36,11 @@ enum Kind {
     Comeback,
     Crash,
     Interrupt,
+    Forward,
 }
 
 /// The kinds of attack, each with its first stage and its maximum weight.
-const KINDS: [(Kind, Stage, u64); 11] = [
+const KINDS: [(Kind, Stage, u64); 12] = [
     (Kind::Repair, Stage::Election, 3),
     (Kind::Failover, Stage::Election, 12),
     (Kind::Partition, Stage::Election, 3),
@@ -51,6 +52,7 @@ const KINDS: [(Kind, Stage, u64); 11] = [
     (Kind::Comeback, Stage::Replication, 3),
     (Kind::Crash, Stage::Persistence, 5),
     (Kind::Interrupt, Stage::Persistence, 4),
+    (Kind::Forward, Stage::KeyValue, 2),
 ];
 
 /// Draws the attacks of a case.
@@ -82,6 +84,7 @@ impl Attack {
             Kind::Comeback => nemesis.come_back(),
             Kind::Crash => nemesis.crash(),
             Kind::Interrupt => nemesis.interrupt(),
+            Kind::Forward => nemesis.overtake_forwarded_write(),
         }?;
         nemesis.wait()
     }
@@ -277,8 +280,28 @@ impl Nemesis<'_, '_> {
             let keys = if self.stage == Stage::KeyValue { 2 } else { 6 };
             let key = char::from(b'a' + self.random.below(keys) as u8);
             self.cluster.apply(Action::Request(node, operation, key))?;
+            if operation == Operation::Cas {
+                self.cluster.apply(Action::Request(node, operation, key))?;
+            }
         }
         Ok(())
+    }
+
+    /// Writes at a follower whose messages are duplicated, and then at the leader. A read shows
+    /// whether a copy of the first write has taken effect after the second.
+    fn overtake_forwarded_write(&mut self) -> Result<(), Violation> {
+        self.await_leader()?;
+        let leader = self.leader();
+        let follower = self.other_than(leader);
+        if !self.cluster.capabilities.ordered_links {
+            self.cluster.apply(Action::Break(LinkFault::Double, Links::One((follower, leader))))?;
+        }
+        self.cluster.apply(Action::Request(follower, Operation::Put, 'a'))?;
+        self.sleep(self.timeout_ms / 3)?;
+        self.cluster.apply(Action::Request(leader, Operation::Put, 'a'))?;
+        self.sleep(self.timeout_ms)?;
+        let reader = self.any_node();
+        self.cluster.apply(Action::Request(reader, Operation::Get, 'a'))
     }
 
     fn crash(&mut self) -> Result<(), Violation> {
