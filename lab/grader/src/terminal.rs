@@ -107,13 +107,15 @@ fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// Lists all faults and repairs, and the last other events before the violation.
+/// Lists all faults and repairs, the requests that the violation cites, and the last events.
 fn events(trace: &Trace, violation: &Violation) -> Vec<String> {
     let end = trace.events.partition_point(|event| event.at_ms <= violation.at_ms);
     let mut lines = Vec::new();
     for (position, event) in trace.events[..end].iter().enumerate() {
         let is_fault = event.kind == EventKind::Fault;
-        if is_fault || event.kind == EventKind::Repair || position + MAX_EVENTS >= end {
+        let request = event.text.split(['“', '”']).nth(1);
+        let is_cited = request.is_some_and(|text| violation.cause.contains(&format!("“{text}”")));
+        if is_fault || is_cited || event.kind == EventKind::Repair || position + MAX_EVENTS >= end {
             let mark = if is_fault { '!' } else { ' ' };
             lines.push(format!("  {:>6} ms {mark} {}", event.at_ms, event.text));
         } else {

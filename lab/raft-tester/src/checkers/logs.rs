@@ -19,6 +19,8 @@ pub(crate) struct Logs {
     created: BTreeMap<(u64, u64), Created>,
     /// The committed entries by index, without those that were compacted before they were reported.
     committed: BTreeMap<u64, Committed>,
+    /// The latest loss of each entry in words, by index, term and node.
+    losses: BTreeMap<(u64, u64, NodeId), String>,
 }
 
 struct Created {
@@ -47,6 +49,7 @@ impl Logs {
         let Transition { node, before, after, .. } = *change;
         let has_log_changed = !Rc::ptr_eq(&before.log, &after.log);
         if has_log_changed {
+            self.record_losses(change);
             findings.extend(check_append_only(change));
             findings.extend(self.check_matching(change));
         }
@@ -64,7 +67,17 @@ impl Logs {
             findings.extend(self.check_leaders(change));
             findings.extend(self.check_majority(change));
         }
-        findings.extend(check_match_indexes(change));
+        findings.extend(self.check_match_indexes(change));
+    }
+
+    /// Remembers deleted entries, because a leader may notice nothing until a later reply arrives.
+    fn record_losses(&mut self, change: &Transition<'_>) {
+        let Transition { at_ms, node, before, after, .. } = *change;
+        let verb = if change.is_restart { "restarted without" } else { "deleted" };
+        for (index, entry) in before.entries().filter(|(at, entry)| !after.contains(*at, entry)) {
+            let text = format!("{node} {verb} that entry at {at_ms} ms");
+            self.losses.insert((index, entry.term, node), text);
+        }
     }
 
     /// Checks the induction step of Log Matching: the same command, and the same previous term.
@@ -179,12 +192,47 @@ impl Logs {
             _ => format!("only on {}", names(&holders, " and ")),
         };
         let cause = if holders.contains(&node) {
-            format!("{node} commits entry {index} of term {}, which is {place}", entry.term)
+            let term = entry.term;
+            let mut others = change.nodes().filter(|(id, _)| !holders.contains(id));
+            let loss = others.find_map(|(id, _)| self.losses.get(&(index, term, id)));
+            let loss = loss.map(|text| format!("; {text}")).unwrap_or_default();
+            format!("{node} commits entry {index} of term {term}, which is {place}{loss}")
         } else {
             let verb = if change.is_restart { "restarts without" } else { "deletes" };
             format!("{node} {verb} {}, and which is now {place}", committed.describe(index))
         };
         Some((Rule::MajorityCommit, cause))
+    }
+
+    fn check_match_indexes(&self, change: &Transition<'_>) -> Option<Finding> {
+        let check = |leader: NodeId, state: &NodeState, follower: NodeId, index: u64| {
+            // A leader of a later term may have replaced the follower's entries.
+            let theirs = change.states.get(follower.0).filter(|it| it.term <= state.term)?;
+            let has_entry = match state.entry(index) {
+                Some(entry) => theirs.contains(index, entry),
+                None => index <= theirs.last_index().min(state.snapshot_index),
+            };
+            if has_entry {
+                return None;
+            }
+            let reason = if index > state.last_index() {
+                format!("its own log ends at index {}", state.last_index())
+            } else {
+                let loss =
+                    state.entry(index).and_then(|it| self.losses.get(&(index, it.term, follower)));
+                loss.cloned().unwrap_or(format!("{follower} does not have that entry"))
+            };
+            let cause = format!(
+                "{leader}, the leader of term {}, has matchIndex {index} for {follower}, \
+                 but {reason}",
+                state.term
+            );
+            Some((Rule::MatchIndex, cause))
+        };
+        change.nodes().find_map(|(leader, state)| {
+            let mut followers = state.match_index.iter().filter(|(id, _)| **id != leader);
+            followers.find_map(|(follower, index)| check(leader, state, *follower, *index))
+        })
     }
 }
 
@@ -199,36 +247,4 @@ fn check_append_only(change: &Transition<'_>) -> Option<Finding> {
         change.node, change.after.term
     );
     Some((Rule::LeaderAppendOnly, cause))
-}
-
-fn check_match_indexes(change: &Transition<'_>) -> Option<Finding> {
-    let check = |leader: NodeId, state: &NodeState, follower: NodeId, index: u64| {
-        // A leader of a later term may have replaced the follower's entries.
-        let theirs = change.states.get(follower.0).filter(|it| it.term <= state.term)?;
-        let has_entry = match state.entry(index) {
-            Some(entry) => theirs.contains(index, entry),
-            None => index <= theirs.last_index().min(state.snapshot_index),
-        };
-        if has_entry {
-            return None;
-        }
-        let reason = if index > state.last_index() {
-            format!("its own log ends at index {}", state.last_index())
-        } else if change.node != follower {
-            format!("{follower} does not have that entry")
-        } else if change.is_restart {
-            format!("{follower} restarts without that entry")
-        } else {
-            format!("{follower} deletes that entry")
-        };
-        let cause = format!(
-            "{leader}, the leader of term {}, has matchIndex {index} for {follower}, but {reason}",
-            state.term
-        );
-        Some((Rule::MatchIndex, cause))
-    };
-    change.nodes().find_map(|(leader, state)| {
-        let mut followers = state.match_index.iter().filter(|(id, _)| **id != leader);
-        followers.find_map(|(follower, index)| check(leader, state, *follower, *index))
-    })
 }

@@ -63,12 +63,40 @@ impl Cluster<'_> {
     fn await_progress(&mut self) -> Result<(), Violation> {
         let is_elected = |it: &Self| !it.has_states() || it.accepted_term().is_some();
         if !self.run_until(self.deadline_ms(), is_elected)? {
-            return Err(self.stalled("there is no leader whom all running nodes follow"));
+            return Err(
+                self.stalled(&format!("there is no leader whom all follow: {}", self.roles()))
+            );
         }
         if self.plan.ending >= Ending::Serve {
             self.await_response(Operation::Put, PROBE_KEY)?;
         }
         Ok(())
+    }
+
+    fn roles(&self) -> String {
+        let describe = |node: NodeId| {
+            let state = &self.states[node.0];
+            let role = format!("{:?}", state.role).to_lowercase();
+            let timer = if self.next_tick_ms(node).is_some() { "" } else { " without a timer" };
+            format!("{node} is a {role} in term {}{timer}", state.term)
+        };
+        self.running().into_iter().map(describe).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Describes how far `node` is, and how far the leader takes it to be.
+    fn progress_of(&self, node: NodeId) -> String {
+        let state = &self.states[node.0];
+        let leaders_view = self.leader().and_then(|leader| {
+            let next = self.states[leader.0].next_index.get(&node)?;
+            let matched = self.states[leader.0].match_index.get(&node)?;
+            Some(format!(", and {leader} has nextIndex {next} and matchIndex {matched} for it"))
+        });
+        format!(
+            "it has commitIndex {} and last index {}{}",
+            state.commit_index,
+            state.last_index(),
+            leaders_view.unwrap_or_default()
+        )
     }
 
     /// Returns the leader's term, if all other running nodes are followers in that term.
@@ -113,7 +141,9 @@ impl Cluster<'_> {
         let mut term = None;
         while let Some(node) = behind(self) {
             if self.now_ms >= deadline_ms {
-                return Err(self.stalled(&format!("{node} has not committed entry {target}")));
+                let progress = self.progress_of(node);
+                let symptom = format!("{node} has not committed entry {target}: {progress}");
+                return Err(self.stalled(&symptom));
             }
             self.run_until(self.now_ms + self.capabilities.timeout_ms(), |it| {
                 behind(it).is_none()
