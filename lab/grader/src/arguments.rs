@@ -7,11 +7,21 @@ use clap::value_parser;
 use tenure_lab_models::raft::Switch;
 use tenure_raft_tester::{Rule, Stage};
 
+use crate::starter::Language;
+
 /// A subcommand of `tenure lab`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum Command {
     /// Test your own Raft, in any language, under simulated faults
     Test(TestArguments),
+    /// Write a program that handles the tester's protocol, and leaves Raft to you
+    Starter {
+        /// The programming language
+        language: Language,
+        /// The directory for the program's files
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+    },
     /// Run one node of the paper's Raft, as a program for `tenure lab test`
     Node {
         /// Mistakes that the node makes

@@ -13,6 +13,7 @@ mod processes;
 mod grade;
 mod junit;
 mod stage;
+mod starter;
 mod terminal;
 
 use std::io::{BufRead, Write};
@@ -22,6 +23,7 @@ use tenure_lab_models::raft::{Node, Switch};
 
 pub use arguments::{Command, TestArguments};
 pub use grade::Render;
+pub use starter::Language;
 
 /// The exit status if the tester could not do its work, as for invalid arguments.
 const CANNOT_TEST: u8 = 2;
@@ -30,6 +32,9 @@ const CANNOT_TEST: u8 = 2;
 pub fn main(command: &Command, render: Render) -> ExitCode {
     let result = match command {
         Command::Test(arguments) => grade::run(arguments, render),
+        Command::Starter { language, directory } => {
+            starter::write(*language, directory).map(|()| ExitCode::SUCCESS)
+        }
         Command::Node { mistakes } => serve_node(mistakes).map(|()| ExitCode::SUCCESS),
     };
     result.unwrap_or_else(|error| {

@@ -57,6 +57,8 @@ mod placement;
 mod ports;
 mod process;
 mod quotas;
+#[cfg(feature = "lab")]
+mod raft_tester;
 mod read_replicas;
 mod readiness;
 mod recipes;
