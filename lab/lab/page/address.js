@@ -57,3 +57,13 @@ export function remember(run, t) {
   const { two, tour, step } = place();
   history.replaceState(null, '', link({ ...run, two, tour, step }, Math.round(t * 10) / 10));
 }
+
+/**
+ * Merges two lists of settings. If both contain a setting, the value in `other` wins.
+ * @param {string} one
+ * @param {string} other Settings in URL notation, such as `members:5,spread:0`.
+ */
+export function merged(one, other) {
+  const pairs = [one, other].flatMap((text) => text.split(',')).filter(Boolean).map((word) => /** @type {[string, string]} */ (word.split(':')));
+  return [...new Map(pairs)].map((pair) => pair.join(':')).join(',');
+}

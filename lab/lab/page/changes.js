@@ -4,6 +4,7 @@
 import { html, set } from './dom.js';
 import { Prompt } from './prompt.js';
 import { settings } from './settings.js';
+import { differences } from './text.js';
 
 /**
  * @typedef {import('./player.js').Player} Player
@@ -19,9 +20,9 @@ export class Changes {
     const list = (/** @type {import('./recording.js').Step[]} */ all, name = '') => html('ol', { class: `steps ${name}` }, ...all.map(({ t, text }) =>
       html('li', {}, html('button', { onclick: () => player.rest(t) }, html('time', {}, t.toFixed(0)), ` ${text}`))));
     this.heal = html('button', { onclick: () => hands?.intervene('heal') }, 'Heal all links');
-    /** The etcdctl prompt. Only scenes of Raft support etcdctl's commands. */
-    this.prompt = hands && player.run.unknown.length === 0 ? new Prompt(player, hands.intervene) : null;
-    const hint = hands ? 'Choose a member or a link, and decide what happens to it now. The past stays as it is; the future is played again.'
+    /** The etcdctl prompt. Only the server's code supports etcdctl's commands. */
+    this.prompt = hands && player.run.engine === 'server' ? new Prompt(player, hands.intervene) : null;
+    const hint = hands ? 'Choose a member, a link or a message, and decide what happens to it now. The past stays as it is; the future is played again.'
       : 'Choose a member or a message to see more. To intervene, run “tenure lab”.';
     const later = script.filter(({ t }) => t >= (added.at(-1)?.t ?? Infinity));
     this.element = html('section', { class: 'box changes' },
@@ -31,8 +32,9 @@ export class Changes {
       later.length > 0 && html('p', { class: 'quiet' }, `The scene goes on with its own steps until ${Math.max(...later.map(({ t }) => t)).toFixed(0)} ms, and may undo yours.`),
       hands && html('div', { class: 'choices' }, added.length > 0 && html('button', { onclick: hands.undo }, 'Undo the last'), added.length > 0 && html('button', { onclick: hands.compare, 'aria-pressed': String(player.isCompared) }, 'Two futures'), this.heal),
       this.prompt && this.prompt.element,
+      player.run.engine === 'server' && differences(),
       script.length > 0 && html('details', {}, html('summary', {}, 'What the scene itself does'), list(script)),
-      hands && player.run.settings.length > 0 && settings(player.run.settings, hands.set));
+      hands && player.run.settings.length > 0 && settings(player.run, hands.set));
   }
 
   draw() {

@@ -1,7 +1,7 @@
 // The box that shows a tour step by step, in place of the scene's captions. It detects when a
 // step's task is done, and can perform the task for the user.
 
-import { link, place } from './address.js';
+import { link, merged, place } from './address.js';
 import { html, set } from './dom.js';
 import { firstTime, Now } from './now.js';
 import { TOURS } from './tours.js';
@@ -34,16 +34,6 @@ function linkTo(tour, number, from = 0, t = 0) {
 
 /** Returns the link to the first step of a tour. @param {import('./tours.js').Tour} tour */
 export const beginning = (tour) => linkTo(tour, 1);
-
-/**
- * Merges two lists of settings. If both contain a setting, the value in `other` wins.
- * @param {string} one
- * @param {string} other Settings in URL notation, such as `members:5,spread:0`.
- */
-function merged(one, other) {
-  const pairs = [one, other].flatMap((text) => text.split(',')).filter(Boolean).map((word) => /** @type {[string, string]} */ (word.split(':')));
-  return [...new Map(pairs)].map((pair) => pair.join(':')).join(',');
-}
 
 export class Guide {
   /** @param {Player} player @param {Change} change */

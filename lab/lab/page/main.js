@@ -15,6 +15,7 @@ import { Recording } from './recording.js';
 import { summary } from './report.js';
 import { Ring } from './ring.js';
 import { plays, recorded, source } from './source.js';
+import { Switches } from './switches.js';
 import { Captions, Story } from './text.js';
 import { Timeline } from './timeline.js';
 import { shadow, Twin } from './twin.js';
@@ -22,7 +23,7 @@ import { Verdict } from './verdict.js';
 
 const main = /** @type {HTMLElement} */ (document.querySelector('main'));
 const problem = /** @type {HTMLElement} */ (document.querySelector('.problem'));
-const KEY = 'Choose a member or a link. A grey arc is a timer running down, a dot a message; a red bar is at the end of a link where nothing arrives.';
+const KEY = 'Choose a member, a link or a message. A grey arc is a timer running down, a dot a message; a red bar is at the end of a link where nothing arrives.';
 /** @type {Player | null} */
 let player = null;
 /** @type {Guide | null} */
@@ -116,11 +117,12 @@ async function compare() {
 
 /**
  * Prefixes an intervention with its absolute time: `crash n1` happens at `t`, and `+20 crash n1` 20
- * ms later.
+ * ms later. A step that begins with a time stays as it is.
  * @param {number} t
  * @param {string} step
  */
 function timed(t, step) {
+  if (/^\d/.test(step)) return step;
   const [, later = '0', what] = /** @type {RegExpMatchArray} */ (step.match(/^(?:\+(\d+) )?(.*)$/));
   return `${Math.round((t + Number(later)) * 1000) / 1000} ${what}`;
 }
@@ -139,14 +141,14 @@ function open(run, wanted, before = null, other = before?.run ?? null) {
   player = its;
   its.t = Math.min(wanted.at ?? run.captions[0]?.t ?? 0, run.length);
   if (before) [its.speed, its.selection] = [before.speed, before.selection && 'flight' in before.selection ? null : before.selection];
-  const change = (/** @type {string[]} */ more, /** @type {string | undefined} */ set) => again([...wanted.steps, ...more.map((step) => timed(its.t, step))], its.t, set);
+  const change = (/** @type {string[]} */ more, /** @type {string | undefined} */ set) => again([...wanted.steps, ...more.map((step) => timed(run.stepTime(its.t), step))], its.t, set);
   const hands = !plays ? null : {
     intervene: (/** @type {string[]} */ ...steps) => change(steps, undefined),
     undo: () => again(wanted.steps.slice(0, -its.changed), its.t),
     compare,
     set: (/** @type {string} */ set) => again(wanted.steps, its.t, set),
   };
-  const branch = !plays ? null : (/** @type {number} */ round) => source.branches(wanted, round);
+  const branch = !plays || run.isTested ? null : (/** @type {number} */ round) => source.branches(wanted, round);
   guide = Guide.title ? new Guide(its, change) : null;
   const parting = its.isCompared ? its.parting?.t : undefined;
   const first = new Lanes(its, undefined, parting);
@@ -155,14 +157,17 @@ function open(run, wanted, before = null, other = before?.run ?? null) {
   its.views = [...views, ...lanes].map((view) => () => view.draw());
   if (!recorded) its.onrest = () => remember(wanted, its.t);
   const [ring, words, logs, changes, story, dock, bar, second, verdict] = views.map((view) => view.element);
+  const switches = run.switches.length > 0 && !recorded ? new Switches(run, wanted, hands?.set) : null;
+  const focus = document.activeElement?.id;
   const title = Guide.title ?? run.title;
   document.title = `${title} · Tenure`;
   const top = scrollY;
   main.replaceChildren(html('div', { class: 'run' },
     html('h1', {}, title, !recorded && copier(), !Guide.title && run.claim !== '' && html('small', { class: 'claim' }, run.claim)),
-    html('div', { class: 'stage' }, ring, second, html('p', { class: 'quiet key' }, KEY)), html('div', { class: 'beside' }, words, verdict, story), logs, changes, html('div', { class: 'over-time' }, ...lanes.map((view) => view.element))), bar);
+    html('div', { class: 'stage' }, ring, second, html('p', { class: 'quiet key' }, KEY)), html('div', { class: 'beside' }, words, switches && switches.active, verdict, story), logs, changes, html('div', { class: 'over-time' }, ...lanes.map((view) => view.element)), switches && switches.element), bar);
   bar.prepend(dock);
   scrollTo(0, before ? top : 0);
+  if (before && focus) document.getElementById(focus)?.focus({ preventScroll: true });
   its.draw();
   if (!before && wanted.at === null && !matchMedia('(prefers-reduced-motion: reduce)').matches) its.toggle();
 }

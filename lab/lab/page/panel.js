@@ -11,7 +11,11 @@ import { roleOf } from './ring.js';
  * @typedef {import('./player.js').Player} Player
  * @typedef {import('./recording.js').State} State
  * @typedef {(step: string) => void} Intervene
+ * @typedef {[string, string] | false} Choice A label and its intervention, or false for none.
  */
+
+/** The delays that are offered for a message: below and above the election timeout, in ms. */
+const DELAYS = [50, 400];
 
 export class Panel {
   /**
@@ -54,24 +58,22 @@ export class Panel {
     const { machines } = this.player.run;
     const isCut = [...this.player.run.cutsAt(this.player.t)].filter((link) => link.split('>').includes(String(machine))).length >= 2 * (machines - 1);
     const votes = [state.vote ? `voted for n${state.vote}` : 'has not voted', state.members && `configuration ${state.members}`];
-    const log = `${state.commit} of ${state.last} entries committed`;
+    const log = state.does ? `${state.commit} of ${state.last} entries committed` : `commitIndex ${state.commit} · last index ${state.last}`;
     const facts = [roleOf(state), termOf(this.player.run, state), ...(state.does ? [] : votes), state.does && !state.last ? '' : log].filter(Boolean);
-    /** @type {[string, string][]} */
-    const choices = state.health === 'down' ? [['Start', `start ${name}`]]
-      : state.health === 'paused' ? [['Resume', `resume ${name}`], ['Crash', `crash ${name}`]]
-      : [['Crash', `crash ${name}`], ['Cut power', `power ${name}`], ['Pause', `pause ${name}`], ['Stall its disk', `stall ${name} 200`]];
-    if (state.health === 'up') choices.push(['Write a', `put ${name} a`], ['Read a', `get ${name} a`], ['Read a, unchecked', `peek ${name} a`]);
-    if (state.health === 'up' && state.role !== 'leader') choices.push(['End its timer', `timeout ${name}`]);
-    if (state.health === 'up' && state.role === 'leader' && machines > 1) {
-      const next = ((machine + 1) % machines) + 1;
-      choices.push([`Hand over to n${next}`, `transfer ${name} n${next}`]);
-    }
-    if (machines > 1) choices.push(isCut ? ['Connect', `heal ${name}`] : ['Cut off', `cut ${name}`]);
-    choices.push(...this.membership(name));
-    /** @type {[string, string][]} */
-    const rare = state.health !== 'up' ? [] : [['Take a snapshot', `snapshot ${name}`], ['Fill its disk', `fill ${name} 1000`], ['Rot its disk', `rot ${name}`],
-      ['Slow clock', `drift ${name} 20`], ['Fast clock', `drift ${name} 500`], ['Right clock', `drift ${name} 100`]];
-    return [`${name} ${facts} ${isCut} ${choices.length}`, () => [html('h2', {}, name), html('p', {}, facts.join(' · ')), this.buttons([...choices, ...rare])]];
+    const isUp = state.health === 'up';
+    const successor = `n${((machine + 1) % machines) + 1}`;
+    /** @type {Record<string, Choice[]>} */
+    const groups = {
+      Process: state.health === 'down' ? [['Start', `start ${name}`]]
+        : [['Crash', `crash ${name}`], ['Power failure', `power ${name}`], isUp ? ['Pause', `pause ${name}`] : ['Resume', `resume ${name}`]],
+      Client: isUp ? [['Write a', `put ${name} a`], ['Read a', `get ${name} a`], ['Stale read of a', `peek ${name} a`]] : [],
+      Network: [machines > 1 && (isCut ? ['Reconnect', `heal ${name}`] : ['Isolate', `cut ${name}`])],
+      Election: isUp ? [state.role !== 'leader' ? ['Time out now', `timeout ${name}`] : machines > 1 && [`Transfer leadership to ${successor}`, `transfer ${name} ${successor}`]] : [],
+      Disk: isUp ? [['Snapshot', `snapshot ${name}`], ['Stall', `stall ${name} 200`], ['Fill', `fill ${name} 1000`], ['Corrupt', `rot ${name}`]] : [],
+      Clock: isUp ? [['Slow', `drift ${name} 20`], ['Fast', `drift ${name} 500`], ['Normal', `drift ${name} 100`]] : [],
+      Membership: this.membership(name),
+    };
+    return [`${name} ${facts} ${Object.values(groups)}`, () => [html('h2', {}, name), html('p', {}, facts.join(' · ')), this.buttons(groups)]];
   }
 
   /**
@@ -86,12 +88,12 @@ export class Panel {
     const asked = states.find((state) => state.health === 'up' && state.members);
     if (!asked) return [];
     const isMember = asked.members.split(/[^n0-9]+/).includes(name);
-    if (!isMember) return [['Add it', `add n${asked.id} ${name}`], ['Add as learner', `learner n${asked.id} ${name}`]];
+    if (!isMember) return [['Add as voter', `add n${asked.id} ${name}`], ['Add as learner', `learner n${asked.id} ${name}`]];
     const learners = /; (.*) without a vote/.exec(asked.members)?.[1].split(' ') ?? [];
     /** @type {[string, string][]} */
-    const votes = learners.includes(name) ? [['Promote it', `promote n${asked.id} ${name}`]]
+    const votes = learners.includes(name) ? [['Promote', `promote n${asked.id} ${name}`]]
       : learners.map((learner) => [`Replace by ${learner}`, `replace n${asked.id} ${learner} ${name}`]);
-    return [['Remove it', `remove n${asked.id} ${name}`], ...votes];
+    return [['Remove', `remove n${asked.id} ${name}`], ...votes];
   }
 
   /**
@@ -104,15 +106,14 @@ export class Panel {
     const cuts = this.player.run.cutsAt(this.player.t);
     const [one, other] = [`n${a + 1}`, `n${b + 1}`];
     const [forth, back] = [cuts.has(`${a}>${b}`), cuts.has(`${b}>${a}`)];
-    /** @type {[string, string][]} */
-    const choices = [];
-    if (!forth || !back) choices.push(['Cut', `cut ${one} ${other}`]);
-    if (!forth) choices.push([`Cut ${one} → ${other}`, `cut ${one}>${other}`]);
-    if (!back) choices.push([`Cut ${other} → ${one}`, `cut ${other}>${one}`]);
-    if (!forth || !back) for (const verb of ['Lose', 'Delay', 'Double', 'Reorder']) choices.push([`${verb} messages`, `${verb.toLowerCase()} ${one} ${other}`]);
-    choices.push(['Heal', `heal ${one} ${other}`]);
+    const both = `${one} ${other}`;
+    /** @type {Record<string, Choice[]>} */
+    const groups = {
+      Link: [!(forth && back) && ['Cut', `cut ${both}`], !forth && [`Cut ${one} → ${other}`, `cut ${one}>${other}`], !back && [`Cut ${other} → ${one}`, `cut ${other}>${one}`], ['Heal', `heal ${both}`]],
+      Messages: forth && back ? [] : [['Drop half', `lose ${both}`], ['Delay', `delay ${both}`], ['Duplicate', `double ${both}`], ['Reorder', `reorder ${both}`]],
+    };
     const how = forth && back ? 'Nothing gets through.' : forth ? `${other} does not hear ${one}; the other direction works.` : back ? `${one} does not hear ${other}; the other direction works.` : 'Neither direction is cut.';
-    return [`${one} ${other} ${how}`, () => [html('h2', {}, `${one} – ${other}`), html('p', {}, how), this.buttons(choices)]];
+    return [`${one} ${other} ${how}`, () => [html('h2', {}, `${one} – ${other}`), html('p', {}, how), this.buttons(groups)]];
   }
 
   /**
@@ -123,20 +124,27 @@ export class Panel {
   flight(flight) {
     const { from, to, left, end, isLost, kind, term, text } = flight;
     const [name, answer] = kind.split(' ');
-    return [`message ${this.player.run.flights.indexOf(flight)}`, () => [
+    const { run, t } = this.player;
+    const { at, words } = run.target(flight, t);
+    const holds = DELAYS.map((ms) => /** @type {Choice} */ ([`Delay by ${ms} ms`, `${at} hold ${words} ${ms}`]));
+    return [`message ${run.flights.indexOf(flight)} ${at}`, () => [
       html('h2', {}, `n${from + 1} → n${to + 1}: ${flight.name ?? (answer ? `response to ${name}` : name)}`),
       html('p', { class: 'body' }, text),
       html('p', { class: 'quiet' }, `${term && this.player.run.termName ? `${this.player.run.termName}${term}, ` : ''}sent at ${left.toFixed(1)} ms, ${isLost ? 'lost' : `arrives at ${end.toFixed(1)} ms`}`),
+      this.buttons({ 'This message': isLost || at >= run.length ? [] : [['Drop', `${at} drop ${words}`], ...holds] }),
     ]];
   }
 
   /**
    * Creates a button for each of the interventions that this scene supports.
-   * @param {[string, string][]} choices
+   * @param {Record<string, Choice[]>} groups The choices by heading.
    */
-  buttons(choices) {
-    const { hands } = this;
-    const known = choices.filter(([, step]) => !this.player.run.unknown.includes(step.split(' ')[0]));
-    return html('div', { class: 'choices' }, ...(hands ? known.map(([label, step]) => html('button', { onclick: () => hands.intervene(step) }, label)) : []));
+  buttons(groups) {
+    const { hands, player: { run: { verbs } } } = this;
+    const isSupported = (/** @type {string} */ step) => !verbs || step.split(' ').some((word) => verbs.includes(word));
+    return html('div', { class: 'groups' }, ...Object.entries(groups).map(([title, choices]) => {
+      const buttons = choices.flatMap((choice) => (hands && choice && isSupported(choice[1]) ? [html('button', { onclick: () => hands.intervene(choice[1]) }, choice[0])] : []));
+      return buttons.length > 0 && html('fieldset', { class: 'choices' }, html('legend', {}, title), ...buttons);
+    }));
   }
 }

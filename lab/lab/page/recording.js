@@ -29,12 +29,16 @@
  * @property {number} left The time at which the message was sent.
  * @property {number} end The time at which the message arrives, or disappears if it is lost.
  * @property {boolean} isLost
+ * @property {Journey} journey The whole way of the message. A relayed message has two flights.
  * @property {number} from
  * @property {number} to
  * @property {string} kind One of the engine's constants, which selects the symbol.
  * @property {string} [name] A tested program's own name for the kind.
  * @property {number} term
  * @property {string} text
+ *
+ * @typedef {{link: string, first: number, last: number}} Journey A message's link, such as `n1>n2`,
+ *   and the first and the last microsecond in which an intervention finds it in flight.
  *
  * @typedef {object} Request A client request. The time of a stage that it never reached is
  *   Infinity.
@@ -100,8 +104,9 @@ export class Recording {
     this.captions = shown.captions.map((/** @type {[number, string]} */ [t, text]) => ({ t, text }));
     /** The prefix of a term number, as in “term 3”. */
     this.termName = /** @type {string} */ (shown.term_name);
-    /** The intervention verbs that this scene does not support. */
-    this.unknown = /** @type {string[]} */ (shown.unknown);
+    /** The verbs that the engine supports; null for all. */
+    this.verbs = /** @type {string[] | null} */ (shown.verbs);
+    this.switches = /** @type {import('./switches.js').Switch[]} */ (shown.switches);
     /** The name and title of each other scene with the same faults. */
     this.beside = /** @type {[string, string][]} */ (shown.beside);
     this.settings = /** @type {Setting[]} */ (shown.settings);
@@ -159,6 +164,30 @@ export class Recording {
     const found = new Set(this.slices.slice(sliceOf(from, this.length), sliceOf(to, this.length) + 1).flat());
     const flights = [...found].filter((flight) => flight.end >= from && flight.left <= to);
     return flights.length > MANY ? flights.filter((flight) => !isRoutine(flight)).slice(-MANY) : flights;
+  }
+
+  /**
+   * Returns the time of an intervention that the user makes at time `t`. The tester executes a step
+   * before the events of its millisecond, and those of the current one are already on the screen.
+   * @param {number} t
+   */
+  stepTime(t) {
+    return this.isTested ? Math.floor(t) + 1 : Math.round(t * 1000) / 1000;
+  }
+
+  /**
+   * Returns the arguments with which `drop` and `hold` name a message that is not lost, and the
+   * time nearest to `t` at which it is in flight.
+   * @param {Flight} flight
+   * @param {number} t
+   */
+  target({ journey }, t) {
+    // Stay after the earlier interventions on this link, whose numbers would otherwise shift.
+    const earlier = [...this.script, ...this.added].filter((step) => step.text.includes(`${journey.link} `) && step.t <= journey.last / 1000);
+    const at = Math.min(Math.max(this.stepTime(Math.max(t, journey.first / 1000)), ...earlier.map((step) => step.t)), journey.last / 1000);
+    const us = Math.round(at * 1000);
+    const inFlight = new Set(this.flights.map((flight) => flight.journey).filter(({ link, first, last }) => link === journey.link && first <= us && us <= last));
+    return { at, words: `${journey.link} ${[...inFlight].indexOf(journey) + 1}` };
   }
 
   /**
@@ -245,9 +274,12 @@ function unroll(changes, machines) {
 function flightsOf(rows) {
   const delays = rows.filter(([, arrives]) => arrives).map(([left, arrives]) => arrives - left);
   const usual = delays.sort((one, other) => one - other)[delays.length >> 1] ?? 10_000;
-  return rows.map(([left, arrives, from, to, kind, term, text, details = {}]) => ({
-    left: left / 1000, end: (arrives || Math.max(left + usual, details.dropped_us ?? 0)) / 1000, name: details.name, isLost: !arrives, from, to, kind, term, text,
-  }));
+  return rows.flatMap(([sent, arrives, from, to, kind, term, text, { name, relay, dropped_us: dropped = 0 } = /** @type {any} */ ({})]) => {
+    const journey = { link: `n${from + 1}>n${to + 1}`, first: sent + 1, last: arrives || dropped - 1 };
+    const flight = { left: sent / 1000, end: (arrives || Math.max(sent + usual, dropped)) / 1000, isLost: !arrives, journey, from, to, kind, name, term, text };
+    const halfway = (flight.left + flight.end) / 2;
+    return relay === undefined ? [flight] : [{ ...flight, to: relay, end: halfway, isLost: false }, { ...flight, from: relay, left: halfway }];
+  });
 }
 
 /**

@@ -10,11 +10,11 @@ let isOpen = false;
 
 /**
  * Builds the form.
- * @param {Setting[]} settings
+ * @param {import('./recording.js').Recording} run
  * @param {(set: string) => void} change Receives the settings that differ from the scene's
  *   defaults, in URL notation.
  */
-export function settings(settings, change) {
+export function settings({ settings, engine }, change) {
   const inputs = settings.map((setting) => {
     const { name, least, most, value } = setting;
     return isSwitch(setting) ? html('input', { id: `set-${name}`, type: 'checkbox', checked: value === 1 })
@@ -30,11 +30,12 @@ export function settings(settings, change) {
     return isSwitch(setting) !== switches ? []
       : [html('label', { for: `set-${name}`, class: usual === value ? '' : 'changed' }, html('span', {}, about), inputs[at])];
   });
-  const mistakes = rows(true);
+  // The switches of the paper's Raft have a box of their own.
+  const mistakes = engine === 'paper' ? [] : rows(true);
   const isNumberChanged = settings.some((setting) => !isSwitch(setting) && setting.usual !== setting.value);
   const form = html('form', { onchange: () => form.reportValidity() && send(), onsubmit: (/** @type {Event} */ event) => event.preventDefault() },
-    mistakes.length > 0 && html('fieldset', { class: 'mistakes' }, html('legend', {}, 'Mistakes that it can make'), ...mistakes),
-    html('details', { open: isOpen || (isNumberChanged && !place().tour), ontoggle: (/** @type {Event} */ event) => (isOpen = /** @type {HTMLDetailsElement} */ (event.target).open) }, html('summary', {}, settings.some(({ name }) => name === 'members') ? 'Timeouts, members and more' : 'Timeouts and more'),
+    mistakes.length > 0 && html('fieldset', { class: 'mistakes' }, html('legend', {}, engine === 'server' ? 'Options' : 'Mistakes that it can make'), ...mistakes),
+    html('details', { open: isOpen || (isNumberChanged && !place().tour), ontoggle: (/** @type {Event} */ event) => (isOpen = /** @type {HTMLDetailsElement} */ (event.target).open) }, html('summary', {}, engine === 'paper' ? 'Seed, members and more' : engine === 'server' ? 'Timeouts, members and more' : 'Timeouts and more'),
       html('div', { class: 'settings' }, ...rows(false), isNumberChanged && html('button', { type: 'button', onclick: () => change('') }, 'As the scene has them'))));
   return form;
 }

@@ -2,6 +2,7 @@
 
 import { html, set } from './dom.js';
 import { lastUntil } from './recording.js';
+import { recorded } from './source.js';
 
 /** @typedef {import('./player.js').Player} Player */
 
@@ -9,6 +10,24 @@ import { lastUntil } from './recording.js';
  * Half of the maximum number of events in the list, which shows a window around the current one.
  */
 const AROUND = 60;
+
+/** The names in the runs of the server's code that the paper's figure 2 does not have. */
+const DIFFERENCES = [
+  ['PreVote', 'A pre-candidate first asks whether it would win, and only then increments its term. So a member that was cut off cannot depose a working leader (thesis §9.6).'],
+  ['Heartbeat, Commit', 'The paper sends an empty AppendEntries both to keep the followers and to announce commitIndex. Here each purpose has a small message.'],
+  ['NewerTerm', 'The response to a request with a stale term.'],
+  ['no-op', 'A new leader appends an empty entry, which commits the entries of earlier terms (§8).'],
+  ['version', 'An entry that records the cluster’s version, for rolling upgrades. To Raft it is an ordinary command.'],
+  ['nextIndex', 'It advances when entries are sent, not when they are acknowledged (pipelining). After a rejection, it can skip a whole term.'],
+  ['Forward, ReadIndex', 'A follower passes writes on to the leader, and reads need no log entry (thesis §6.4).'],
+];
+
+/** Creates the explanation of how the server's Raft differs from the paper's. */
+export function differences() {
+  return html('details', { class: 'differences' }, html('summary', {}, 'What differs from the paper: PreVote, “version”…'),
+    html('dl', {}, ...DIFFERENCES.flatMap(([name, text]) => [html('dt', {}, name), html('dd', {}, text)])),
+    !recorded && html('p', {}, html('a', { href: '#scene=paper-election' }, 'Raft as in the paper'), ' has none of these.'));
+}
 
 export class Captions {
   /** @param {Player} player */
@@ -44,6 +63,11 @@ export class Story {
     this.now = -2;
     /** @type {HTMLElement[]} */
     this.items = [];
+    // The list shrinks when the logs appear, which could hide the current event.
+    new ResizeObserver(() => {
+      this.now = -2;
+      player.draw();
+    }).observe(this.list);
   }
 
   draw() {

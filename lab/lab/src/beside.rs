@@ -19,15 +19,6 @@ use crate::script::Step;
 use crate::state::{Health, Role, Seen, State};
 use crate::story;
 
-/// The script commands that only work with Raft, and not with the models of other protocols. The
-/// web page is given this list.
-pub(crate) const UNSUPPORTED_VERBS: [&str; 32] = [
-    "stall", "peek", "transfer", "lease", "renew", "revoke", "claim", "look", "use", "release",
-    "add", "remove", "delete", "swap", "all", "both", "raise", "send", "again", "lose", "delay",
-    "double", "reorder", "fill", "rot", "drift", "snapshot", "compact", "learner", "promote",
-    "replace", "replica",
-];
-
 /// Returns the name and title of every other scene that has the same script as `scene`.
 ///
 /// The page shows such scenes side by side, to compare two protocols under the same faults.
@@ -57,7 +48,6 @@ pub(crate) fn fails_from(order: &RunSpec, protocol: Protocol, at_us: u64, seed: 
 fn plan_of(order: &RunSpec, protocol: Protocol) -> Plan {
     let settings = order.settings;
     let ms = |time_ms: u64| time_ms * 1_000;
-    let mistakes = protocol.mistakes().iter().zip(settings.mistakes);
     Plan {
         servers: settings.members as usize,
         length_us: ms(settings.length),
@@ -70,14 +60,8 @@ fn plan_of(order: &RunSpec, protocol: Protocol) -> Plan {
             heartbeat_us: ms(settings.heartbeat),
         },
         loss: settings.loss,
-        mistakes: mistakes
-            .filter(|(_, is_made)| *is_made > 0)
-            .map(|(mistake, _)| *mistake)
-            .collect(),
-        acts: order
-            .steps()
-            .filter_map(|step| Some((step.at_us, act_of(&step.intervention)?)))
-            .collect(),
+        mistakes: settings.switched_on(protocol.mistakes()),
+        acts: order.steps().filter_map(|step| Some((step.at_us, act_of(step)?))).collect(),
     }
 }
 
@@ -167,10 +151,10 @@ fn record_links(recording: &mut Recording, order: &RunSpec) {
     steps.sort_by_key(|step| step.at_us);
     let mut cuts: BTreeSet<(usize, usize)> = BTreeSet::new();
     let mut moments = Vec::new();
-    for Step { at_us, intervention, .. } in steps {
-        let (links, is_cut) = match intervention {
-            Intervention::Cut { links } => (links, true),
-            Intervention::Heal { links } => (links, false),
+    for step @ Step { at_us, .. } in steps {
+        let (links, is_cut) = match step.intervention() {
+            Some(Intervention::Cut { links }) => (links, true),
+            Some(Intervention::Heal { links }) => (links, false),
             _ => continue,
         };
         for &link in links {
@@ -196,10 +180,11 @@ fn record_links(recording: &mut Recording, order: &RunSpec) {
 mod tests {
     use super::*;
     use crate::acts::check;
+    use crate::engine::Engine;
     use crate::script;
 
     #[test]
-    fn list_of_raft_only_interventions_matches_what_is_rejected() {
+    fn each_model_offers_exactly_the_verbs_that_it_accepts() {
         let one_of_each = [
             "crash n1",
             "power n1",
@@ -212,6 +197,8 @@ mod tests {
             "mute n1",
             "deafen n1",
             "split n1",
+            "drop n1>n2 1",
+            "hold n1>n2 1 9",
             "put n1 a",
             "get n1 a",
             "peek n1 a",
@@ -247,16 +234,17 @@ mod tests {
             "replace n1 n2 n3",
             "replica n1 n2",
         ];
-        let is_unknown = |step: &&str| {
-            let steps = script::parse(&format!("1 {step}"), 3, 2_000)
-                .unwrap_or_else(|error| panic!("{error}"));
-            check(&steps).is_err()
-        };
-        let unknown: BTreeSet<&str> = one_of_each
-            .into_iter()
-            .filter(is_unknown)
-            .filter_map(|step| step.split(' ').next())
-            .collect();
-        assert_eq!(unknown, BTreeSet::from(UNSUPPORTED_VERBS));
+        for engine in [Engine::Paper, Engine::Model(Protocol::Bully)] {
+            let is_accepted = |step: &&str| {
+                script::parse(&format!("1 {step}"), engine, 3, 2_000)
+                    .is_ok_and(|steps| engine == Engine::Paper || check(&steps).is_ok())
+            };
+            let accepted: BTreeSet<&str> = one_of_each
+                .into_iter()
+                .filter(is_accepted)
+                .filter_map(|step| step.split(' ').next())
+                .collect();
+            assert_eq!(accepted, engine.verbs().into_iter().flatten().copied().collect());
+        }
     }
 }

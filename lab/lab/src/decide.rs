@@ -7,7 +7,8 @@ use serde::Serialize;
 use tenure_sim::Run;
 
 use crate::beside;
-use crate::order::{RunSpec, Source};
+use crate::engine::Engine;
+use crate::order::RunSpec;
 use crate::play::{begin, play};
 
 /// The number of times at which a failing run is branched, to continue with different random
@@ -38,7 +39,7 @@ pub struct Branches {
 
 /// Finds out when a run's failure became inevitable. Plays `order`, and then branches the run at
 /// evenly spaced times, continuing each branch with different random numbers. Returns `None` if the
-/// original run violates no rule.
+/// original run violates no rule, and for the paper's Raft, whose runs cannot be branched.
 ///
 /// The seeds of the branches depend on `round`, so each round gives an independent sample.
 pub fn decide(order: &RunSpec, round: u64) -> Option<Branches> {
@@ -46,12 +47,13 @@ pub fn decide(order: &RunSpec, round: u64) -> Option<Branches> {
     let moments = (0..MOMENTS).map(|moment| failed_us * moment / MOMENTS);
     // Each branch point has its own seed, so that neighbouring branches are not correlated.
     let seed = |at_us: u64| (round << 40) ^ at_us;
-    let branches = match (order.source, order.settings.protocol) {
-        (Source::Scene(_), Some(protocol)) => {
+    let branches = match order.settings.engine {
+        Engine::Model(protocol) => {
             let fails = |at_us| beside::fails_from(order, protocol, at_us, seed(at_us));
             moments.map(|at_us| (at_us, fails(at_us))).collect()
         }
-        _ => raft_branches(order, failed_us, moments, seed),
+        Engine::Paper => return None,
+        Engine::Server => raft_branches(order, failed_us, moments, seed),
     };
     Some(Branches { failed_us, branches })
 }

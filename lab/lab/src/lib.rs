@@ -1,8 +1,9 @@
 //! The laboratory: records runs of the simulator for display in a browser, and defines scenes that
 //! each demonstrate a rule of Raft.
 //!
-//! The Raft members run the server's own code, not a model of it. Only the other protocols, which
-//! are shown beside Raft under the same faults, are models (`tenure-lab-models`).
+//! One of three [`Engine`]s plays a run: the server's own code, a model of the paper's Raft whose
+//! rules can be switched off, or a model of another protocol (both in `tenure-lab-models`).
+//! [`report`] shows the run of anybody's Raft on the same page.
 //!
 //! A run is a pure function of a [`RunSpec`]: a scene or a seed, settings, and a list of
 //! interventions. [`play`] returns a [`Recording`], from which the page (`lab/lab/page`) can draw
@@ -25,7 +26,9 @@
 mod acts;
 mod beside;
 mod decide;
+mod engine;
 mod order;
+mod paper;
 mod play;
 mod script;
 mod settings;
@@ -45,6 +48,7 @@ mod znodes;
 mod page;
 
 pub use decide::{Branches, decide};
+pub use engine::Engine;
 pub use order::{RunSpec, RunSpecError, Source};
 pub use page::{PageFile, PageQuery, catalogue, exported, page_file, page_with, report, shown};
 pub use play::play;

@@ -14,7 +14,7 @@ const MAX_SHOWN_ENTRIES: usize = 3;
 /// of its content.
 ///
 /// Returns `None` for housekeeping messages that are not part of consensus, such as disk space
-/// reports and state hashes.
+/// reports and state hashes. `Intervention::Intercept` skips the same messages.
 pub(crate) fn describe(
     message: &PeerMessage,
     names: &Names,

@@ -4,6 +4,7 @@
 use tenure_sim::Plan;
 
 use crate::acts;
+use crate::engine::Engine;
 use crate::scene::Scene;
 use crate::scenes::scenes;
 use crate::script::{self, ScriptError, Step};
@@ -90,7 +91,8 @@ impl RunSpec {
             Source::Scene(scene) => RunSpec::from_scene(scene, set, added),
             Source::Seed(seed) => {
                 let plan = Plan::from_seed(seed);
-                let added = script::parse(added, plan.cluster.machines(), u64::MAX)?;
+                let added =
+                    script::parse(added, Engine::Server, plan.cluster.machines(), u64::MAX)?;
                 let source = Source::Seed(seed);
                 Ok(RunSpec { source, settings: Settings::USUAL, script: Vec::new(), added })
             }
@@ -99,7 +101,7 @@ impl RunSpec {
 
     fn from_scene(scene: &'static Scene, set: &str, added: &str) -> Result<RunSpec, RunSpecError> {
         let mut settings = scene.settings;
-        let known = settings_of(settings.protocol);
+        let known = settings_of(settings.engine);
         for word in set.split(',').filter(|word| !word.is_empty()) {
             let (name, value) = word.split_once(':').unwrap_or((word, ""));
             let setting = known.iter().find(|setting| setting.name == name);
@@ -115,9 +117,9 @@ impl RunSpec {
         }
         let machines = (settings.members + settings.spares) as usize;
         let length_us = settings.length * 1_000;
-        let script = script::parse(scene.script, machines, length_us)?;
-        let added = script::parse(added, machines, length_us)?;
-        if settings.protocol.is_some() {
+        let script = script::parse(scene.script, settings.engine, machines, length_us)?;
+        let added = script::parse(added, settings.engine, machines, length_us)?;
+        if matches!(settings.engine, Engine::Model(_)) {
             acts::check(&added)?;
         }
         Ok(RunSpec { source: Source::Scene(scene), settings, script, added })
@@ -153,6 +155,7 @@ mod tests {
             (vec![scene, ("set", "legs:3")], "“legs:3”"),
             (vec![scene, ("set", "heartbeat:100,election:150")], "at most half"),
             (vec![scene, ("do", "5 crash n9")], "no member n9"),
+            (vec![("scene", "paper-sandbox"), ("do", "5.5 crash n1")], "whole milliseconds"),
             (vec![("seed", "1"), ("do", "5 crash n99")], "no member n99"),
         ] {
             let error = error(&fields).expect("it is refused");

@@ -3,19 +3,20 @@
 
 use std::collections::BTreeMap;
 
-use base64::Engine;
+use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
-use tenure_lab_models::Protocol;
+use tenure_lab_models::raft::Switch;
 use tenure_raft_tester::Run;
 
 use crate::beside;
 use crate::decide::decide;
+use crate::engine::{Engine, group_of};
 use crate::order::{RunSpec, RunSpecError, Source};
 use crate::play::play;
 use crate::recording::Recording;
 use crate::scene::Scene;
-use crate::scenes::{CHAPTERS, scenes};
+use crate::scenes::{chapters, counterexample, scenes};
 use crate::script::Step;
 use crate::settings::{Setting, settings_of};
 use crate::tester::{self, Report};
@@ -48,12 +49,12 @@ const STYLE_LINK: &str = "<link rel=\"stylesheet\" href=\"lab.css\">";
 const MAIN_SCRIPT: &str = "<script type=\"module\" src=\"main.js\"></script>";
 const STYLE: &str = include_str!("../page/lab.css");
 /// The page's JavaScript modules.
-const MODULES: [PageFile; 29] = files!(
+const MODULES: [PageFile; 30] = files!(
     "text/javascript; charset=utf-8":
     "address.js" "changes.js" "dom.js" "engine.js" "etcdctl.js" "futures.js" "glyphs.js" "guide.js"
     "lanes.js" "list.js" "logs.js" "main.js" "now.js" "panel.js" "player.js" "prompt.js"
     "output.js" "recording.js" "report.js" "ring.js" "settings.js" "source.js" "strip.js" "text.js"
-    "theme.js" "timeline.js" "tours.js" "twin.js" "verdict.js"
+    "switches.js" "theme.js" "timeline.js" "tours.js" "twin.js" "verdict.js"
 );
 
 /// Returns the static file with this name, if there is one. The empty name is the HTML page.
@@ -80,6 +81,11 @@ struct Listed {
     claim: &'static str,
     source: &'static str,
     numbers: &'static [&'static str],
+    /// The texts that the search covers besides the above: the captions, the facts, and the scene's
+    /// own switches.
+    texts: Vec<&'static str>,
+    /// The heading of the scene's switch, if the scene is the counterexample of one.
+    group: Option<&'static str>,
     /// The periods of leadership in the scene's run: machine, term, start and end time.
     reigns: Vec<(usize, u64, u64, u64)>,
     machines: usize,
@@ -89,13 +95,21 @@ struct Listed {
 /// Returns the list of all scenes as JSON. Plays every scene, because the list shows a thumbnail of
 /// each run.
 pub fn catalogue() -> String {
-    let scenes = CHAPTERS
-        .iter()
-        .flat_map(|chapter| chapter.scenes.iter().map(move |scene| (chapter, scene)));
+    let scenes =
+        chapters().flat_map(|chapter| chapter.scenes.iter().map(move |scene| (chapter, scene)));
     let listed = scenes.map(|(chapter, scene)| {
         let order = RunSpec::parse([("scene", scene.name)]).expect("a test parses all scenes");
         let run = play(&order);
+        let switch = Switch::ALL.iter().find(|it| counterexample(**it).name == scene.name);
+        let mut texts: Vec<_> = scene.captions.iter().map(|(_, text)| *text).collect();
+        texts.extend(run.facts.iter().map(|fact| fact.text));
+        // Each switch of the paper's Raft is found as a scene of its own.
+        if scene.settings.engine != Engine::Paper {
+            texts.extend(scene.settings.engine.mistakes().into_iter().map(|(_, label)| label));
+        }
         Listed {
+            texts,
+            group: switch.copied().map(group_of),
             name: scene.name,
             chapter: [chapter.title, chapter.about],
             title: scene.title,
@@ -121,7 +135,7 @@ pub fn report(title: &str, replay_command: &str, run: &Run) -> String {
     let shown = Shown {
         title: title.to_owned(),
         engine: "program",
-        term_name: TERM_NAME,
+        term_name: Engine::Paper.term_name(),
         report: Some(Report::new(replay_command, run)),
         run: tester::recording(&run.trace, run.plan.nodes),
         ..Shown::default()
@@ -186,15 +200,11 @@ fn one_file(more: &str) -> String {
     INDEX.replace(STYLE_LINK, &format!("<style>{STYLE}</style>")).replace(MAIN_SCRIPT, &scripts)
 }
 
-/// The word that is displayed before a term number in Raft runs. Other protocols have their own,
-/// such as `view`.
-const TERM_NAME: &str = "term ";
-
 /// The JSON document that the page receives for a run: the scene's texts, the settings, the
 /// interventions and the recording.
 #[derive(Default, Serialize)]
 struct Shown<'a> {
-    /// The implementation that ran: `server`, `model` or `program`.
+    /// The implementation that ran: `server`, `paper`, `model` or `program`.
     engine: &'a str,
     title: String,
     claim: &'a str,
@@ -207,13 +217,38 @@ struct Shown<'a> {
     beside: Vec<(&'a str, &'a str)>,
     /// The word that is displayed before a term number, such as `term` or `view`.
     term_name: &'a str,
-    /// The script commands (kinds of faults and requests) that this run's protocol does not
-    /// support.
-    unknown: &'a [&'a str],
+    /// The verbs that the engine supports; `None` for all.
+    verbs: Option<&'a [&'a str]>,
+    switches: Vec<ShownSwitch>,
     script: &'a [Step],
     added: &'a [Step],
     report: Option<Report>,
     run: Recording,
+}
+
+/// The description of a setting that is a switch of the paper's Raft.
+#[derive(Serialize)]
+struct ShownSwitch {
+    name: &'static str,
+    group: &'static str,
+    reason: &'static str,
+    /// The name of the scene with the switch's counterexample.
+    scene: &'static str,
+    /// The claim of that scene, which names the violated property.
+    claim: &'static str,
+}
+
+impl ShownSwitch {
+    fn new(switch: Switch) -> ShownSwitch {
+        let Scene { name: scene, claim, .. } = *counterexample(switch);
+        ShownSwitch {
+            name: switch.name(),
+            group: group_of(switch),
+            reason: switch.reason(),
+            scene,
+            claim,
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -277,7 +312,18 @@ impl PageQuery {
 
 /// Plays `order`, and returns the JSON from which the page displays the run.
 pub fn shown(order: &RunSpec) -> String {
-    let run = play(order);
+    let engine = order.settings.engine;
+    let switches = if engine == Engine::Paper { Switch::ALL } else { &[] };
+    let common = Shown {
+        engine: engine.name(),
+        term_name: engine.term_name(),
+        verbs: engine.verbs(),
+        switches: switches.iter().copied().map(ShownSwitch::new).collect(),
+        script: &order.script,
+        added: &order.added,
+        run: play(order),
+        ..Shown::default()
+    };
     let shown = match order.source {
         Source::Scene(scene) => Shown {
             title: scene.title.to_owned(),
@@ -285,31 +331,14 @@ pub fn shown(order: &RunSpec) -> String {
             source: scene.source,
             numbers: scene.numbers,
             captions: scene.captions,
-            settings: settings_of(scene.settings.protocol)
+            settings: settings_of(engine)
                 .iter()
                 .map(|setting| ShownSetting::new(setting, scene, order))
                 .collect(),
             beside: beside::same_faults(scene),
-            term_name: scene.settings.protocol.map_or(TERM_NAME, Protocol::term_name),
-            unknown: if scene.settings.protocol.is_some() {
-                &beside::UNSUPPORTED_VERBS
-            } else {
-                &[]
-            },
-            script: &order.script,
-            added: &order.added,
-            engine: if scene.settings.protocol.is_some() { "model" } else { "server" },
-            report: None,
-            run,
+            ..common
         },
-        Source::Seed(seed) => Shown {
-            title: format!("Seed {seed}"),
-            engine: "server",
-            term_name: TERM_NAME,
-            added: &order.added,
-            run,
-            ..Shown::default()
-        },
+        Source::Seed(seed) => Shown { title: format!("Seed {seed}"), ..common },
     };
     serde_json::to_string(&shown).expect("text and numbers are JSON")
 }

@@ -3,13 +3,14 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use tenure_sim::{Plan, Run};
+use tenure_sim::{Intervention, Plan, Run};
 
-use crate::beside;
+use crate::engine::Engine;
 use crate::order::{RunSpec, Source};
 use crate::recorder::Recorder;
 use crate::recording::{Recording, Verdict};
 use crate::settings::CALM_RULE;
+use crate::{beside, paper};
 
 /// The maximum length of the recording of a run that is generated from a seed, in simulated
 /// microseconds.
@@ -32,7 +33,9 @@ pub(crate) fn begin(order: &RunSpec) -> (Run, Plan, u64) {
     };
     let mut run = Run::new(plan.clone());
     for step in order.steps() {
-        run.intervene(step.at_us, step.intervention.clone());
+        if let Some(intervention) = step.intervention() {
+            run.intervene(step.at_us, intervention.clone());
+        }
     }
     (run, plan, length_us)
 }
@@ -40,11 +43,26 @@ pub(crate) fn begin(order: &RunSpec) -> (Run, Plan, u64) {
 /// Plays the run that `order` specifies, and returns its recording. The same specification always
 /// gives the same recording.
 pub fn play(order: &RunSpec) -> Recording {
-    if let (Source::Scene(scene), Some(protocol)) = (order.source, order.settings.protocol) {
-        let mut recording = beside::play(order, protocol);
-        recording.facts = (scene.facts)(&recording);
-        return recording;
+    let mut recording = match order.settings.engine {
+        Engine::Server => play_server(order),
+        Engine::Paper => paper::play(order),
+        Engine::Model(protocol) => beside::play(order, protocol),
+    };
+    // The simulator and the models announce the arrival of a message when it is sent.
+    let mut steps: Vec<_> = order.steps().collect();
+    steps.sort_by_key(|step| step.at_us);
+    for step in steps {
+        if let Some(&Intervention::Intercept { link, position, delay_us }) = step.intervention() {
+            recording.intercept(step.at_us, link, position, delay_us);
+        }
     }
+    if let Source::Scene(scene) = order.source {
+        recording.facts = (scene.facts)(&recording);
+    }
+    recording
+}
+
+fn play_server(order: &RunSpec) -> Recording {
     let (mut run, plan, length_us) = begin(order);
     let mut recorder = Recorder::new(&plan, length_us);
     recorder.expect(order.steps());
@@ -75,8 +93,5 @@ pub fn play(order: &RunSpec) -> Recording {
     let mut recording = recorder.take().finish(end_us);
     recording.hash = format!("{hash:016x}");
     recording.verdict = verdict;
-    if let Source::Scene(scene) = order.source {
-        recording.facts = (scene.facts)(&recording);
-    }
     recording
 }

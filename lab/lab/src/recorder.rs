@@ -12,7 +12,7 @@ use tenure_sim::{
 };
 
 use crate::labels::Names;
-use crate::recording::{Flight, Moment, Recording, Request};
+use crate::recording::{Details, Flight, Moment, Recording, Request};
 use crate::script::Step;
 use crate::state::{Health, Role, Seen, State};
 use crate::{labels, messages, story, znodes};
@@ -95,17 +95,14 @@ impl Recorder {
         }
         match *observation {
             Observation::Departed { from, to, relay, message, at_us: first_us, again_at_us } => {
-                for arrives_us in [first_us].into_iter().chain(again_at_us) {
-                    if let Some(relay) = relay {
-                        let halfway_us = at_us.midpoint(arrives_us);
-                        self.fly(at_us, halfway_us, (from, relay), message);
-                        self.fly(halfway_us, arrives_us, (relay, to), message);
-                    } else {
-                        self.fly(at_us, arrives_us, (from, to), message);
-                    }
+                // The order is that in which `Intervention::Intercept` counts.
+                for arrives_us in again_at_us.into_iter().chain([first_us]) {
+                    self.fly(at_us, arrives_us, (from, to), relay, message);
                 }
             }
-            Observation::Lost { from, to, message } => self.fly(at_us, 0, (from, to), message),
+            Observation::Lost { from, to, message } => {
+                self.fly(at_us, 0, (from, to), None, message);
+            }
             Observation::Started { member, recovered, .. } => {
                 self.note_entries(&recovered.entries);
                 self.set_health(at_us, member.id(), Health::Up);
@@ -276,11 +273,13 @@ impl Recorder {
         left_us: u64,
         arrives_us: u64,
         (from, to): (NodeId, NodeId),
+        relay: Option<NodeId>,
         message: &PeerMessage,
     ) {
         let Some((kind, term, text)) = messages::describe(message, &self.names) else { return };
         let from = machine_of(from);
         let to = machine_of(to);
+        let details = Details { relay: relay.map(machine_of), ..Details::default() };
         self.recording.flights.push(Flight {
             left_us,
             arrives_us,
@@ -289,7 +288,7 @@ impl Recorder {
             kind,
             term,
             text,
-            ..Flight::default()
+            details,
         });
     }
 

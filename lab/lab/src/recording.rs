@@ -70,6 +70,9 @@ pub(crate) struct Details {
     /// The time until which a lost message was in flight, unless it was lost at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) dropped_us: Option<u64>,
+    /// The machine through which the message travels, because the direct link is cut.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) relay: Option<usize>,
 }
 
 impl Serialize for Flight {
@@ -148,6 +151,44 @@ impl Recording {
     /// Returns the state of `member` (counted from 1) at the end of the run.
     pub fn last_state(&self, member: usize) -> State {
         self.state_at(member, self.length_us)
+    }
+
+    /// Records that the message at `position` among those in flight on `link` was delayed at
+    /// `at_us`, or dropped if `delay_us` is `None`.
+    pub(crate) fn intercept(
+        &mut self,
+        at_us: u64,
+        link: (usize, usize),
+        position: usize,
+        delay_us: Option<u64>,
+    ) {
+        // An intervention comes before all other events of its microsecond.
+        let mut in_flight = (self.flights.iter_mut())
+            .filter(|it| (it.from, it.to) == link && it.left_us < at_us && at_us <= it.arrives_us);
+        let Some(flight) = in_flight.nth(position) else { return };
+        let effect = if let Some(delay_us) = delay_us {
+            flight.arrives_us += delay_us;
+            format!("delayed by {} ms", delay_us / 1_000)
+        } else {
+            flight.arrives_us = 0;
+            flight.details.dropped_us = Some(at_us);
+            "dropped".to_owned()
+        };
+        let kind = match flight.kind.split_once(' ') {
+            Some((request, _)) => &format!("response to {request}"),
+            None => flight.kind,
+        };
+        let text = format!("one {kind} from n{} to n{} is {effect}", link.0 + 1, link.1 + 1);
+        let place = self.moments.partition_point(|moment| moment.at_us < at_us);
+        self.moments.insert(place, Moment { at_us, machine: None, kind: "fault", text });
+    }
+
+    /// Returns the terms of all members' entries at `at_ms`, such as `112` for a log of three.
+    pub(crate) fn logs_at(&self, at_ms: u64) -> Vec<String> {
+        let terms = |state: State| {
+            (1..=state.last).filter_map(|at| state.term_at(at)).map(|it| it.to_string()).collect()
+        };
+        (1..=self.machines).map(|member| terms(self.state_at(member, at_ms))).collect()
     }
 
     /// Returns the periods of leadership: machine, term, start and end time.

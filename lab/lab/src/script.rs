@@ -15,6 +15,8 @@
 //! 500 split n1 n2        partitions the listed members from all others
 //! 500 lose n1 n2         the link, given as for `cut`, loses half of its messages;
 //!                        likewise `delay`, `double` and `reorder`
+//! 500 drop n1>n2 1       drops the oldest message in flight from n1 to n2; 2 is the next one
+//! 500 hold n1>n2 1 200   delays that message by 200 ms
 //! 900 heal               heals all links, or only those given as for `cut`
 //!
 //! 700 stall n1 300       n1's disk stalls for 300 ms; with `fill n1 300` it is full for 300 ms
@@ -53,7 +55,8 @@
 //! 900 replace n1 n4 n3   promotes the learner n4 in place of n3, which is removed
 //! ```
 //!
-//! Steps are separated by newlines or commas.
+//! Steps are separated by newlines or commas. In a scene of the paper's Raft, times are whole
+//! milliseconds, and the verbs are those of the Raft tester (`docs/reference/raft-tester.md`).
 
 use serde::Serialize;
 use tenure_disk::Crash;
@@ -64,6 +67,8 @@ use tenure_sim::{
     ZooKeeperAction,
 };
 use tenure_store::Relation;
+
+use crate::engine::Engine;
 
 /// The maximum number of steps in a script.
 const MAX_STEPS: usize = 200;
@@ -83,11 +88,30 @@ pub struct Step {
     /// The verb and its arguments as they were written, without the time.
     pub text: String,
     #[serde(skip)]
-    pub(crate) intervention: Intervention,
+    pub(crate) effect: Effect,
     /// If the step is a write that gives its value a display name: the machine that receives the
     /// request, and that name.
     #[serde(skip)]
     pub(crate) named: Option<(usize, String)>,
+}
+
+/// The meaning of a step for the engine of its run.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Effect {
+    /// An intervention in the simulator, which is translated for the models of other protocols.
+    Simulator(Intervention),
+    /// An action of the Raft tester.
+    Tester(tenure_raft_tester::Action),
+}
+
+impl Step {
+    /// Returns the intervention, unless the step is for the Raft tester.
+    pub(crate) fn intervention(&self) -> Option<&Intervention> {
+        match &self.effect {
+            Effect::Simulator(intervention) => Some(intervention),
+            Effect::Tester(_) => None,
+        }
+    }
 }
 
 /// An error from parsing a script of timed faults and requests.
@@ -108,19 +132,24 @@ pub enum ScriptError {
 
 /// Parses a script for a cluster of `machines` machines. Fails if the script is too long, or if a
 /// step is malformed or not earlier than `length_us`.
-pub(crate) fn parse(text: &str, machines: usize, length_us: u64) -> Result<Vec<Step>, ScriptError> {
+pub(crate) fn parse(
+    text: &str,
+    engine: Engine,
+    machines: usize,
+    length_us: u64,
+) -> Result<Vec<Step>, ScriptError> {
     let lines = text.split(['\n', ',']).map(str::trim).filter(|line| !line.is_empty());
     if text.len() > MAX_BYTES || lines.clone().count() > MAX_STEPS {
         return Err(ScriptError::TooLong);
     }
     let step = |line: &str| {
-        parse_step(line, machines, length_us)
+        parse_step(line, engine, machines, length_us)
             .map_err(|why| ScriptError::Step { step: line.to_owned(), why })
     };
     lines.map(step).collect()
 }
 
-fn parse_step(line: &str, machines: usize, length_us: u64) -> Result<Step, String> {
+fn parse_step(line: &str, engine: Engine, machines: usize, length_us: u64) -> Result<Step, String> {
     let mut words = line.split_whitespace();
     let at_us = words.next().and_then(parse_ms).ok_or("it begins with a time in milliseconds")?;
     if at_us >= length_us {
@@ -129,11 +158,18 @@ fn parse_step(line: &str, machines: usize, length_us: u64) -> Result<Step, Strin
     let verb = words.next().ok_or("what is to be done?")?;
     let words: Vec<&str> = words.collect();
     let text = [verb, &words.join(" ")].join(" ").trim_end().to_owned();
+    if engine == Engine::Paper {
+        if at_us % 1_000 != 0 {
+            return Err("the paper's Raft runs in whole milliseconds".to_owned());
+        }
+        let effect = Effect::Tester(tenure_raft_tester::Action::parse(&text, machines)?);
+        return Ok(Step { at_us, text, effect, named: None });
+    }
     let (words, name) = split_name(verb, &words)?;
     let words = Words { words, machines };
-    let intervention = words.intervention(verb)?;
+    let effect = Effect::Simulator(words.intervention(verb)?);
     let named = name.map(|name| words.machine(0).map(|machine| (machine, name))).transpose()?;
-    Ok(Step { at_us, text, intervention, named })
+    Ok(Step { at_us, text, effect, named })
 }
 
 /// Splits the arguments of a `put` or `swap` step into the regular ones and an optional last word,
@@ -206,6 +242,8 @@ impl Words<'_> {
             "delay" => disturb(Disturbance::Delays)?,
             "double" => disturb(Disturbance::Doubles)?,
             "reorder" => disturb(Disturbance::Reorders)?,
+            "drop" => self.intercept(2)?,
+            "hold" => self.intercept(3)?,
             "stall" => {
                 Intervention::StallDisk { lasts_us: self.lasts_us()?, machine: self.machine(0)? }
             }
@@ -292,6 +330,18 @@ impl Words<'_> {
             }
             "remove" => self.change(2, |id| MemberChange::Remove { id })?,
             _ => return Err(format!("nobody knows how to {verb}")),
+        })
+    }
+
+    /// Parses a directed link, the number of a message and, if `words` is 3, a delay.
+    fn intercept(&self, words: usize) -> Result<Intervention, String> {
+        self.expect(words)?;
+        let (from, to) = self.words[0].split_once('>').ok_or("expected a link, such as n1>n2")?;
+        let delay_us = self.words.get(2).map(|it| parse_ms(it).ok_or("for how many milliseconds?"));
+        Ok(Intervention::Intercept {
+            link: (self.machine_of(from)?, self.machine_of(to)?),
+            position: (self.number(1)? as usize).checked_sub(1).ok_or("messages count from 1")?,
+            delay_us: delay_us.transpose()?,
         })
     }
 
@@ -502,38 +552,44 @@ mod tests {
     use super::*;
 
     fn error(text: &str) -> String {
-        parse(text, 3, 1_000_000).expect_err("it is wrong").to_string()
+        parse(text, Engine::Server, 3, 1_000_000).expect_err("it is wrong").to_string()
     }
 
     #[test]
     fn steps_have_a_time_a_verb_and_members() {
         let steps =
-            parse("400 crash n1, 500.25 cut n1>n2\n 600 split n3", 3, 1_000_000).expect("a script");
+            parse("400 crash n1, 500.25 cut n1>n2\n 600 split n3", Engine::Server, 3, 1_000_000)
+                .expect("a script");
         let times: Vec<u64> = steps.iter().map(|step| step.at_us).collect();
         assert_eq!(times, [400_000, 500_250, 600_000]);
         assert_eq!(
-            steps[0].intervention,
-            Intervention::Crash { machine: 0, crash: Crash::Process }
+            steps[0].intervention(),
+            Some(&Intervention::Crash { machine: 0, crash: Crash::Process })
         );
-        assert_eq!(steps[1].intervention, Intervention::Cut { links: vec![(0, 1)] });
+        assert_eq!(steps[1].intervention(), Some(&Intervention::Cut { links: vec![(0, 1)] }));
         assert_eq!(
-            steps[2].intervention,
-            Intervention::Cut { links: vec![(0, 2), (1, 2), (2, 0), (2, 1)] }
+            steps[2].intervention(),
+            Some(&Intervention::Cut { links: vec![(0, 2), (1, 2), (2, 0), (2, 1)] })
         );
         assert_eq!(steps[1].text, "cut n1>n2");
     }
 
     #[test]
     fn a_value_may_have_a_name() {
-        let steps = parse("1 put n2 a red, 2 swap n1 b ver!=3 blue, 3 put n1 a", 3, 1_000_000)
-            .expect("a script");
+        let steps = parse(
+            "1 put n2 a red, 2 swap n1 b ver!=3 blue, 3 put n1 a",
+            Engine::Server,
+            3,
+            1_000_000,
+        )
+        .expect("a script");
         let named = |machine: usize, name: &str| Some((machine, name.to_owned()));
         assert_eq!(steps[0].named, named(1, "red"));
         assert_eq!(steps[1].named, named(0, "blue"));
         assert_eq!(steps[2].named, None);
         let expected = Expected { relation: Relation::NotEqual, side: Side::Version(3) };
         let action = Action::CompareAndSwap { key: 1, expected };
-        assert_eq!(steps[1].intervention, Intervention::Request { machine: 0, action });
+        assert_eq!(steps[1].intervention(), Some(&Intervention::Request { machine: 0, action }));
         assert_eq!(steps[0].text, "put n2 a red");
     }
 
@@ -558,6 +614,8 @@ mod tests {
             ("1 swap n1 a ver=<3", "no comparison =<"),
             ("1 swap n1 a val=0", "values count from 1"),
             ("1 cut n1>", "there is no member "),
+            ("1 drop n1>n2 0", "messages count from 1"),
+            ("1 hold n1 n2 1", "expected a link"),
             ("1 both n1 a", "3 words must follow the verb"),
             ("1 raise n1 a ten", "ten is no number"),
             ("1 send n1 70000 a", "70000 is no number"),

@@ -4,9 +4,11 @@
 //! anything fail, and message delays vary little. The timings are those of the Raft paper (§9.3)
 //! rather than those of a local network, where messages would be too fast to watch.
 
-use tenure_lab_models::Protocol;
+use tenure_lab_models::raft::Switch;
 use tenure_replica::{EarlyCommit, LaneBounds, LeaderPlacement};
 use tenure_sim::{ClientPlan, DiskPlan, FaultPlan, NetworkPlan, Plan};
+
+use crate::engine::Engine;
 
 const MILLISECOND_US: u64 = 1_000;
 const PERCENT_PPM: u32 = 10_000;
@@ -62,12 +64,16 @@ pub struct Settings {
     pub checkpoint: u64,
     /// The number of background clients, which write and read throughout the run.
     pub clients: u64,
-    /// The protocol whose model is played; `None` for Raft.
-    pub protocol: Option<Protocol>,
-    /// For each deliberate bug that the protocol offers, in the order of [`Protocol::mistakes`]: 1
-    /// if the bug is enabled, otherwise 0.
-    pub mistakes: [u64; MAX_MISTAKES],
+    /// The implementation that plays the run.
+    pub engine: Engine,
+    /// The engine's mistakes that are switched on, with one bit for each, from the lowest.
+    pub mistakes: u64,
+    /// The initial disks of the paper's Raft: for each of the first members, its currentTerm and
+    /// the terms of its entries.
+    pub disks: &'static [(u64, &'static [u64])],
 }
+
+const _: () = assert!(Switch::ALL.len() <= u64::BITS as usize, "each switch has a bit");
 
 impl Settings {
     /// The settings from which scenes start: three members, and timeouts as in the Raft paper.
@@ -89,9 +95,13 @@ impl Settings {
         early: 0,
         checkpoint: 0,
         clients: 0,
-        protocol: None,
-        mistakes: [0; MAX_MISTAKES],
+        engine: Engine::Server,
+        mistakes: 0,
+        disks: &[],
     };
+
+    /// The settings from which the scenes of the paper's Raft start.
+    pub const PAPER: Settings = Settings { engine: Engine::Paper, ..Settings::USUAL };
 }
 
 /// The description of one adjustable field of [`Settings`]: its name, label and bounds.
@@ -105,10 +115,18 @@ pub struct Setting {
     pub min: u64,
     /// The maximum allowed value.
     pub max: u64,
-    place: fn(&mut Settings) -> &mut u64,
+    place: Place,
 }
 
-/// The adjustable settings of a Raft scene.
+/// The place of a setting's value in [`Settings`].
+#[derive(Clone, Copy, Debug)]
+enum Place {
+    Field(fn(&mut Settings) -> &mut u64),
+    /// A bit of `mistakes`.
+    Mistake(usize),
+}
+
+/// The adjustable settings of the server's code.
 const SETTINGS: [Setting; 17] = [
     Setting::new("seed", "seed", 0, u32::MAX as u64, |it| &mut it.seed),
     Setting::new("members", "members", 1, 7, |it| &mut it.members),
@@ -132,26 +150,25 @@ const SETTINGS: [Setting; 17] = [
 /// The names of the settings that also apply to protocols other than Raft.
 const COMMON: [&str; 8] =
     ["seed", "length", "election", "spread", "heartbeat", "delay", "sync", "loss"];
-/// The maximum number of deliberate bugs (`Mistake`s) that a protocol's model can offer.
-pub(crate) const MAX_MISTAKES: usize = 4;
-const MISTAKES: [fn(&mut Settings) -> &mut u64; MAX_MISTAKES] = [
-    |it| &mut it.mistakes[0],
-    |it| &mut it.mistakes[1],
-    |it| &mut it.mistakes[2],
-    |it| &mut it.mistakes[3],
+/// The adjustable settings of the paper's Raft, whose timeouts are constants.
+const PAPER_SETTINGS: [Setting; 4] = [
+    Setting::new("seed", "seed", 0, u32::MAX as u64, |it| &mut it.seed),
+    Setting::new("members", "members", 1, 7, |it| &mut it.members),
+    Setting::new("length", "length, ms", 100, 20_000, |it| &mut it.length),
+    Setting::new("checkpoint", "entries between snapshots", 0, 1_000, |it| &mut it.checkpoint),
 ];
 
-/// Returns the settings that the user can adjust for `protocol`, including a switch for each of its
-/// deliberate bugs. `None` stands for Raft.
-pub(crate) fn settings_of(protocol: Option<Protocol>) -> Vec<Setting> {
-    let Some(protocol) = protocol else { return SETTINGS.to_vec() };
-    let mistakes = protocol
-        .mistakes()
-        .iter()
-        .zip(MISTAKES)
-        .map(|(mistake, place)| Setting::new(mistake.name, mistake.about, 0, 1, place));
-    let common = SETTINGS.iter().filter(|setting| COMMON.contains(&setting.name)).copied();
-    mistakes.chain(common).collect()
+/// Returns the settings that the user can adjust for `engine`, including a switch for each of its
+/// mistakes.
+pub(crate) fn settings_of(engine: Engine) -> Vec<Setting> {
+    let switch =
+        |(bit, (name, about))| Setting { name, about, min: 0, max: 1, place: Place::Mistake(bit) };
+    let numbers = match engine {
+        Engine::Server => SETTINGS.to_vec(),
+        Engine::Paper => PAPER_SETTINGS.to_vec(),
+        Engine::Model(_) => SETTINGS.into_iter().filter(|it| COMMON.contains(&it.name)).collect(),
+    };
+    engine.mistakes().into_iter().enumerate().map(switch).chain(numbers).collect()
 }
 
 impl Setting {
@@ -162,12 +179,15 @@ impl Setting {
         most: u64,
         place: fn(&mut Settings) -> &mut u64,
     ) -> Setting {
-        Setting { name, about, min: least, max: most, place }
+        Setting { name, about, min: least, max: most, place: Place::Field(place) }
     }
 
     /// Returns the value of this setting in `settings`.
     pub fn get(&self, mut settings: Settings) -> u64 {
-        *(self.place)(&mut settings)
+        match self.place {
+            Place::Field(field) => *field(&mut settings),
+            Place::Mistake(bit) => (settings.mistakes >> bit) & 1,
+        }
     }
 
     /// Stores `value` in `settings` if it is within this setting's bounds, and returns whether it
@@ -175,13 +195,24 @@ impl Setting {
     pub(crate) fn set(&self, settings: &mut Settings, value: u64) -> bool {
         let is_allowed = (self.min..=self.max).contains(&value);
         if is_allowed {
-            *(self.place)(settings) = value;
+            match self.place {
+                Place::Field(field) => *field(settings) = value,
+                Place::Mistake(bit) => {
+                    settings.mistakes = (settings.mistakes & !(1 << bit)) | (value << bit);
+                }
+            }
         }
         is_allowed
     }
 }
 
 impl Settings {
+    /// Returns those of the engine's `mistakes` that are switched on.
+    pub(crate) fn switched_on<T: Copy>(&self, mistakes: &[T]) -> Vec<T> {
+        let is_on = |bit: &usize| (self.mistakes >> bit) & 1 == 1;
+        (0..mistakes.len()).filter(is_on).map(|bit| mistakes[bit]).collect()
+    }
+
     /// Returns an error message if the settings contradict each other.
     pub(crate) fn conflict(&self) -> Option<String> {
         if self.heartbeat * 2 > self.election {

@@ -12,7 +12,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use tenure_lab::{RunSpec, RunSpecError, decide, exported, page_with, play, report, scenes};
+use tenure_lab::{
+    Engine, RunSpec, RunSpecError, decide, exported, page_with, play, report, scenes,
+};
 use tokio::net::TcpListener;
 
 use crate::stdout::{print_line, write};
@@ -72,7 +74,7 @@ pub(crate) fn main(arguments: &LabArguments) -> ExitCode {
     }
     let result = if arguments.list {
         for scene in scenes() {
-            print_line(&format!("{:<20} {}: {}", scene.name, scene.title, scene.claim));
+            print_line(&format!("{:<30} {}: {}", scene.name, scene.title, scene.claim));
         }
         Ok(())
     } else if let Some(run) = &arguments.tell {
@@ -124,6 +126,10 @@ fn tell_run(order: &RunSpec) -> anyhow::Result<()> {
 /// point the percentage of continuations that fail.
 fn print_curve(order: &RunSpec) -> anyhow::Result<()> {
     const ROUNDS: u64 = 20;
+    anyhow::ensure!(
+        order.settings.engine != Engine::Paper,
+        "--decide cannot branch a run of the paper's Raft; try other seeds with --set seed:N"
+    );
     let mut shares: BTreeMap<u64, (usize, usize)> = BTreeMap::new();
     for round in 0..ROUNDS {
         let branches = decide(order, round).context("this run breaks no rule")?.branches;

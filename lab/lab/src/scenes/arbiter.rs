@@ -2,6 +2,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -31,7 +32,11 @@ pub(super) const SCENE: Scene = Scene {
         ),
         (1000, "A client is refused. Raft has no such machine: any one of three may die."),
     ],
-    settings: Settings { length: 1_300, protocol: Some(Protocol::Arbiter), ..Settings::USUAL },
+    settings: Settings {
+        length: 1_300,
+        engine: Engine::Model(Protocol::Arbiter),
+        ..Settings::USUAL
+    },
     script: SCRIPT,
     facts,
 };

@@ -2,6 +2,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -36,7 +37,7 @@ pub(super) const SCENE: Scene = Scene {
     settings: Settings {
         members: 6,
         length: 1_200,
-        protocol: Some(Protocol::Quorums),
+        engine: Engine::Model(Protocol::Quorums),
         ..Settings::USUAL
     },
     script: "150 put n1 a, 300 power n5, 300 power n6, 400 put n1 b, 600 power n4, 700 put n1 c, \

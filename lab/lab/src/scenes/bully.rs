@@ -3,6 +3,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -32,8 +33,8 @@ pub(super) const SCENE: Scene = Scene {
     settings: Settings {
         members: 7,
         length: 850,
-        protocol: Some(Protocol::Bully),
-        mistakes: [1, 0, 0, 0],
+        engine: Engine::Model(Protocol::Bully),
+        mistakes: 0b1,
         ..Settings::USUAL
     },
     script: "200 crash n7, 250 timeout n5, 600 start n7",

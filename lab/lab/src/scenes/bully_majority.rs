@@ -3,6 +3,7 @@
 use tenure_lab_models::Protocol;
 
 use super::bully_split::SCRIPT;
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -28,7 +29,7 @@ pub(super) const SCENE: Scene = Scene {
     settings: Settings {
         members: 7,
         length: 1_300,
-        protocol: Some(Protocol::Bully),
+        engine: Engine::Model(Protocol::Bully),
         ..Settings::USUAL
     },
     script: SCRIPT,

@@ -2,6 +2,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -32,8 +33,8 @@ pub(super) const SCENE: Scene = Scene {
     settings: Settings {
         members: 7,
         length: 1_300,
-        protocol: Some(Protocol::Bully),
-        mistakes: [1, 0, 0, 0],
+        engine: Engine::Model(Protocol::Bully),
+        mistakes: 0b1,
         ..Settings::USUAL
     },
     script: SCRIPT,

@@ -2,6 +2,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -30,7 +31,7 @@ pub(super) const SCENE: Scene = Scene {
     settings: Settings {
         members: 4,
         length: 1_000,
-        protocol: Some(Protocol::Chain),
+        engine: Engine::Model(Protocol::Chain),
         ..Settings::USUAL
     },
     script: "200 put n2 a, 300 crash n3, 700 put n2 b, 900 get n2 b",

@@ -2,6 +2,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -26,8 +27,8 @@ pub(super) const SCENE: Scene = Scene {
     settings: Settings {
         members: 4,
         length: 1_200,
-        protocol: Some(Protocol::Chain),
-        mistakes: [1, 0, 0, 0],
+        engine: Engine::Model(Protocol::Chain),
+        mistakes: 0b1,
         ..Settings::USUAL
     },
     script: "300 cut n2, 700 put n2 a, 800 put n3 a, 1000 get n4 a",

@@ -2,6 +2,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -34,7 +35,7 @@ pub(super) const SCENE: Scene = Scene {
     settings: Settings {
         members: 4,
         length: 500,
-        protocol: Some(Protocol::Craq),
+        engine: Engine::Model(Protocol::Craq),
         ..Settings::USUAL
     },
     script: "200 put n2 a, 300 put n2 a, 315 get n3 a, 318 get n4 a, 420 get n2 a, 420 get n3 a",

@@ -2,6 +2,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -32,7 +33,11 @@ pub(super) const SCENE: Scene = Scene {
              log, and only then gives its lock away.",
         ),
     ],
-    settings: Settings { length: 800, protocol: Some(Protocol::Frangipani), ..Settings::USUAL },
+    settings: Settings {
+        length: 800,
+        engine: Engine::Model(Protocol::Frangipani),
+        ..Settings::USUAL
+    },
     script: "100 put n2 a, 300 get n3 a, 450 put n3 a, 500 crash n3, 550 get n2 a",
     facts,
 };

@@ -2,6 +2,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -44,7 +45,7 @@ pub(super) const SCENE: Scene = Scene {
     settings: Settings {
         members: 4,
         length: 1_150,
-        protocol: Some(Protocol::Gfs),
+        engine: Engine::Model(Protocol::Gfs),
         ..Settings::USUAL
     },
     script: "200 put n3 a, 300 crash n4, 350 put n3 a, 700 start n4, 1000 get n4 a",

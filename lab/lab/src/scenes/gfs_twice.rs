@@ -2,6 +2,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -32,7 +33,7 @@ pub(super) const SCENE: Scene = Scene {
     settings: Settings {
         members: 4,
         length: 700,
-        protocol: Some(Protocol::Gfs),
+        engine: Engine::Model(Protocol::Gfs),
         ..Settings::USUAL
     },
     script: "200 put n3 a, 230 cut n2>n3, 252 heal n2 n3, 270 put n4 a, 600 get n4 a",

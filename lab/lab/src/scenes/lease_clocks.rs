@@ -2,6 +2,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -32,7 +33,11 @@ pub(super) const SCENE: Scene = Scene {
              and not before.",
         ),
     ],
-    settings: Settings { length: 1_100, protocol: Some(Protocol::Leases), ..Settings::USUAL },
+    settings: Settings {
+        length: 1_100,
+        engine: Engine::Model(Protocol::Leases),
+        ..Settings::USUAL
+    },
     script: "10 timeout n3, 200 put n3 a, 300 cut n1 n3, 600 put n2 a, 700 crash n2, 700 heal, \
              750 put n3 a, 1000 put n3 a",
     facts,

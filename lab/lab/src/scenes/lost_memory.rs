@@ -3,6 +3,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -47,8 +48,8 @@ pub(super) const SCENE: Scene = Scene {
     ],
     settings: Settings {
         length: 1_000,
-        protocol: Some(Protocol::Viewstamped),
-        mistakes: [1, 0, 0, 0],
+        engine: Engine::Model(Protocol::Viewstamped),
+        mistakes: 0b1,
         ..Settings::USUAL
     },
     script: SCRIPT,

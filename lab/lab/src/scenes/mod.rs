@@ -9,6 +9,7 @@ mod bully_split;
 mod chain;
 mod chain_split;
 mod counter;
+mod counterexamples;
 mod craq;
 mod deaf_leader;
 mod disk_first;
@@ -39,6 +40,7 @@ mod majority_gone;
 mod new_members;
 mod old_leader;
 mod output_rule;
+mod paper_sandbox;
 mod paxos_accepted;
 mod paxos_commit;
 mod paxos_duel;
@@ -68,19 +70,29 @@ mod zab_newest;
 mod zookeeper_sync;
 
 use crate::scene::Scene;
+pub(crate) use counterexamples::counterexample;
 
 /// A group of scenes on one subject, with a title and a subtitle.
+#[derive(Clone, Copy)]
 pub(crate) struct Chapter {
     pub(crate) title: &'static str,
     pub(crate) about: &'static str,
     pub(crate) scenes: &'static [Scene],
 }
 
-/// All chapters, in display order. The chapters about Raft follow the order of the Raft paper.
-pub(crate) const CHAPTERS: &[Chapter] = &[
+const PAPER: Chapter = Chapter {
+    title: "Raft as in the paper",
+    about: "Start here: the algorithm of figure 2, with the paper's names and numbers",
+    scenes: &[
+        paper_sandbox::SCENE,
+    ],
+};
+
+/// The chapters about the server's code, in the order of the Raft paper, and about other protocols.
+const CHAPTERS: &[Chapter] = &[
     Chapter {
         title: "Leader election",
-        about: "Raft paper §5.2",
+        about: "The server's code; Raft paper §5.2",
         scenes: &[
             first_election::SCENE,
             split_votes::SCENE,
@@ -94,7 +106,7 @@ pub(crate) const CHAPTERS: &[Chapter] = &[
     },
     Chapter {
         title: "Log replication",
-        about: "Raft paper §5.3",
+        about: "The server's code; Raft paper §5.3",
         scenes: &[
             raft_two_writers::SCENE,
             slow_members::SCENE,
@@ -108,7 +120,7 @@ pub(crate) const CHAPTERS: &[Chapter] = &[
     },
     Chapter {
         title: "Safety and persistence",
-        about: "Raft paper §5.4, §5.5",
+        about: "The server's code; Raft paper §5.4, §5.5",
         scenes: &[
             failover::SCENE,
             log_behind::SCENE,
@@ -123,12 +135,12 @@ pub(crate) const CHAPTERS: &[Chapter] = &[
     },
     Chapter {
         title: "Membership changes and log compaction",
-        about: "Raft paper §6, §7",
+        about: "The server's code; Raft paper §6, §7",
         scenes: &[new_members::SCENE, joint_split::SCENE, read_replicas::SCENE, snapshot::SCENE],
     },
     Chapter {
         title: "Clients",
-        about: "Raft paper §8; ZooKeeper's recipes",
+        about: "The server's code; Raft paper §8; ZooKeeper's recipes",
         scenes: &[
             stale_read::SCENE,
             early_commit::SCENE,
@@ -191,7 +203,17 @@ pub(crate) const CHAPTERS: &[Chapter] = &[
     },
 ];
 
+/// Returns all chapters, in display order.
+pub(crate) fn chapters() -> impl Iterator<Item = Chapter> {
+    let mistakes = Chapter {
+        title: "What if Raft lacked a rule?",
+        about: "Switch on a mistake, and see the shortest known run in which it does harm",
+        scenes: &counterexamples::SCENES,
+    };
+    [PAPER, mistakes].into_iter().chain(CHAPTERS.iter().copied())
+}
+
 /// Returns all scenes, in the order in which the page lists them.
 pub fn scenes() -> impl Iterator<Item = &'static Scene> {
-    CHAPTERS.iter().flat_map(|chapter| chapter.scenes)
+    chapters().flat_map(|chapter| chapter.scenes)
 }

@@ -2,6 +2,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -42,8 +43,8 @@ pub(super) const SCENE: Scene = Scene {
     ],
     settings: Settings {
         length: 1_000,
-        protocol: Some(Protocol::FaultTolerantVm),
-        mistakes: [1, 0, 0, 0],
+        engine: Engine::Model(Protocol::FaultTolerantVm),
+        mistakes: 0b1,
         ..Settings::USUAL
     },
     script: "200 put n2 a, 299 cut n2>n3, 300 put n2 b, 303 crash n2, 900 get n3 b",

@@ -2,6 +2,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -31,7 +32,7 @@ pub(super) const SCENE: Scene = Scene {
              refused. Let it insist on its own value, below, and see.",
         ),
     ],
-    settings: Settings { length: 500, protocol: Some(Protocol::Paxos), ..Settings::USUAL },
+    settings: Settings { length: 500, engine: Engine::Model(Protocol::Paxos), ..Settings::USUAL },
     script: "90 cut n1 n2, 100 put n1 a, 134 crash n1, 200 put n2 a, 400 get n3 a",
     facts,
 };

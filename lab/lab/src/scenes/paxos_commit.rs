@@ -3,6 +3,7 @@
 use tenure_lab_models::Protocol;
 
 use super::two_phase::SCRIPT;
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -34,7 +35,7 @@ pub(super) const SCENE: Scene = Scene {
     settings: Settings {
         members: 6,
         length: 1_600,
-        protocol: Some(Protocol::PaxosCommit),
+        engine: Engine::Model(Protocol::PaxosCommit),
         ..Settings::USUAL
     },
     script: SCRIPT,

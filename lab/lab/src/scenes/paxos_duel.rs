@@ -2,6 +2,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -43,7 +44,7 @@ pub(super) const SCENE: Scene = Scene {
         length: 1_000,
         sync: 20,
         spread: 0,
-        protocol: Some(Protocol::Paxos),
+        engine: Engine::Model(Protocol::Paxos),
         ..Settings::USUAL
     },
     script: SCRIPT,

@@ -2,6 +2,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -27,8 +28,8 @@ pub(super) const SCENE: Scene = Scene {
     settings: Settings {
         members: 5,
         length: 500,
-        protocol: Some(Protocol::Quorums),
-        mistakes: [1, 0, 0, 0],
+        engine: Engine::Model(Protocol::Quorums),
+        mistakes: 0b1,
         ..Settings::USUAL
     },
     script: "90 cut n5, 100 put n1 a, 200 heal, 250 get n5 a",

@@ -3,6 +3,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -30,7 +31,7 @@ pub(super) const SCENE: Scene = Scene {
     ],
     settings: Settings {
         length: 1_100,
-        protocol: Some(Protocol::FaultTolerantVm),
+        engine: Engine::Model(Protocol::FaultTolerantVm),
         ..Settings::USUAL
     },
     script: "250 put n2 a, 300 crash n1, 500 cut n2 n3, 900 put n2 b, 950 put n3 b",

@@ -3,6 +3,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -28,8 +29,8 @@ pub(super) const SCENE: Scene = Scene {
     ],
     settings: Settings {
         length: 1_300,
-        protocol: Some(Protocol::Arbiter),
-        mistakes: [1, 0, 0, 0],
+        engine: Engine::Model(Protocol::Arbiter),
+        mistakes: 0b1,
         ..Settings::USUAL
     },
     script: "300 cut n2, 800 put n2 a, 850 put n3 b, 1000 heal, 1200 get n3 a",

@@ -2,6 +2,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -41,7 +42,7 @@ pub(super) const SCENE: Scene = Scene {
     settings: Settings {
         members: 4,
         length: 1_600,
-        protocol: Some(Protocol::TwoPhase),
+        engine: Engine::Model(Protocol::TwoPhase),
         ..Settings::USUAL
     },
     script: SCRIPT,

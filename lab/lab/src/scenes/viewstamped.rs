@@ -3,6 +3,7 @@
 use tenure_lab_models::Protocol;
 
 use super::failover::SCRIPT;
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -37,7 +38,11 @@ pub(super) const SCENE: Scene = Scene {
              others.",
         ),
     ],
-    settings: Settings { length: 1_100, protocol: Some(Protocol::Viewstamped), ..Settings::USUAL },
+    settings: Settings {
+        length: 1_100,
+        engine: Engine::Model(Protocol::Viewstamped),
+        ..Settings::USUAL
+    },
     script: SCRIPT,
     facts,
 };

@@ -2,6 +2,7 @@
 
 use tenure_lab_models::Protocol;
 
+use crate::engine::Engine;
 use crate::recording::Fact;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -36,7 +37,7 @@ pub(super) const SCENE: Scene = Scene {
     settings: Settings {
         members: 5,
         length: 1_350,
-        protocol: Some(Protocol::Zab),
+        engine: Engine::Model(Protocol::Zab),
         ..Settings::USUAL
     },
     script: "20 timeout n5, 200 crash n5, 500 put n4 a, 700 crash n4, 720 start n5, 1200 get n5 a",

@@ -50,7 +50,7 @@ pub(super) fn flights(messages: &[Message]) -> (&[Message], Vec<Flight>) {
             kind: if message.client.is_some() { "Forward" } else { kind_of(&name, &body) },
             term: message.term,
             text,
-            details: Details { name: Some(name), dropped_us },
+            details: Details { name: Some(name), dropped_us, relay: None },
         };
         (flight, bytes)
     });

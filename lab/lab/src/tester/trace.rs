@@ -43,7 +43,7 @@ pub(crate) fn recording(trace: &Trace, nodes: usize) -> Recording {
         // The time line needs a length, even if a node fails on its first input.
         length_us: trace.length_ms.max(1) * 1_000,
         complete_from_us: complete_from_ms.map_or(0, reached_us),
-        states: initial.into_iter().chain(states).collect(),
+        states: without_lost_roles(initial.into_iter().chain(states), nodes),
         flights,
         links: (trace.links.iter())
             .map(|&(at_ms, (from, to), is_cut)| (at_ms * 1_000, from.0, to.0, is_cut))
@@ -58,6 +58,21 @@ pub(crate) fn recording(trace: &Trace, nodes: usize) -> Recording {
         }),
         ..Recording::default()
     }
+}
+
+/// Removes the role from the states of crashed nodes. A trace repeats a node's last report while it
+/// is down, and once more when it restarts.
+fn without_lost_roles(states: impl Iterator<Item = Seen>, nodes: usize) -> Vec<Seen> {
+    let mut was_down = vec![false; nodes];
+    let clear = |mut seen: Seen| {
+        let is_down = seen.state.health == Health::Down;
+        if std::mem::replace(&mut was_down[seen.machine], is_down) || is_down {
+            seen.state.role = Role::Follower;
+            seen.state.progress.clear();
+        }
+        seen
+    };
+    states.map(clear).collect()
 }
 
 struct StateConverter {
@@ -92,7 +107,6 @@ impl StateConverter {
             tester::Health::Paused => Health::Paused,
         };
         let role = match node.role {
-            _ if health == Health::Down => Role::Follower,
             protocol::Role::Follower => Role::Follower,
             protocol::Role::Precandidate => Role::Precandidate,
             protocol::Role::Candidate => Role::Candidate,

@@ -24,7 +24,7 @@ fn link_fault_affects_one_direction_until_healed() {
     let signs: [(&str, Sign); 4] = [
         ("lose", |[(_, arrives), _]| arrives == 0),
         ("delay", |[(left, arrives), _]| arrives > left + 40_000),
-        ("double", |[(left, arrives), (next, later)]| left == next && later > arrives + 9_000),
+        ("double", |[(left, later), (next, arrives)]| left == next && later > arrives + 9_000),
         ("reorder", |[(_, arrives), (_, sooner)]| arrives > sooner + 9_000),
     ];
     for (verb, is_sign) in signs {

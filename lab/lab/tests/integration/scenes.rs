@@ -15,7 +15,7 @@ fn every_scene_shows_what_it_claims() {
     for scene in scenes() {
         let run = play(&order(&[("scene", scene.name)]));
         // A scene of another protocol may enable one of its mistakes, and then violate a rule.
-        let is_right = scene.settings.mistakes.iter().all(|is_made| *is_made == 0);
+        let is_right = scene.settings.mistakes == 0;
         assert!(run.verdict.is_none() || !is_right, "{}: {:?}", scene.name, run.verdict);
         assert!(!run.facts.is_empty(), "{} shows something", scene.name);
         for fact in &run.facts {
