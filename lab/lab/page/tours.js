@@ -64,7 +64,7 @@ export const TOURS = [
       },
       {
         text: 'What if nobody hears it any more?',
-        task: 'Choose n3, and cut it off.',
+        task: 'Choose n3, and isolate it.',
         done: (now) => now.did('cut') && now.isCut('n3', 'n1') && now.isCut('n3', 'n2'),
         moves: ['cut n3'],
       },
@@ -152,7 +152,7 @@ export const TOURS = [
       { open: 'scene=bench&set=spares:0&do=350+put+n3+a&at=420', text: 'n3 leads, and a=1 is written everywhere. Can a client still read something older than what another one has written?' },
       {
         text: 'First hide the leader from the others.',
-        task: 'Cut off n3, and play until another one leads.',
+        task: 'Isolate n3, and play until another one leads.',
         done: (now) => now.isCut('n3', 'n1') && now.leader !== '' && now.leader !== 'n3',
         moves: ['cut n3'],
       },
@@ -164,7 +164,7 @@ export const TOURS = [
       },
       {
         text: 'n3 has missed that. Ask it, and let it answer from what it has.',
-        task: 'Choose n3, and read a, unchecked.',
+        task: 'Choose n3, and make a stale read of a.',
         done: (now) => now.answered('peek a', 'a=1'),
         moves: ['peek n3 a'],
       },
@@ -174,7 +174,7 @@ export const TOURS = [
         done: (now) => now.answered('get a', 'a=2'),
         moves: ['get n3 a', '+100 heal'],
       },
-      { text: 'A checked read first asks a leader up to where it must see, and the leader asks a majority whether it still leads. So it waited, and did not lie.' },
+      { text: 'A linearizable read first asks a leader up to where it must see, and the leader asks a majority whether it still leads. So it waited, and did not lie.' },
     ],
   },
   {
@@ -223,7 +223,7 @@ export const TOURS = [
       },
       {
         text: 'Now take away the member that promised it.',
-        task: 'Cut the power of n3, and play until another one leads.',
+        task: 'Give n3 a power failure, and play until another one leads.',
         done: (now) => now.isDown('n3') && now.leader !== '',
         moves: ['power n3'],
       },
@@ -234,14 +234,17 @@ export const TOURS = [
         moves: ['get n1 a'],
       },
       { text: 'It was on a majority of disks before the client was told, and only who has all that a majority has can be elected. Try to break that: power, links, pauses, in any order. A checker watches every run.' },
-      { open: 'scene=zab-newest&at=1100', text: 'Take that rule away, then. Raft cannot do without it, but this small model of ZAB can. The write of n4 was acknowledged, n4 died, and n5 came back with an old log. n3 leads, and nothing is lost.' },
       {
-        text: 'Let the highest number win, whatever its log contains.',
-        task: 'Switch on “elect by number alone”, and play until a checker objects.',
-        done: (now) => now.hasVerdict,
-        set: 'by-number:1',
+        open: 'scene=paper-sandbox&set=length:600&do=20+timeout+n1,80+cut+n3,100+put+n1+a,170+crash+n1,170+heal,180+timeout+n3&at=195',
+        text: 'In the paper’s Raft you can take that rule away. Here n1 acknowledged a=1 and crashed. n3 missed the write, and requests votes. n2 refuses, because its own log is more up to date.',
       },
-      { text: 'n5 leads with its old log, the others drop the write, and the client who was told “done” was told a lie. One rule made the difference.' },
+      {
+        text: 'Remove this election restriction (§5.4.1).',
+        task: 'Under “Break a rule”, switch on “Vote without comparing logs”, and play until a checker objects.',
+        done: (now) => now.hasVerdict,
+        set: 'vote-for-any-log:1',
+      },
+      { text: 'n3 leads with an empty log, so its first entry will replace the acknowledged write. That violates Leader Completeness. One rule made the difference.' },
     ],
   },
 ];

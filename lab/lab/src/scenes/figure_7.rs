@@ -12,7 +12,7 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "figure-7",
-    title: "Log matching (figure 7)",
+    title: "How the logs of figure 7 arise",
     claim: "Six ways for a log to differ, and one way to repair it",
     numbers: &["R7", "R2", "R3", "R4", "R1", "T1"],
     source: "Raft paper §5.3, figure 7",

@@ -7,10 +7,10 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "figure-8",
-    title: "Committing entries of earlier terms (figure 8)",
+    title: "Entries of earlier terms, with no-ops",
     claim: "An entry on a majority may still be overwritten",
     numbers: &["R6"],
-    source: "Raft paper §5.4.2, figure 8",
+    source: "Raft paper §5.4.2; figure 8 with other numbers",
     captions: &[
         (190, "(a) n1 leads term 1. Its new entry, a=1, reaches only n2. Then n1 dies."),
         (

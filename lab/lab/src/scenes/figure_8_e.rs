@@ -8,10 +8,10 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "figure-8-e",
-    title: "Committing in the current term (figure 8e)",
+    title: "The no-op commits earlier entries",
     claim: "One entry of its own term commits the leader's whole log",
     numbers: &["R6", "R9"],
-    source: "Raft paper §5.4.2, figure 8",
+    source: "Raft paper §5.4.2; figure 8 with other numbers",
     captions: &[
         (
             190,

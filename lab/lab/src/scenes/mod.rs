@@ -40,7 +40,14 @@ mod majority_gone;
 mod new_members;
 mod old_leader;
 mod output_rule;
+mod paper_election;
+mod paper_figure_7;
+mod paper_figure_8;
+mod paper_figure_8_e;
+mod paper_persistence;
+mod paper_replication;
 mod paper_sandbox;
+mod paper_snapshots;
 mod paxos_accepted;
 mod paxos_commit;
 mod paxos_duel;
@@ -84,6 +91,13 @@ const PAPER: Chapter = Chapter {
     title: "Raft as in the paper",
     about: "Start here: the algorithm of figure 2, with the paper's names and numbers",
     scenes: &[
+        paper_election::SCENE,
+        paper_replication::SCENE,
+        paper_figure_7::SCENE,
+        paper_figure_8::SCENE,
+        paper_figure_8_e::SCENE,
+        paper_persistence::SCENE,
+        paper_snapshots::SCENE,
         paper_sandbox::SCENE,
     ],
 };

@@ -58,3 +58,35 @@ fn each_intervention_has_the_expected_effect() {
         assert!(run.told(told).is_some(), "{steps}: {:#?}", run.moments);
     }
 }
+
+/// The recording of an intercepted message is not an observation of the simulator or of a model, so
+/// this test looks at the receiver's response.
+#[test]
+fn one_message_is_dropped_or_delayed_in_each_engine() {
+    for (scene, kind) in [
+        ("first-election", "RequestVote"),
+        ("paper-election", "RequestVote"),
+        ("two-phase", "Prepare"),
+    ] {
+        let run = |steps: &str| {
+            play(&RunSpec::parse([("scene", scene), ("do", steps)]).expect("it is valid"))
+        };
+        let before = run("");
+        let position = before.flights.iter().position(|it| it.kind == kind).expect("a request");
+        let request = &before.flights[position];
+        let responds = |run: &Recording, after_us: u64| {
+            let soon = request.arrives_us + after_us..request.arrives_us + after_us + 8_000;
+            run.flights.iter().any(|it| it.from == request.to && soon.contains(&it.left_us))
+        };
+        let at_ms = request.arrives_us / 1_000 - 1;
+        let link = format!("n{}>n{}", request.from + 1, request.to + 1);
+        assert!(responds(&before, 0) && !responds(&before, 10_000), "{scene}");
+
+        let dropped = run(&format!("{at_ms} drop {link} 1"));
+        assert!(dropped.flights[position].arrives_us == 0 && !responds(&dropped, 0), "{scene}");
+        let held = run(&format!("{at_ms} hold {link} 1 10"));
+        assert_eq!(held.flights[position].arrives_us, request.arrives_us + 10_000, "{scene}");
+        assert!(!responds(&held, 0) && responds(&held, 10_000), "{scene}");
+        assert_eq!(run(&format!("{at_ms} drop {link} 2")).flights, before.flights, "{scene}");
+    }
+}

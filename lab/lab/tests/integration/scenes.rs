@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use tenure_lab::{RunSpec, catalogue, page_file, page_with, play, scenes, shown};
+use tenure_lab_models::raft::Switch;
 
 fn order(fields: &[(&str, &str)]) -> RunSpec {
     RunSpec::parse(fields.iter().copied()).expect("it can be played")
@@ -14,7 +15,7 @@ fn order(fields: &[(&str, &str)]) -> RunSpec {
 fn every_scene_shows_what_it_claims() {
     for scene in scenes() {
         let run = play(&order(&[("scene", scene.name)]));
-        // A scene of another protocol may enable one of its mistakes, and then violate a rule.
+        // A scene of a model may enable one of its mistakes, and then violate a rule.
         let is_right = scene.settings.mistakes == 0;
         assert!(run.verdict.is_none() || !is_right, "{}: {:?}", scene.name, run.verdict);
         assert!(!run.facts.is_empty(), "{} shows something", scene.name);
@@ -28,6 +29,24 @@ fn every_scene_shows_what_it_claims() {
             scene.name
         );
     }
+}
+
+#[test]
+fn each_switch_violates_the_property_that_its_scene_names_until_it_is_turned_off() {
+    for switch in Switch::ALL {
+        let name = format!("mistake-{}", switch.name());
+        let scene = scenes().find(|scene| scene.name == name).expect("the switch has a scene");
+        let verdict = |set: &str| play(&order(&[("scene", &name), ("set", set)])).verdict;
+        assert!(verdict("").is_some_and(|it| scene.claim.ends_with(it.checker)), "{name}");
+        assert_eq!(verdict(&format!("{}:0", switch.name())), None, "{name}");
+    }
+}
+
+#[test]
+fn counting_replicas_of_an_earlier_term_loses_an_entry_in_figure_8_d_only() {
+    let verdict = |scene| play(&order(&[("scene", scene), ("set", "commit-old-terms:1")])).verdict;
+    assert_eq!(verdict("paper-figure-8").map(|it| it.checker), Some("Leader Completeness"));
+    assert_eq!(verdict("paper-figure-8-e"), None);
 }
 
 /// Every behaviour number in docs/internals/behaviours.md that has no scene must be listed in
