@@ -55,7 +55,7 @@ test('every scene opens, plays and shows what it claims', async (t) => {
     await page.waitForFunction((began) => Number.parseFloat(document.querySelector('.time').textContent) > began + 1, began);
     await press(page, 'End');
     assert.equal(await page.locator('.facts .fails').count(), 0, scene);
-    // A scene of a protocol other than Raft may enable a mistake, and then violates a rule.
+    // A scene of a model may enable a mistake, and then violates a rule.
     if (!(await page.locator('.mistakes input:checked').count())) assert.equal(await page.locator('.verdict').count(), 0, scene);
   }
 });
@@ -63,10 +63,16 @@ test('every scene opens, plays and shows what it claims', async (t) => {
 test('the search field finds a scene by its standard term', async (t) => {
   const page = await open(t, address);
   const all = await scenesOf(page);
-  for (const [words, title] of [['split vote', 'Split vote'], ['pre-vote', 'PreVote'], ['CheckQuorum', 'CheckQuorum'], ['read index', 'ReadIndex and stale reads'], ['joint consensus', 'Joint consensus']]) {
+  for (const [words, title] of [['split vote', 'Split vote'], ['pre-vote', 'PreVote'], ['CheckQuorum', 'CheckQuorum'], ['read index', 'ReadIndex and stale reads'], ['joint consensus', 'Joint consensus'],
+    ['AppendEntries', 'Log matching (figure 7)'], ['nextIndex', 'Log matching (figure 7)'], ['RequestVote', 'Leader election with RequestVote'], ['commitIndex', 'Persistence across crashes'],
+    ['linearizability', 'Respond to a write before it commits'], ['votedFor memory', 'Keep votedFor only in memory'], ['figure 8', 'Committing entries of earlier terms (figure 8)']]) {
     await page.getByLabel('Find a scene').fill(words);
-    assert.deepEqual(await page.locator('.cards h3:visible').allTextContents(), [title]);
-    assert.equal(await page.locator('.chapter:visible').count(), 1);
+    const titles = await page.locator('.cards h3:visible').allTextContents();
+    assert.ok(titles.includes(title) && titles.length < all.length / 4, `${words}: ${titles}`);
+  }
+  for (const words of ['选举', 'vote выборы', '???']) {
+    await page.getByLabel('Find a scene').fill(words);
+    assert.equal(await page.locator('.chapter:visible').count(), 0, words);
   }
   await page.getByLabel('Find a scene').fill('');
   assert.equal(await page.locator('.cards a:visible').count(), all.length);
@@ -243,7 +249,7 @@ test('a directory shows all scenes without a server', async (t) => {
   execFileSync(BINARY, ['lab', '--export', directory]);
   const page = await open(t, pathToFileURL(join(directory, 'index.html')).href);
   const scenes = await scenesOf(page);
-  for (const [scene, title] of [scenes[1], scenes.at(-1)]) {
+  for (const [scene, title] of [scenes[1], scenes.find(([link]) => link.includes('mistake-')), scenes.at(-1)]) {
     await page.locator(`a[href="${scene}"]`).first().click();
     await page.getByRole('heading', { level: 1, name: title }).waitFor();
     await press(page, 'End');
@@ -306,9 +312,11 @@ test('a wrong link is explained', async (t) => {
 
 test('nothing is wider than the screen', async (t) => {
   for (const width of [360, 768, 1280, 2000]) {
-    const page = await open(t, `${address}#scene=first-election&at=285`, { viewport: { width, height: 800 } });
-    await page.locator('.member').first().waitFor();
-    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${width} pixels`);
+    for (const scene of ['first-election', 'paper-figure-7']) {
+      const page = await open(t, `${address}#scene=${scene}&at=285`, { viewport: { width, height: 800 } });
+      await page.locator('.logs .cell').first().waitFor();
+      assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${scene}, ${width} pixels`);
+    }
   }
 });
 
@@ -322,12 +330,14 @@ test('other origins get nothing', async () => {
 });
 
 test('a recorded run plays from a file', async (t) => {
-  const file = join(scratch, 'run.html');
-  execFileSync(BINARY, ['lab', '--record', 'first-election', '-o', file]);
-  const page = await open(t, pathToFileURL(file).href);
-  await page.locator('.member').first().waitFor();
-  await press(page, 'End');
-  assert.ok((await moment(page)) > 100);
+  for (const scene of ['first-election', 'mistake-vote-twice']) {
+    const file = join(scratch, `${scene}.html`);
+    execFileSync(BINARY, ['lab', '--record', scene, '-o', file]);
+    const page = await open(t, pathToFileURL(file).href);
+    await page.locator('.member').first().waitFor();
+    await press(page, 'End');
+    assert.ok((await moment(page)) > 100);
+  }
 });
 
 test('pictures', { skip: !process.env.SHOTS }, async (t) => {

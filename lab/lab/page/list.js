@@ -15,6 +15,8 @@ import { TOURS } from './tours.js';
  * @property {string} claim
  * @property {string} source
  * @property {string[]} numbers
+ * @property {string[]} texts The captions, facts and switches, for the search.
+ * @property {string | null} group The heading of a counterexample.
  * @property {[number, number, number, number][]} reigns The periods of leadership: machine, term,
  *   and start and end time in microseconds.
  * @property {number} machines
@@ -35,31 +37,46 @@ function picture({ reigns, machines, length_us: length }) {
 }
 
 /**
- * Normalizes text for searching. Ignores case, spaces and punctuation, so that “pre-vote” finds
- * “PreVote”.
+ * Normalizes text for searching. Ignores case, accents, spaces and punctuation, so that “pre-vote”
+ * finds “PreVote”, and equates “linearizable” with “linearizability”. Letters of all scripts count.
  * @param {string} text
  */
-const searchable = (text) => text.toLowerCase().replace(/[^a-z0-9]/g, '');
+const searchable = (text) => text.normalize('NFKD').toLowerCase().replace(/[^\p{L}\p{N}]/gu, '').replace(/lineari[sz]ab(le|ility)/g, 'linearizability linearizable');
 
 /** Builds the start page. @param {Listed[]} scenes */
 export function list(scenes) {
   const cards = scenes.map((scene) => ({
     scene,
-    text: searchable([scene.title, scene.claim, scene.chapter[0], scene.source, scene.name].join(' ')),
+    title: searchable([scene.title, scene.claim, scene.chapter[0], scene.source, scene.name].join(' ')),
+    texts: scene.texts.map(searchable),
+    excerpt: html('p', { class: 'excerpt' }),
+  })).map(({ scene, ...card }) => ({
+    scene,
+    ...card,
     element: html('li', {}, html('a', { href: `#scene=${scene.name}` },
-      html('h3', {}, scene.title), html('p', { class: 'claim' }, scene.claim), picture(scene), html('p', { class: 'source' }, scene.source))),
+      html('h3', {}, scene.title), html('p', { class: 'claim' }, scene.claim), card.excerpt, !scene.group && picture(scene), !scene.group && html('p', { class: 'source' }, scene.source))),
   }));
   const chapters = [...new Map(scenes.map((scene) => scene.chapter))].map(([title, about]) => {
-    const own = cards.filter((card) => card.scene.chapter[0] === title).map((card) => card.element);
+    const own = cards.filter((card) => card.scene.chapter[0] === title);
+    const groups = [...new Set(own.map((card) => card.scene.group))].map((group) => html('div', { class: 'group' }, group && html('p', { class: 'quiet' }, group),
+      html('ul', { class: group ? 'cards small' : 'cards' }, ...own.filter((card) => card.scene.group === group).map((card) => card.element))));
     const heading = html('div', { class: 'intro more' }, html('h2', {}, title), html('p', {}, about));
-    return { own, element: html('section', { class: 'chapter' }, heading, html('ul', { class: 'cards' }, ...own)) };
+    return { own, element: html('section', { class: 'chapter' }, heading, ...groups) };
   });
   const found = html('span', { class: 'quiet', role: 'status' });
-  const search = html('input', { id: 'search', type: 'search', placeholder: 'split vote, PreVote, ReadIndex, joint consensus…', autocomplete: 'off' });
+  const search = html('input', { id: 'search', type: 'search', placeholder: 'AppendEntries, commitIndex, split vote, PreVote…', autocomplete: 'off' });
   search.addEventListener('input', () => {
-    const words = search.value.split(/\s+/).map(searchable);
-    for (const { text, element } of cards) element.hidden = !words.every((/** @type {string} */ word) => text.includes(word));
-    for (const { own, element } of chapters) element.hidden = own.every((card) => card.hidden);
+    /** @type {string[]} A number belongs to the word before it, as in “figure 8”. */
+    const words = search.value.split(/\s+(?![\s\d])/).map(searchable).filter(Boolean);
+    const isOnlySymbols = words.length === 0 && search.value.trim() !== '';
+    for (const { scene, title, texts, excerpt, element } of cards) {
+      // The words that the card itself lacks must share one text, which the card then quotes.
+      const missing = words.filter((word) => !title.includes(word));
+      const at = missing.length ? texts.findIndex((text) => missing.every((word) => text.includes(word))) : -1;
+      element.hidden = isOnlySymbols || (missing.length > 0 && at < 0);
+      excerpt.textContent = scene.texts[at] ?? '';
+    }
+    for (const { own, element } of chapters) element.hidden = own.every((card) => card.element.hidden);
     found.textContent = search.value ? `${cards.filter((card) => !card.element.hidden).length} of ${cards.length} scenes` : '';
   });
   const seed = html('input', { id: 'seed', inputmode: 'numeric', pattern: '[0-9]{1,19}', required: true, placeholder: '4711', size: 8 });
@@ -70,14 +87,15 @@ export function list(scenes) {
   return html('div', { class: 'list' },
     html('div', { class: 'intro' },
       html('h1', {}, plays ? 'See Raft happen, and try to break it' : 'See Raft happen'),
-      html('p', {}, `Each scene makes a claim and shows it, on the code that Tenure’s servers run. ${plays
+      html('p', {}, `Each scene makes a claim and shows it, first on the paper’s Raft, whose rules you can break, and then on the code that Tenure’s servers run. ${plays
         ? 'Stop at any moment, go back, crash a member, cut a link: everything is played again, and the address is a link to what you see.'
         : 'Stop at any moment and go back; the address is a link to what you see. The scenes here are recorded: to crash members and cut links, run “tenure lab”.'}`)),
-    plays && html('section', { class: 'tours', 'aria-label': 'Tours' },
-      html('p', {}, html('b', {}, 'Begin with a tour'), ' Each has something to do, and sees when it is done.'),
-      html('ul', {}, ...TOURS.map((tour) => html('li', {}, html('a', { href: beginning(tour) }, html('span', {}, tour.title), html('span', { class: 'quiet' }, `${tour.steps.length} steps`)))))),
     html('div', { class: 'search', role: 'search' }, html('label', { for: 'search' }, 'Find a scene'), search, found),
-    ...chapters.map((chapter) => chapter.element),
+    chapters[0].element,
+    plays && html('section', { class: 'tours', 'aria-label': 'Tours' },
+      html('p', {}, html('b', {}, 'Take a tour'), ' Each has something to do, and sees when it is done.'),
+      html('ul', {}, ...TOURS.map((tour) => html('li', {}, html('a', { href: beginning(tour) }, html('span', {}, tour.title), html('span', { class: 'quiet' }, `${tour.steps.length} steps`)))))),
+    ...chapters.slice(1).map((chapter) => chapter.element),
     plays && html('form', { class: 'seed', onsubmit: open }, html('label', { for: 'seed' }, 'Or a run of the simulator, with random faults: seed '), seed, html('button', {}, 'Play')),
     html('p', { class: 'quiet keys' }, 'Keys: space plays and stops; ← → go from event to event; , . by a millisecond; + − change the speed; 1 to 9 choose a member. In a tour: n for the next step, b back, s to be shown.'));
 }

@@ -17,6 +17,8 @@ export class Output {
   constructor(player, { exchanges }) {
     this.player = player;
     this.all = exchanges;
+    /** The step that violates the protocol, whose exact text matters. */
+    this.invalid = player.run.verdict?.checker === 'Protocol' ? exchanges.at(-1) : undefined;
     /** The steps that pass the filters. */
     this.steps = exchanges;
     /** The position of the current step in `steps`. One millisecond may have several steps. */
@@ -32,10 +34,14 @@ export class Output {
     this.search = html('input', { type: 'search', placeholder: 'Filter by text', 'aria-label': 'Filter by text', oninput: () => this.filter(this.machine) });
     this.position = html('span', { class: 'quiet' });
     this.list = html('ol', { class: 'exchanges', tabindex: 0, 'aria-label': 'Steps' });
+    this.raw = html('input', { type: 'checkbox', onchange: () => {
+      this.items.clear();
+      this.show(this.at);
+    } });
     const stepper = (/** @type {number} */ way, /** @type {string} */ label, /** @type {string} */ sign) =>
       html('button', { onclick: () => this.go(this.at + way), 'aria-label': label, title: label }, sign);
     this.element = html('section', { class: 'box output' },
-      html('h2', {}, 'Your program’s input and output ', this.position),
+      html('header', {}, html('h2', {}, 'Input and output ', this.position), html('label', { class: 'quiet' }, this.raw, ' Raw JSON')),
       html('div', { class: 'choices' }, ...this.nodes, this.search, stepper(-1, 'Previous step', '↑'), stepper(1, 'Next step', '↓')), this.list);
     this.filter(-1);
   }
@@ -86,17 +92,38 @@ export class Output {
   item(step) {
     const { t, m, input, output, lost_from: lostFrom, stderr } = step;
     const row = (/** @type {string} */ kind, /** @type {string} */ label, /** @type {string} */ text) => html('div', { class: kind }, html('span', {}, label), html('samp', {}, text));
+    const format = (/** @type {string} */ line, /** @type {'src' | 'dest'} */ peer) => (this.raw.checked || step === this.invalid ? line : readable(line, peer));
     const lines = output.flatMap(([number, line], at) => {
       const skipped = at && number - output[at - 1][0] - 1;
       return [
         skipped > 0 && row('note', '', `${skipped} lines are omitted`),
         number === lostFrom && row('note', '', 'The node crashes here, so the following lines have no effect.'),
-        row(number >= (lostFrom ?? Infinity) ? 'stdout void' : 'stdout', `out ${number}`, line),
+        row(number >= (lostFrom ?? Infinity) ? 'stdout void' : 'stdout', `out ${number}`, format(line, 'dest')),
       ];
     });
     return html('li', {},
       html('button', { onclick: () => this.go(this.steps.indexOf(step)) }, html('time', {}, `${t} ms`), ` n${m + 1} handles ${subject(input)}`),
-      row('stdin', 'in', input), ...lines, stderr !== '' && row('stderr', 'stderr', stderr.trimEnd()));
+      row('stdin', 'in', format(input, 'src')), ...lines, stderr !== '' && row('stderr', 'stderr', stderr.trimEnd()));
+  }
+}
+
+/**
+ * Returns a line without the envelope and the quotes of JSON, or as it is if it is not a message.
+ * @param {string} line
+ * @param {'src' | 'dest'} peer The field that names the other side.
+ */
+function readable(line, peer) {
+  /** @type {(object: object) => string} */
+  const fields = (object) => Object.entries(object).map(([name, it]) => `${name}=${value(it)}`).join(' ');
+  /** @type {(it: any) => string} */
+  const value = (it) => (Array.isArray(it) ? `[${it.map(value).join(', ')}]` : it && typeof it === 'object' ? `{${fields(it)}}` : JSON.stringify(it));
+  // JavaScript would round a long number.
+  if (/\d{16}/.test(line)) return line;
+  try {
+    const { [peer]: name, now, body: { type, ...rest } } = JSON.parse(line);
+    return peer === 'src' ? fields({ now, ...rest }) : `${type}${name === 'lab' ? '' : ` → ${name}`} ${fields(rest)}`;
+  } catch {
+    return line;
   }
 }
 

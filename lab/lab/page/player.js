@@ -126,6 +126,8 @@ export class Player {
   /** @param {Selection} selection */
   select(selection) {
     this.selection = selection;
+    // A message would have arrived before the user has read it.
+    if (selection && 'flight' in selection) this.rest();
     this.draw();
   }
 }

@@ -13,7 +13,7 @@ import { termClass } from './theme.js';
  * @typedef {{x: number, y: number}} Point
  */
 
-const [WIDTH, HEIGHT] = [520, 448];
+const [WIDTH, HEIGHT] = [450, 448];
 /** The offset of a message to the right of its link, which separates the two directions. */
 const ASIDE = 7;
 /** The time for which a response stays visible beside its member, in simulated milliseconds. */
@@ -176,7 +176,11 @@ export class Ring {
   launch(flight) {
     const element = this.spare.get(flight.kind)?.pop() ?? glyph(flight.kind);
     if (!element.firstChild?.classList.contains('touch')) element.prepend(svg('circle', { r: 14, class: 'touch' }));
-    element.onclick = () => this.player.select({ flight });
+    const choose = () => this.player.select({ flight });
+    // A moving message leaves the pointer before a click is complete.
+    element.onpointerdown = element.onclick = choose;
+    element.onkeydown = onEnter(choose);
+    set(element, { role: 'button', tabindex: 0, 'aria-label': `${flight.name ?? flight.kind} from n${flight.from + 1} to n${flight.to + 1}` });
     this.flying.append(element);
     this.shown.set(flight, element);
     return element;

@@ -118,7 +118,7 @@ export class Strip {
 
   /**
    * Paints a client request as a bar from its start to its response, above the lane of its member.
-   * The bar has no end mark if the request never completed.
+   * The bar is thin, and has no end mark, if the request never completed.
    * @param {CanvasRenderingContext2D} context
    * @param {Stretch} stretch
    * @param {import('./recording.js').Request} request
@@ -128,7 +128,7 @@ export class Strip {
     if (end < from || asked > until) return;
     const [left, y, width] = [x(asked), this.y(machine) - 11, x(end) - x(asked)];
     context.fillStyle = colour('soft');
-    context.fillRect(left, y, Math.max(2, width), 3);
+    context.fillRect(left, y, Math.max(2, width), known < Infinity ? 3 : 0.5);
     context.fillRect(left, y - 2, 2, 7);
     if (known < Infinity) context.fillRect(left + width - 2, y - 2, 2, 7);
     context.font = '10px system-ui, sans-serif';
@@ -137,7 +137,8 @@ export class Strip {
   }
 
   /**
-   * Paints a message as a line between two lanes. A lost message ends halfway, in a cross.
+   * Paints a message as a line between two lanes. A lost message ends in a cross, half a lane
+   * before its receiver.
    * @param {CanvasRenderingContext2D} context
    * @param {Stretch} stretch
    * @param {Flight} flight
@@ -146,7 +147,7 @@ export class Strip {
   paintFlight(context, { x }, flight, isChosen = false) {
     const isRoutine = flight.kind.startsWith('Heartbeat');
     const [x1, y1] = [x(flight.left), this.y(flight.from)];
-    const part = flight.isLost ? 0.5 : 1;
+    const part = flight.isLost ? 1 - 0.5 / (Math.abs(flight.to - flight.from) || 1) : 1;
     const [x2, y2] = [x1 + (x(flight.end) - x1) * part, y1 + (this.y(flight.to) - y1) * part];
     context.globalAlpha = isRoutine && !isChosen ? 0.4 : 1;
     context.strokeStyle = context.fillStyle = flight.isLost ? colour('fault') : termColour(flight.term);

@@ -81,18 +81,19 @@ export class Timeline {
     const middle = height - 15;
     context.fillStyle = colour('line');
     context.fillRect(INSET, middle - 1, width - 2 * INSET, 2);
-    // Leaders of different terms may overlap in time. The lowest term then gets the upper half.
-    for (const { machine, term, from, to } of this.reigns) {
-      const rivals = this.reigns.filter((other) => other.from < to && from < other.to);
-      const half = rivals.length > 1;
-      const isUpper = rivals.every((other) => other.term >= term);
+    // Leaders may overlap in time. Each then gets the half of the bar that is free first.
+    const busyUntil = [0, 0];
+    for (const { machine, term, from, to } of this.reigns.toSorted((one, other) => one.from - other.from)) {
+      const half = this.reigns.filter((other) => other.from < to && from < other.to).length > 1;
+      const isUpper = busyUntil[0] <= Math.max(from, busyUntil[1]);
+      busyUntil[isUpper ? 0 : 1] = to;
       context.fillStyle = termColour(term);
       context.fillRect(x(from), middle - 8 + (half && !isUpper ? 8.5 : 0), Math.max(1, x(to) - x(from)), half ? 7.5 : 16);
-      if (x(to) - x(from) > 26 && (!half || isUpper)) {
+      if (x(to) - x(from) > 26) {
         context.fillStyle = colour('on');
         context.font = `600 ${half ? 8 : 11}px system-ui, sans-serif`;
         context.textBaseline = 'middle';
-        context.fillText(`n${machine + 1}`, x(from) + 6, middle + (half ? -4 : 0.5));
+        context.fillText(`n${machine + 1}`, x(from) + 6, middle + (!half ? 0.5 : isUpper ? -4 : 4.5));
       }
     }
     context.globalAlpha = 0.55;

@@ -1,0 +1,78 @@
+// Tests what a reader of the Raft paper does on the page: breaking rules, following nextIndex, and
+// intercepting single messages.
+
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { drawn, launch, open as openIn, start } from './browser.js';
+
+let server, browser, address;
+const open = (t, fields) => openIn(browser, t, `${address}#scene=${fields}`);
+const violation = (page, rule) => page.locator('.verdict').filter({ hasText: rule }).waitFor();
+
+before(async () => {
+  const started = await start(['lab', '--port', '0'], /http:\S+/);
+  server = started.server;
+  [address] = started.printed.match(/http:\S+/);
+  browser = await launch();
+});
+
+after(async () => {
+  await browser?.close();
+  server?.kill();
+});
+
+test('a switch plays its counterexample, and the rule saves the same run', async (t) => {
+  const page = await open(t, 'paper-election');
+  await page.locator('#switch-forget-vote').click();
+  await violation(page, 'Election Safety');
+  await page.locator('#active-forget-vote').click();
+  await page.getByText('All guarantees hold in this run').waitFor();
+  assert.match(page.url(), /scene=mistake-forget-vote&set=forget-vote:0/);
+  await page.locator('#active-forget-vote').click();
+  await violation(page, 'Election Safety');
+  await page.locator('#switch-read-locally').click();
+  await violation(page, 'Linearizability');
+});
+
+test('a switch stays in figure 8, which it breaks, and in the sandbox', async (t) => {
+  const page = await open(t, 'paper-figure-8');
+  await page.locator('#switch-commit-old-terms').click();
+  await violation(page, 'Leader Completeness');
+  assert.match(page.url(), /scene=paper-figure-8/);
+  const sandbox = await open(t, 'paper-sandbox&at=400.5');
+  for (const name of ['forget-log', 'forget-term']) {
+    await sandbox.locator(`#switch-${name}`).click();
+    await sandbox.locator(`#active-${name}`).waitFor();
+  }
+  await sandbox.locator('.ring .leader').click();
+  await sandbox.getByRole('group', { name: 'Process' }).getByRole('button', { name: 'Crash' }).click();
+  await sandbox.locator('.added li').waitFor();
+  assert.match(sandbox.url(), /scene=paper-sandbox&set=forget-log:1,forget-term:1&do=401\+crash/);
+});
+
+test('the logs show nextIndex and matchIndex', async (t) => {
+  for (const [fields, next, matched] of [['paper-replication&at=280', ',5,2', ',4,1'], ['first-election&at=450', '3,3,', '2,2,']]) {
+    const page = await open(t, fields);
+    await page.locator('.logs .slot.next').nth(1).waitFor();
+    assert.equal(String(await page.locator('.next-index').allTextContents()), next);
+    assert.equal(String(await page.locator('.match-index').allTextContents()), matched);
+  }
+});
+
+test('the message that is clicked is dropped or delayed, and not its neighbour', async (t) => {
+  for (const scene of ['paper-sandbox&at=238', 'bench&at=249']) {
+    for (const [button, outcome] of [['Drop', /lost/], ['Delay by 400 ms', /arrives at 6\d\d/]]) {
+      const page = await open(t, `${scene}&do=20+timeout+n1,230+put+n1+a,234+put+n1+b`);
+      const messages = page.getByRole('button', { name: 'AppendEntries from n1 to n2' });
+      await messages.nth(1).click();
+      await page.getByRole('button', { name: button, exact: true }).click();
+      await page.locator('.added li').nth(3).waitFor();
+      await page.reload();
+      for (const [at, expected] of [/arrives at 2\d\d/, outcome].entries()) {
+        await messages.nth(at).press('Enter');
+        await drawn(page);
+        assert.match(await page.locator('.dock').textContent(), expected, scene);
+      }
+    }
+  }
+});
