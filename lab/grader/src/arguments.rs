@@ -56,6 +56,9 @@ pub struct TestArguments {
     /// Report a failure as it was found, without shrinking it
     #[arg(long)]
     pub(crate) no_shrink: bool,
+    /// Fail a program that asks for fewer faults, or that reports only a part of its state
+    #[arg(long)]
+    pub(crate) strict: bool,
     /// Rules that are not checked
     #[arg(long = "ignore", value_name = "RULE", value_delimiter = ',', value_parser = rule())]
     pub(crate) ignored: Vec<Rule>,
@@ -79,6 +82,7 @@ impl TestArguments {
         let mut words = vec![format!("tenure lab test --stage {} --seed {seed}", stage.name())];
         words.extend(self.ignored.iter().map(|rule| format!("--ignore {}", flag_value(*rule))));
         words.extend(self.no_shrink.then(|| "--no-shrink".to_owned()));
+        words.extend(self.strict.then(|| "--strict".to_owned()));
         let program = shlex::try_join(self.program.iter().map(String::as_str));
         format!("{} -- {}", words.join(" "), program.expect("an argument has no NUL"))
     }

@@ -41,6 +41,7 @@ pub(crate) fn run(arguments: &TestArguments, render: Render) -> anyhow::Result<E
         program: Processes::new(&arguments.program, step_timeout),
         ignored: arguments.ignored.clone(),
         is_shrinking: !arguments.no_shrink,
+        is_strict: arguments.strict,
     };
     let mut has_failed = false;
     for position in 0..outcomes.len() {
@@ -84,7 +85,7 @@ fn grade_stage(
     let elapsed = result.elapsed;
     Ok(match result.run.trace.violation {
         Some(violation) => Outcome::Failed { elapsed, violation, description },
-        None => Outcome::Passed(elapsed),
+        None => Outcome::Passed { elapsed, description },
     })
 }
 

@@ -11,7 +11,10 @@ pub(crate) enum Outcome {
     /// The stage has not ended. This is an error, so that a test that is killed does not pass.
     Unfinished,
     Skipped,
-    Passed(Duration),
+    Passed {
+        elapsed: Duration,
+        description: String,
+    },
     Failed {
         elapsed: Duration,
         violation: Violation,
@@ -44,7 +47,9 @@ fn test_case((stage, outcome): &(Stage, Outcome)) -> String {
         Outcome::Skipped => {
             (Duration::ZERO, r#"<skipped message="an earlier stage failed"/>"#.into())
         }
-        Outcome::Passed(elapsed) => (*elapsed, String::new()),
+        Outcome::Passed { elapsed, description } => {
+            (*elapsed, format!("<system-out>{}</system-out>", escape(description)))
+        }
         Outcome::Failed { elapsed, violation, description } => {
             let rule = violation.rule.name();
             let cause = escape(&violation.cause);

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use tenure_raft_tester::{Case, Rule, Run, Stage, compare_runs, play, shrink};
+use tenure_raft_tester::{Case, Rule, Run, Stage, Violation, compare_runs, play, shrink};
 
 use crate::processes::Processes;
 
@@ -21,6 +21,8 @@ pub(crate) struct Tester {
     pub(crate) ignored: Vec<Rule>,
     /// Whether a failure is shrunk.
     pub(crate) is_shrinking: bool,
+    /// Whether a program fails if it is exempt from some faults or checks.
+    pub(crate) is_strict: bool,
 }
 
 /// The result of a stage.
@@ -41,7 +43,7 @@ pub(crate) struct StageResult {
 #[derive(Default)]
 pub(crate) struct Totals {
     pub(crate) passed: usize,
-    /// The number of seeds whose history was too complex to check for linearizability.
+    /// The number of seeds that could not be fully checked.
     pub(crate) inconclusive: usize,
     pub(crate) simulated: Duration,
 }
@@ -66,6 +68,13 @@ impl Tester {
             let original_faults = run.plan.faults();
             if run.violated().is_some() || done % CONFIRMATION_INTERVAL == 0 {
                 run = self.confirm(run);
+            }
+            if self.is_strict && run.violated().is_none() && !run.trace.exemptions.is_empty() {
+                let exemptions = run.trace.exemptions.join(" and ");
+                let cause = format!("the program {exemptions}, which --strict does not allow");
+                run.trace.violation = Some(Violation { at_ms: 0, rule: Rule::Protocol, cause });
+                failures.push((seed, run, original_faults));
+                break;
             }
             let Some(rule) = run.violated() else {
                 totals.passed += 1;

@@ -74,10 +74,11 @@ pub(crate) fn describe(result: &StageResult) -> String {
             elapsed.as_secs_f64()
         )];
         if *inconclusive > 0 {
-            parts.push(format!("linearizability could not be decided for {inconclusive}"));
+            parts.push(format!("{inconclusive} could not be fully checked"));
         }
-        if run.trace.states.iter().all(|change| change.state.term == 0) {
-            parts.push("the nodes report no state, so only responses were checked".to_owned());
+        if !run.trace.exemptions.is_empty() {
+            let exemptions = run.trace.exemptions.join(" and ");
+            parts.push(format!("the test was weaker, because the program {exemptions}"));
         }
         return parts.join("; ");
     };

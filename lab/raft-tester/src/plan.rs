@@ -52,16 +52,17 @@ impl Plan {
     }
 }
 
-/// The progress that a cluster must make when all faults have been repaired. Each variant includes
-/// the requirements of those before it.
+/// The progress that a cluster must make when all faults have been repaired.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Ending {
     /// The run ends with its script, and nothing is repaired.
     Stop,
     /// The cluster elects a leader, and keeps it.
     Elect,
-    /// The cluster serves writes and reads, and all nodes catch up.
+    /// As `Elect`; the cluster also serves writes and reads, and all nodes catch up.
     Serve,
-    /// All nodes compact their logs.
+    /// As `Serve`; all nodes also compact their logs.
     Compact,
+    /// As `Serve`; the cluster also serves compare-and-set.
+    ServeCas,
 }

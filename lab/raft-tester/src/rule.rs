@@ -141,7 +141,8 @@ impl Rule {
             ),
             Rule::Protocol => (
                 "Protocol",
-                "Each line on stdout is a message in JSON; all other output belongs on stderr.",
+                "For each input, stdout gets messages in JSON, and then one idle with the node's \
+                 state. All other output belongs on stderr.",
             ),
             Rule::Exit => ("Exit", "A node runs until its stdin is closed."),
             Rule::Hang => {
@@ -151,7 +152,7 @@ impl Rule {
             Rule::Determinism => (
                 "Determinism",
                 "A node's output depends only on its input since init: not on real time, unseeded \
-                 random numbers, threads, files, or the order of a hash map or set.",
+                 random numbers, global variables, threads, files, or the order of a hash map.",
             ),
         }
     }

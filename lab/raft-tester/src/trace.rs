@@ -26,7 +26,10 @@ pub struct Trace {
     pub events: Vec<Event>,
     /// All inputs and outputs of the nodes.
     pub exchanges: Vec<Exchange>,
-    /// Whether the check of linearizability gave up, so that the run proves nothing about it.
+    /// The declarations and omissions of the program that have spared it faults or checks.
+    pub exemptions: Vec<&'static str>,
+    /// Whether the run was not fully checked: the search for a linearization gave up, or the
+    /// recovery stalled while liveness was ignored.
     pub is_inconclusive: bool,
     /// The violation that ended the run, if any.
     pub violation: Option<Violation>,

@@ -105,3 +105,19 @@ fn a_starter_overwrites_nothing() {
     assert_eq!(command.output().unwrap().status.code(), Some(2));
     assert_eq!(fs::read_to_string(file).unwrap(), "mine");
 }
+
+#[test]
+fn an_exemption_is_disclosed_and_can_be_forbidden() {
+    let directory = tempfile::tempdir().unwrap();
+    let script = r#""$0" lab node | while read -r line; do
+        case $line in *init_ok*) line=${line%??}',"ordered_links":true}}' ;; esac
+        echo "$line"
+    done"#;
+    for (flags, expected) in [("--seeds 1", 0), ("--strict", 1)] {
+        let flags = format!("--stage election {flags}");
+        let (status, text) = test(directory.path(), &flags, &["sh", "-c", script, TENURE]);
+        assert_eq!(status, Some(expected), "{text}");
+        let junit = fs::read_to_string(directory.path().join("junit.xml")).unwrap();
+        assert!(junit.contains("declares ordered_links"), "{junit}");
+    }
+}

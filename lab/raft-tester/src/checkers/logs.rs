@@ -47,6 +47,14 @@ impl Committed {
 impl Logs {
     pub(crate) fn check(&mut self, change: &Transition<'_>, findings: &mut Vec<Finding>) {
         let Transition { node, before, after, .. } = *change;
+        let has_index = after.commit_index > 0 || after.match_index.values().any(|it| *it > 0);
+        if has_index && after.last_index() == 0 && self.created.is_empty() {
+            let cause = format!(
+                "{node} reports a commit_index or match_index above 0, but no state has had a log \
+                 with an entry"
+            );
+            return findings.push((Rule::Protocol, cause));
+        }
         let has_log_changed = !Rc::ptr_eq(&before.log, &after.log);
         if has_log_changed {
             self.record_losses(change);

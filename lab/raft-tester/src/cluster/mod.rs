@@ -9,7 +9,7 @@ mod recovery;
 use std::rc::Rc;
 
 use crate::checkers::{Clients, Elections, Logs};
-use crate::plan::{Disk, Plan};
+use crate::plan::{Disk, Ending, Plan};
 use crate::program::Program;
 use crate::protocol::{Capabilities, NodeId, Role, TESTER};
 use crate::rule::{Finding, Rule, Violation};
@@ -105,14 +105,29 @@ impl Cluster<'_> {
         let result = (cluster.nodes().try_for_each(|node| cluster.start(node)))
             .and_then(|()| script(&mut cluster))
             .and_then(|()| cluster.recover());
+        let is_cut_short = result.as_ref().is_err_and(|it| plan.ignored.contains(&it.rule));
         Trace {
+            exemptions: cluster.exemptions(),
             length_ms: cluster.now_ms,
             messages: cluster.network.messages,
-            is_inconclusive: cluster.clients.is_inconclusive,
+            is_inconclusive: cluster.clients.is_inconclusive || is_cut_short,
             requests: cluster.clients.into_requests(),
-            violation: result.err().filter(|violation| !plan.ignored.contains(&violation.rule)),
+            violation: result.err().filter(|_| !is_cut_short),
             ..cluster.trace
         }
+    }
+
+    fn exemptions(&self) -> Vec<&'static str> {
+        let states = || self.trace.states.iter().map(|change| &change.state);
+        let lacks_matches = states().all(|state| state.match_index.is_empty());
+        let exemptions = [
+            ("declares ordered_links", self.capabilities.ordered_links),
+            ("declares steady_clock", self.capabilities.steady_clock),
+            ("reports no state", !self.has_states()),
+            ("reports no voted_for", states().all(|state| state.voted_for.is_none())),
+            ("reports no match_index", lacks_matches && self.plan.ending >= Ending::Serve),
+        ];
+        exemptions.into_iter().filter_map(|(text, applies)| applies.then_some(text)).collect()
     }
 
     /// Handles the events before `deadline_ms`, or until `is_done` holds. Returns whether it holds.

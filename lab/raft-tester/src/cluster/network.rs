@@ -9,6 +9,9 @@ use crate::trace::Message;
 
 /// The number of minimal message delays in an election timeout.
 const DELAYS_PER_TIMEOUT: u64 = 30;
+/// The number of messages in flight at which duplication stops. A correct leader that answers each
+/// reply with more entries would otherwise see its messages multiply in every round trip.
+const CONGESTION: usize = 128;
 
 #[derive(Default)]
 pub(crate) struct Network {
@@ -64,7 +67,8 @@ impl Network {
             return;
         }
         // Clients do not retry, so a node need not recognize a request that it has seen before.
-        let duplicate = (has(LinkFault::Double) && message.client.is_none()).then(|| {
+        let may_duplicate = message.client.is_none() && self.in_flight.len() < CONGESTION;
+        let duplicate = (has(LinkFault::Double) && may_duplicate).then(|| {
             let limit_ms = if random.one_in(2) { delay_ms } else { timeout_ms };
             Message { arrives_ms: message.arrives_ms + random.below(limit_ms), ..message.clone() }
         });

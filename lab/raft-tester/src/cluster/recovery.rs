@@ -37,6 +37,10 @@ impl Cluster<'_> {
         if self.plan.ending == Ending::Compact {
             self.await_compaction()?;
         }
+        if self.plan.ending == Ending::ServeCas {
+            // Of three in a row, two match and one does not.
+            (0..3).try_for_each(|_| self.await_response(Operation::Cas, PROBE_KEY))?;
+        }
         for key in self.clients.keys() {
             self.await_response(Operation::Get, key)?;
         }
@@ -133,8 +137,8 @@ impl Cluster<'_> {
     fn await_catch_up(&mut self) -> Result<(), Violation> {
         let target = self.states.iter().map(|state| state.commit_index).max().unwrap_or(0);
         if target == 0 && self.plan.ending >= Ending::Serve {
-            let cause = "a write has succeeded, but every node reports commit_index 0";
-            self.report(vec![(Rule::MajorityCommit, cause.to_owned())])?;
+            let cause = "a write has succeeded, but no node's state has a commit_index above 0";
+            return Err(self.violation(Rule::Protocol, cause.to_owned()));
         }
         let behind = |it: &Self| it.nodes().find(|node| it.states[node.0].commit_index < target);
         let deadline_ms = self.deadline_ms();

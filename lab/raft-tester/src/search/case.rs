@@ -46,7 +46,8 @@ impl Case {
             ending: match stage {
                 Stage::Election => Ending::Elect,
                 Stage::Snapshots => Ending::Compact,
-                Stage::Replication | Stage::Persistence | Stage::KeyValue => Ending::Serve,
+                Stage::Replication | Stage::Persistence => Ending::Serve,
+                Stage::KeyValue => Ending::ServeCas,
             },
             ignored: ignored.to_vec(),
             ..Plan::new(nodes, seed, 0)

@@ -91,6 +91,7 @@ fn server(write: Value, value: u64, state: Value) -> impl FnMut(&Value) -> Vec<S
         let mut body = match input["body"]["type"].as_str() {
             Some("write") => write.clone(),
             Some("read") => json!({ "type": "read_ok", "value": value }),
+            Some("cas") => json!({ "type": "error", "code": 10 }),
             _ => return vec![idle(None, &state)],
         };
         body["in_reply_to"] = input["body"]["msg_id"].clone();
@@ -115,6 +116,7 @@ fn each_ending_requires_its_progress() {
         ("leader", &refusal, Ending::Elect, None),
         ("leader", &refusal, Ending::Serve, Some(Rule::Liveness)),
         ("leader", &ok, Ending::Serve, None),
+        ("leader", &ok, Ending::ServeCas, Some(Rule::Liveness)),
         ("leader", &ok, Ending::Compact, Some(Rule::LogCompaction)),
     ] {
         let log = vec![json!({ "term": 1 }); 4];
