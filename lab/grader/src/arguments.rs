@@ -1,6 +1,7 @@
 //! The subcommands of `tenure lab` that concern the Raft tester.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::value_parser;
@@ -8,6 +9,8 @@ use tenure_lab_models::raft::Switch;
 use tenure_raft_tester::{Rule, Stage};
 
 use crate::starter::Language;
+
+const STEP_SECONDS: u32 = 10;
 
 /// A subcommand of `tenure lab`.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -69,7 +72,7 @@ pub struct TestArguments {
     #[arg(long, value_name = "FILE")]
     pub(crate) junit: Option<PathBuf>,
     /// The real time that a node may take to start, or to handle one input
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = positive())]
+    #[arg(long, value_name = "SECONDS", default_value_t = STEP_SECONDS, value_parser = positive())]
     pub(crate) step_timeout: u32,
     /// The command that starts one node
     #[arg(value_name = "PROGRAM", required = true, trailing_var_arg = true)]
@@ -77,9 +80,20 @@ pub struct TestArguments {
 }
 
 impl TestArguments {
-    /// Returns the shell command that repeats one seed of this test.
-    pub(crate) fn replay_command(&self, stage: Stage, seed: u64) -> String {
-        let mut words = vec![format!("tenure lab test --stage {} --seed {seed}", stage.name())];
+    pub(crate) fn step_timeout(&self) -> Duration {
+        Duration::from_secs(self.step_timeout.into())
+    }
+
+    /// Returns the shell command that repeats the seeds from `first` to `last` of this test.
+    pub(crate) fn replay_command(&self, stage: Stage, first: u64, last: u64) -> String {
+        let seeds = match last - first + 1 {
+            1 => format!("--seed {first}"),
+            count => format!("--from {first} --seeds {count}"),
+        };
+        let mut words = vec![format!("tenure lab test --stage {} {seeds}", stage.name())];
+        if self.step_timeout != STEP_SECONDS {
+            words.push(format!("--step-timeout {}", self.step_timeout));
+        }
         words.extend(self.ignored.iter().map(|rule| format!("--ignore {}", flag_value(*rule))));
         words.extend(self.no_shrink.then(|| "--no-shrink".to_owned()));
         words.extend(self.strict.then(|| "--strict".to_owned()));

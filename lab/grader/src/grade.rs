@@ -3,10 +3,9 @@
 use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::Context;
-use tenure_raft_tester::{Run, Stage};
+use tenure_raft_tester::{Rule, Run, Stage};
 
 use crate::arguments::TestArguments;
 use crate::junit::{self, Outcome};
@@ -29,20 +28,13 @@ pub(crate) fn run(arguments: &TestArguments, render: Render) -> anyhow::Result<E
     };
     write_junit(&outcomes)?;
 
-    let step_timeout = Duration::from_secs(arguments.step_timeout.into());
-    Process::spawn(&arguments.program, step_timeout).with_context(|| {
+    Process::spawn(&arguments.program, arguments.step_timeout()).with_context(|| {
         format!(
             "cannot start “{}” (give a path such as ./raft, or an interpreter and a file such as \
              python3 raft.py)",
             arguments.program[0]
         )
     })?;
-    let mut tester = Tester {
-        program: Processes::new(&arguments.program, step_timeout),
-        ignored: arguments.ignored.clone(),
-        is_shrinking: !arguments.no_shrink,
-        is_strict: arguments.strict,
-    };
     let mut has_failed = false;
     for position in 0..outcomes.len() {
         let (stage, outcome) = &mut outcomes[position];
@@ -50,7 +42,7 @@ pub(crate) fn run(arguments: &TestArguments, render: Render) -> anyhow::Result<E
             terminal::print(&format!("{:<12} skipped", stage.name()));
             Outcome::Skipped
         } else {
-            grade_stage(&mut tester, *stage, arguments, render)?
+            grade_stage(*stage, arguments, render)?
         };
         has_failed |= matches!(outcome, Outcome::Failed { .. });
         write_junit(&outcomes)?;
@@ -58,12 +50,13 @@ pub(crate) fn run(arguments: &TestArguments, render: Render) -> anyhow::Result<E
     Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-fn grade_stage(
-    tester: &mut Tester,
-    stage: Stage,
-    arguments: &TestArguments,
-    render: Render,
-) -> anyhow::Result<Outcome> {
+fn grade_stage(stage: Stage, arguments: &TestArguments, render: Render) -> anyhow::Result<Outcome> {
+    let mut tester = Tester {
+        program: Processes::new(&arguments.program, arguments.step_timeout()),
+        ignored: arguments.ignored.clone(),
+        is_shrinking: !arguments.no_shrink,
+        is_strict: arguments.strict,
+    };
     let first = u64::from(arguments.seed.unwrap_or(arguments.from));
     let count = if arguments.seed.is_some() { 1 } else { u64::from(arguments.seeds) };
     let mut progress = Progress::new(stage);
@@ -75,7 +68,9 @@ fn grade_stage(
     if result.run.violated().is_some() || arguments.seed.is_some() {
         let seed = result.seed;
         let path = arguments.reports.join(format!("{}-{seed}.html", stage.name()));
-        let replay = arguments.replay_command(stage, seed);
+        // A process may have kept something from the earlier seeds.
+        let from = if result.run.violated() == Some(Rule::Determinism) { first } else { seed };
+        let replay = arguments.replay_command(stage, from, seed);
         let title = format!("Stage {}, seed {seed}", stage.name());
         write(&path, &render(&title, &replay, &result.run))?;
         let links = format!("  Report: {}\n  Replay: {replay}\n", path.display());

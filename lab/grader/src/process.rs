@@ -1,5 +1,6 @@
 //! One node's process. Every wait for it has a deadline, and every buffer has a limit.
 
+use std::fs;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
@@ -16,9 +17,9 @@ const MAX_LINE_BYTES: usize = 4 << 20;
 const MAX_STDERR_BYTES: usize = 4 << 20;
 /// The amount of a step's stderr that is kept from its beginning, and also from its end.
 const KEPT_STDERR_BYTES: usize = 4 << 10;
-/// The maximum resident memory of a node that keeps the tester waiting.
+/// The maximum resident memory of a node, with its descendants.
 const MAX_MEMORY_KIB: u64 = 2 << 20;
-/// The interval at which a node that keeps the tester waiting is checked.
+/// The interval at which a node's process is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A process group that is killed when this value is dropped, or when the tester dies in any way.
@@ -29,14 +30,22 @@ struct Group(Child);
 
 impl Group {
     fn new() -> io::Result<Group> {
+        let script = "trap '' HUP INT TERM TSTP TTIN TTOU; read other; read end; \
+                      [ $other ] && kill -s KILL -- -$other; kill -s KILL 0";
         Command::new("/bin/sh")
-            .args(["-c", "trap '' HUP INT TERM TSTP TTIN TTOU; read line; kill -s KILL 0"])
+            .args(["-c", script])
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .process_group(0)
             .spawn()
             .map(Group)
+    }
+
+    /// Includes the group that `child` creates if it is a wrapper such as `timeout`.
+    fn adopt(&mut self, child: &Child) -> io::Result<()> {
+        let line = format!("{}\n", child.id());
+        self.0.stdin.as_mut().expect("stdin is piped").write_all(line.as_bytes())
     }
 }
 
@@ -56,6 +65,8 @@ pub(crate) struct Process {
     stdout: Stream,
     stderr: Stream,
     step_timeout: Duration,
+    /// Whether a line has been sent.
+    has_input: bool,
     deadline: Instant,
     next_check: Instant,
 }
@@ -94,7 +105,7 @@ impl Stream {
 impl Process {
     /// Starts `command`, which is a program and its arguments.
     pub(crate) fn spawn(command: &[String], step_timeout: Duration) -> io::Result<Process> {
-        let group = Group::new()?;
+        let mut group = Group::new()?;
         let poll = Poll::new()?;
         let mut child = Command::new(&command[0])
             .args(&command[1..])
@@ -105,6 +116,7 @@ impl Process {
             .stderr(Stdio::piped())
             .process_group(group.0.id() as i32)
             .spawn()?;
+        group.adopt(&child)?;
         let mut stdin = Sender::from(child.stdin.take().expect("stdin is piped"));
         stdin.set_nonblocking(true)?;
         poll.registry().register(&mut stdin, Token(0), Interest::WRITABLE)?;
@@ -117,6 +129,7 @@ impl Process {
             poll,
             events: Events::with_capacity(3),
             step_timeout,
+            has_input: false,
             deadline: Instant::now(),
             next_check: Instant::now(),
         })
@@ -124,13 +137,17 @@ impl Process {
 
     /// Sends a line, and begins the time limit of its step.
     pub(crate) fn send(&mut self, line: &str) -> Result<(), ProgramError> {
+        if self.has_input {
+            self.stdout.fill(MAX_LINE_BYTES);
+        }
+        self.has_input = true;
         if !self.stdout.buffer.trim_ascii().is_empty() {
             let text = self.stdout.quote_first_line();
-            return Err(ProgramError::Protocol(format!("had written more after idle: {text}")));
+            return Err(ProgramError::Protocol(format!(
+                "had sent idle twice, or a line after idle: {text}"
+            )));
         }
-        let now = Instant::now();
-        self.deadline = now + self.step_timeout;
-        self.next_check = now + CHECK_INTERVAL;
+        self.deadline = Instant::now() + self.step_timeout;
         let line = format!("{line}\n");
         let mut rest = line.as_bytes();
         while !rest.is_empty() {
@@ -186,7 +203,7 @@ impl Process {
             return Err(ProgramError::Flood(format!("wrote over {limit} MiB to stderr")));
         }
         let has_line = self.stdout.buffer[before..].contains(&b'\n');
-        if has_line && now < self.deadline { Ok(()) } else { health }
+        if has_line && matches!(health, Err(ProgramError::Exit(_))) { Ok(()) } else { health }
     }
 
     fn check(&mut self, now: Instant) -> Result<(), ProgramError> {
@@ -194,7 +211,7 @@ impl Process {
         if let Ok(Some(status)) = self.child.try_wait() {
             return Err(ProgramError::Exit(format!("ended with {status}")));
         }
-        if self.resident_kib().is_some_and(|kib| kib > MAX_MEMORY_KIB) {
+        if resident_kib(self.child.id()) > MAX_MEMORY_KIB {
             let limit = MAX_MEMORY_KIB >> 20;
             return Err(ProgramError::Hang(format!("used over {limit} GiB of memory")));
         }
@@ -207,12 +224,6 @@ impl Process {
             text if text.is_empty() => format!("wrote no idle within {seconds} s"),
             text => format!("wrote no newline within {seconds} s after: {text}"),
         }))
-    }
-
-    /// Returns the process's resident memory, on Linux.
-    fn resident_kib(&self) -> Option<u64> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).ok()?;
-        status.split_once("VmRSS:")?.1.split_whitespace().next()?.parse().ok()
     }
 
     /// Returns the text on stderr since the previous call, without the middle of a long text.
@@ -234,4 +245,20 @@ impl Drop for Process {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Returns the resident memory of a process and its descendants on Linux, and 0 elsewhere.
+fn resident_kib(root: u32) -> u64 {
+    let mut total = 0;
+    let mut pending = vec![root.to_string()];
+    while let Some(pid) = pending.pop() {
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+        let value = status.split_whitespace().skip_while(|word| *word != "VmRSS:").nth(1);
+        total += value.and_then(|kib| kib.parse().ok()).unwrap_or(0);
+        for thread in fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten() {
+            let children = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+            pending.extend(children.split_whitespace().map(str::to_owned));
+        }
+    }
+    total
 }

@@ -115,7 +115,12 @@ impl Tester {
         let trace = play(&mut self.program.without_reuse(), &run.plan);
         if trace.violation.as_ref().is_some_and(|violation| is_evident(violation.rule)) {
             run.trace = trace;
-        } else if let Some(violation) = compare_runs(&run.trace, &trace) {
+        } else if let Some(mut violation) = compare_runs(&run.trace, &trace) {
+            let again = play(&mut self.program.without_reuse(), &run.plan);
+            if compare_runs(&trace, &again).is_none() {
+                violation.cause += "; two runs with new processes agree, so probably a global or \
+                                    class variable survives init";
+            }
             run.trace.violation = Some(violation);
         }
         run

@@ -80,7 +80,9 @@ fn no_process_outlives_a_tester_that_is_killed() {
     let fifo = directory.path().join("fifo");
     assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
     let script = "read line && { (sleep 60; echo survived) & echo started; wait; } >fifo";
-    let mut command = tester(directory.path(), "--step-timeout 600", &["sh", "-c", script]);
+    // `timeout` creates a process group of its own.
+    let program = ["timeout", "600", "sh", "-c", script];
+    let mut command = tester(directory.path(), "--step-timeout 600", &program);
     let mut child = command.stdout(Stdio::null()).spawn().unwrap();
     let mut fifo = BufReader::new(fs::File::open(fifo).unwrap());
     let mut text = String::new();

@@ -183,7 +183,9 @@ impl Cluster<'_> {
             ProgramError::Flood(text) => (Rule::Flood, text),
             ProgramError::Protocol(text) => (Rule::Protocol, text),
         };
-        let line = self.machines[node.0].lines.max(1);
+        // A node that stops is at the line that it has not written.
+        let has_stopped = matches!(rule, Rule::Exit | Rule::Hang);
+        let line = (self.machines[node.0].lines + usize::from(has_stopped)).max(1);
         let cause = format!("{node}, handling {input} at line {line} of its output, {text}");
         self.violation(rule, cause)
     }
