@@ -76,3 +76,14 @@ test('the message that is clicked is dropped or delayed, and not its neighbour',
     }
   }
 });
+
+test('several messages can be dropped at one moment', async (t) => {
+  const page = await open(t, 'paper-election&at=100');
+  for (const [at, to] of ['n2', 'n3', 'n4'].entries()) {
+    await page.getByRole('button', { name: `RequestVote from n1 to ${to}` }).click();
+    await page.getByRole('button', { name: 'Drop', exact: true }).click();
+    await page.locator('.added li').nth(at).waitFor();
+  }
+  assert.match(page.url(), /at=100$/);
+  await page.locator('.facts .fails').filter({ hasText: 'n1 wins term 1' }).waitFor();
+});

@@ -89,7 +89,9 @@ async function again(steps, t, set = place().set) {
     history.pushState(null, '', link(wanted, t));
     const wasPlaying = before?.isPlaying ?? false;
     open(new Recording(data), { ...wanted, at: t }, before);
-    if (wasPlaying || steps.length > (before?.run.added.length ?? 0)) player?.toggle();
+    // Stay paused after a drop or a delay, so that the other messages can still be chosen.
+    const added = steps.slice(before?.run.added.length ?? 0);
+    if (wasPlaying || added.some((step) => !/^\S+ (drop|hold) /.test(step))) player?.toggle();
     return player;
   } catch (error) {
     say(String(/** @type {Error} */ (error).message));
