@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { drawn, launch, open as openIn, start } from './browser.js';
+import { drawn, launch, open as openIn, press, start } from './browser.js';
 
 let server, browser, address;
 const open = (t, fields) => openIn(browser, t, `${address}#scene=${fields}`);
@@ -86,4 +86,13 @@ test('several messages can be dropped at one moment', async (t) => {
   }
   assert.match(page.url(), /at=100$/);
   await page.locator('.facts .fails').filter({ hasText: 'n1 wins term 1' }).waitFor();
+});
+
+test('after a switch, the logs are in view and the keys work', async (t) => {
+  const page = await open(t, 'paper-figure-8&at=400');
+  await page.locator('#switch-commit-old-terms').click();
+  await violation(page, 'Leader Completeness');
+  await press(page, 'ArrowRight');
+  assert.match(page.url(), /at=425$/);
+  assert.ok((await page.locator('.logs').boundingBox()).y >= 0);
 });

@@ -230,7 +230,8 @@ const KEYS = {
 };
 addEventListener('keydown', (event) => {
   const target = /** @type {HTMLElement} */ (event.target);
-  const isTaken = target.matches('input:not([type=range])') || (event.key === ' ' && target.matches('button, a, summary'));
+  const isTaken = target.matches('input:not([type=range], [type=checkbox])')
+    || (event.key === ' ' && target.matches('button, a, summary, [type=checkbox]'));
   if (!player || isTaken || event.ctrlKey || event.metaKey || event.altKey) return;
   const machine = Number(event.key) - 1;
   if (KEYS[event.key]) KEYS[event.key](player);

@@ -56,6 +56,10 @@ export class Switches {
       return;
     }
     await this.change?.(set);
-    if (value) document.querySelector('.checked:not([hidden])')?.scrollIntoView({ block: 'center' });
+    const verdict = document.querySelector('.checked:not([hidden])');
+    if (!value || !verdict) return;
+    // Show the verdict, and as much as possible of the run above it.
+    scrollTo(0, 0);
+    verdict.scrollIntoView({ block: 'nearest' });
   }
 }
