@@ -36,7 +36,9 @@ export class Captions {
     const { run } = player;
     this.items = run.captions.map((/** @type {{t: number, text: string}} */ { t, text }) =>
       html('li', {}, html('button', { onclick: () => player.seek(t) }, text)));
+    const isOutdated = this.items.length > 1 && run.facts.some(({ holds }) => !holds);
     this.element = html('section', { class: 'box words' },
+      isOutdated && html('p', { class: 'quiet' }, 'The scene without your changes:'),
       this.items.length ? html('ol', { class: 'captions' }, ...this.items) : html('p', { class: 'quiet' }, `A run of the simulator, with the faults that its seed draws: nothing is arranged. “tenure sim” plays the same, with the trace ${run.hash}.${run.isCutShort ? ' The end is left out here, for its length.' : ''}`),
       run.beside.length > 0 && html('p', { class: 'quiet' }, 'The same faults: ', ...run.beside.flatMap(([name, title], at) => [at ? ' · ' : '', html('a', { href: `#scene=${name}` }, title)])));
   }
