@@ -141,7 +141,7 @@ function open(run, wanted, before = null, other = before?.run ?? null) {
   its.isCompared = other !== null && wanted.two === true;
   before?.retire();
   player = its;
-  its.t = Math.min(wanted.at ?? run.captions[0]?.t ?? 0, run.length);
+  its.t = Math.max(0, Math.min(wanted.at ?? run.captions[0]?.t ?? 0, run.length));
   if (before) [its.speed, its.selection] = [before.speed, before.selection && 'flight' in before.selection ? null : before.selection];
   const change = (/** @type {string[]} */ more, /** @type {string | undefined} */ set) => again([...wanted.steps, ...more.map((step) => timed(run.stepTime(its.t), step))], its.t, set);
   const hands = !plays ? null : {
