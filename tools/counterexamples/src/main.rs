@@ -10,12 +10,14 @@ use std::error::Error;
 use std::ops::Range;
 
 use tenure_lab_models::raft::{Counterexample, PaperRaft, Switch};
-use tenure_raft_tester::{Case, Ending, Plan, Rule, play, shrink};
+use tenure_raft_tester::{Case, Ending, Plan, Random, Rule, play, shrink};
 
 const FILE: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../lab/lab-models/src/raft/counterexamples.txt");
 /// The number of failures after which the search for one switch ends.
 const FAILURES: usize = 6;
+/// The number of random changes that are tried on the best run of a switch.
+const MUTATIONS: usize = 2_500;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -27,14 +29,18 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut paragraphs = Vec::new();
     for &switch in Switch::ALL {
         let mut plans = Vec::from_iter(Counterexample::of(switch).map(|known| known.plan));
-        if names.is_empty() || names.iter().any(|name| name == switch.name()) {
+        let is_selected = names.is_empty() || names.iter().any(|name| name == switch.name());
+        if is_selected {
             plans.extend(search(switch, seeds.clone()));
         }
         let found = plans.iter().filter_map(|plan| simplify(switch, plan));
-        let Some(best) = found.min_by_key(rank) else {
+        let Some(mut best) = found.min_by_key(rank) else {
             println!("{:<24} none found", switch.name());
             continue;
         };
+        if is_selected {
+            best = shorten(switch, best, Random(first));
+        }
         let Plan { steps, length_ms, .. } = &best.plan;
         println!(
             "{:<24} {} steps, {length_ms} ms: {}",
@@ -75,6 +81,27 @@ fn simplify(switch: Switch, plan: &Plan) -> Option<Counterexample> {
         }
     }
     Some(best)
+}
+
+/// Tries other seeds, earlier times and fewer steps, and keeps each run that is no worse.
+fn shorten(switch: Switch, mut best: Counterexample, mut random: Random) -> Counterexample {
+    for _ in 0..MUTATIONS {
+        let mut plan = best.plan.clone();
+        if random.below(2) == 0 {
+            plan.seed = random.below(1_000);
+        }
+        let position = random.below(plan.steps.len() as u64) as usize;
+        if random.below(4) == 0 && !plan.steps.is_empty() {
+            plan.steps.remove(position);
+        }
+        let limit_ms = plan.length_ms >> random.below(4);
+        let shift_ms = random.below(limit_ms);
+        for step in &mut plan.steps[position..] {
+            step.at_ms = step.at_ms.saturating_sub(shift_ms);
+        }
+        best = verify(switch, &plan).filter(|it| rank(it) <= rank(&best)).unwrap_or(best);
+    }
+    best
 }
 
 /// Returns `plan` as a script that ends at its violation, if it violates a guarantee.
