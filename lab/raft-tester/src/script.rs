@@ -167,6 +167,7 @@ impl Action {
             ["double", ref rest @ ..] => Action::Break(LinkFault::Double, links(rest)?),
             ["reorder", ref rest @ ..] => Action::Break(LinkFault::Reorder, links(rest)?),
             ["heal", ref rest @ ..] => Action::Heal(links(rest)?),
+            ["drop" | "hold", _, "0", ..] => return Err("messages count from 1".to_owned()),
             ["drop", word, nth] => Action::Drop(link(word)?, number(nth)?),
             ["hold", word, nth, ms] => Action::Hold(link(word)?, number(nth)?, number(ms)? as u64),
             ["put", name, word] => Action::Request(node(name)?, Operation::Put, key(word)?),

@@ -45,5 +45,5 @@ fn scene(switch: Switch) -> Scene {
 }
 
 fn facts(run: &Recording) -> Vec<Fact> {
-    vec![Fact::new("A guarantee of Raft is violated", run.verdict.is_some())]
+    vec![Fact::new("The mistake does harm in this run", run.verdict.is_some())]
 }

@@ -18,8 +18,8 @@ pub(super) const SCENE: Scene = Scene {
         ),
         (
             100,
-            "n1 times out first. It increments currentTerm, votes for itself, and sends \
-             RequestVote.",
+            "The scene ends n1's timer early. n1 increments currentTerm, votes for itself, and \
+             sends RequestVote.",
         ),
         (
             110,
