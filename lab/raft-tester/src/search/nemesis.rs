@@ -37,10 +37,11 @@ enum Kind {
     Crash,
     Interrupt,
     Forward,
+    Reapply,
 }
 
 /// The kinds of attack, each with its first stage and its maximum weight.
-const KINDS: [(Kind, Stage, u64); 12] = [
+const KINDS: [(Kind, Stage, u64); 13] = [
     (Kind::Repair, Stage::Election, 3),
     (Kind::Failover, Stage::Election, 12),
     (Kind::Partition, Stage::Election, 3),
@@ -53,6 +54,7 @@ const KINDS: [(Kind, Stage, u64); 12] = [
     (Kind::Crash, Stage::Persistence, 5),
     (Kind::Interrupt, Stage::Persistence, 4),
     (Kind::Forward, Stage::KeyValue, 2),
+    (Kind::Reapply, Stage::KeyValue, 6),
 ];
 
 /// Draws the attacks of a case.
@@ -85,6 +87,7 @@ impl Attack {
             Kind::Crash => nemesis.crash(),
             Kind::Interrupt => nemesis.interrupt(),
             Kind::Forward => nemesis.overtake_forwarded_write(),
+            Kind::Reapply => nemesis.read_after_restart(),
         }?;
         nemesis.wait()
     }
@@ -302,6 +305,28 @@ impl Nemesis<'_, '_> {
         self.sleep(self.timeout_ms)?;
         let reader = self.any_node();
         self.cluster.apply(Action::Request(reader, Operation::Get, 'a'))
+    }
+
+    /// Commits two compare-and-sets, and reads at a node that has restarted since. That shows a
+    /// snapshot whose data is ahead of its index; plain writes could be applied again without harm.
+    fn read_after_restart(&mut self) -> Result<(), Violation> {
+        self.repair()?;
+        self.await_leader()?;
+        let leader = self.leader();
+        // The final write makes every node store its state once more.
+        let rounds = [(Operation::Get, 'b', 1), (Operation::Cas, 'b', 2), (Operation::Put, 'a', 1)];
+        for (operation, key, count) in rounds {
+            for _ in 0..count {
+                self.cluster.apply(Action::Request(leader, operation, key))?;
+            }
+            self.sleep(self.timeout_ms / 3)?;
+        }
+        let node = self.any_node();
+        self.cluster.apply(Action::Crash(node))?;
+        self.cluster.apply(Action::Start(node))?;
+        self.time_out(node)?;
+        self.sleep(self.timeout_ms / 4)?;
+        self.cluster.apply(Action::Request(node, Operation::Get, 'b'))
     }
 
     fn crash(&mut self) -> Result<(), Violation> {
