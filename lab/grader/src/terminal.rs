@@ -129,8 +129,15 @@ fn events(trace: &Trace, violation: &Violation) -> Vec<String> {
 
 fn last_step(trace: &Trace) -> Vec<String> {
     let Some(exchange) = trace.exchanges.last() else { return Vec::new() };
+    let message = trace.messages.iter().find(|message| {
+        (message.link.1, message.arrives_ms, message.lost_ms)
+            == (exchange.node, exchange.at_ms, None)
+            && exchange.input.starts_with(&format!(r#"{{"src":"{}""#, message.link.0))
+            && exchange.input.contains(&*message.body)
+    });
+    let origin = message.map(|message| format!(", for a message sent at {} ms", message.sent_ms));
     let mut lines = vec![
-        format!("\n  The last step of {}:", exchange.node),
+        format!("\n  The last step of {}{}:", exchange.node, origin.unwrap_or_default()),
         format!("    stdin        {}", quote(&exchange.input)),
     ];
     let stdout = (exchange.first_line..).zip(&exchange.output);

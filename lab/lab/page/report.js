@@ -26,6 +26,7 @@ export function summary(player, { steps, replay, omitted, exchanges }) {
   const completeFrom = Math.max(run.completeFrom, omitted && exchanges[0].t);
   return html('section', { class: 'box summary' },
     html('h2', {}, run.verdict ? `The run has ${count}` : `The run passes, with ${count}`),
+    steps.length > 0 && html('p', { class: 'quiet' }, 'Faults (red), repairs and requests. Choose one to see it described.'),
     html('ol', { class: 'steps' }, ...steps.map(([t, text, isFault]) =>
       html('li', { class: isFault && 'fault' }, html('button', { onclick: () => player.rest(t) }, html('time', {}, String(t)), ` ${text}`)))),
     html('p', { class: 'quiet' }, 'Replay: ', html('code', {}, replay)),
