@@ -71,8 +71,9 @@ impl Tester {
             }
             if self.is_strict && run.violated().is_none() && !run.trace.exemptions.is_empty() {
                 let exemptions = run.trace.exemptions.join(" and ");
-                let cause = format!("the program {exemptions}, which --strict does not allow");
-                run.trace.violation = Some(Violation { at_ms: 0, rule: Rule::Protocol, cause });
+                let text = format!("the program {exemptions}, which --strict does not allow");
+                run.trace.violation =
+                    Some(Violation { at_ms: 0, rule: Rule::Protocol, cause: text });
                 failures.push((seed, run, original_faults));
                 break;
             }

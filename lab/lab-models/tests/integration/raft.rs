@@ -11,7 +11,7 @@ fn violated(switches: &[Switch], plan: &Plan) -> Option<Rule> {
 #[test]
 fn each_counterexample_fails_with_its_switch_and_passes_without() {
     for &switch in Switch::ALL {
-        let Counterexample { rule, mut plan } = Counterexample::of(switch).expect(switch.name());
+        let Counterexample { rule, mut plan } = Counterexample::of(switch).expect("it is recorded");
         assert_eq!(violated(&[switch], &plan), Some(rule), "{switch:?}");
         assert!(plan.faults() <= 10, "{switch:?}");
         plan.ignored.clear();
