@@ -286,7 +286,8 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// [Leader placement](Options::leader_placement) respects an explicit target, which may be this
     /// member: it stays the leader until a priority changes, it becomes clearly slower, or
-    /// another member reaches more voters.
+    /// another member reaches more voters. A member that leads for that last reason postpones a
+    /// transfer without a target until the links are repaired, unless it is shutting down.
     ///
     /// # Errors
     ///
@@ -297,6 +298,9 @@ impl<M: StateMachine> Replica<M> {
         target: Option<NodeId>,
     ) -> Result<(), TransferError> {
         self.shared.observe(now);
+        if target.is_none() && self.placement.postpone_transfer(&self.shared.node) {
+            return Ok(());
+        }
         self.shared.transfer_leadership(target)?;
         if let Some(target) = target {
             self.placement.on_chosen(&mut self.shared, target);

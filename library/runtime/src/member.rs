@@ -320,7 +320,8 @@ impl<M: StateMachine> Member<M> {
     ///
     /// [Leader placement](field@crate::Options::leader_placement) respects an explicit target: it
     /// stays the leader until a priority changes, it becomes clearly slower, or
-    /// another member reaches more voters.
+    /// another member reaches more voters. A member that leads for that last reason postpones a
+    /// transfer without a target until the links are repaired, unless it is shutting down.
     ///
     /// # Errors
     ///

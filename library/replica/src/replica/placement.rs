@@ -41,6 +41,10 @@ pub(super) struct Placement {
     previous_term: Option<Term>,
     /// The term that a transfer in progress ends, and the time at which the transfer has failed.
     transfer: Option<(Term, Time)>,
+    /// The latest term in which this member was made the leader because it reaches more voters.
+    connectivity_term: Option<Term>,
+    /// The term in which a transfer without a target waits for the repair of links.
+    postponed_term: Option<Term>,
 }
 
 impl Placement {
@@ -57,6 +61,8 @@ impl Placement {
             notices: BTreeMap::new(),
             previous_term: None,
             transfer: None,
+            connectivity_term: None,
+            postponed_term: None,
         }
     }
 
@@ -172,6 +178,12 @@ impl Placement {
     // ---- Decisions ------------------------------------------------------------------------------
 
     fn transfer_if_due<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+        if self.postponed_term.take() == Some(shared.node.current_term())
+            && !self.postpone_transfer(&shared.node)
+            && shared.transfer_leadership(None).is_ok()
+        {
+            return;
+        }
         let timeout_us = shared.options.raft.election_timeout_us;
         let Some(estimates) = self.estimates(&shared.node, timeout_us) else { return };
         if let Some(transfer) = self.policy.decide(shared.now, &estimates)
@@ -241,6 +253,25 @@ impl Placement {
 
     // ---- Transfers ------------------------------------------------------------------------------
 
+    /// Postpones a transfer without a target if it could undo a transfer for connectivity, and
+    /// returns whether it has. The two would otherwise alternate, and leave a voter without
+    /// service.
+    pub(super) fn postpone_transfer(&mut self, node: &Node) -> bool {
+        let term = Some(node.current_term());
+        let reached = || {
+            let voters = node.configuration().voters.iter();
+            voters.filter_map(|(id, _)| Some((id, self.monitor.report_of(id)?)))
+        };
+        let is_needed = self.connectivity_term == term
+            && node.role() == RoleKind::Leader
+            && !self.is_shutting_down
+            && reached().any(|(from, report)| {
+                reached().any(|(to, _)| to != from && report.round_trip_us(to).is_none())
+            });
+        self.postponed_term = term.filter(|_| is_needed);
+        is_needed
+    }
+
     /// Records that this leader has accepted a request to make `target` the leader.
     pub(super) fn on_chosen<M: StateMachine>(&mut self, shared: &mut Shared<M>, target: NodeId) {
         if target == shared.node.id() {
@@ -288,6 +319,9 @@ impl Placement {
             if notice.target == shared.node.id() && self.previous_term == Some(notice.term) {
                 self.previous_term = None;
                 self.policy.on_transferred_here(shared.now, notice.reason);
+                if notice.reason == Some(TransferReason::Connectivity) {
+                    self.connectivity_term = Some(shared.node.current_term());
+                }
             }
         }
     }

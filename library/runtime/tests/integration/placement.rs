@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tenure_runtime::Member;
+use tenure_runtime::simulation::LinkFault;
 use tenure_runtime::testing::Cluster;
 use tokio::time::sleep;
 
@@ -64,4 +65,29 @@ async fn a_restart_does_not_bring_back_a_backoff_that_was_reset() {
     assert_eq!(leader(&members).await, 2);
     sleep(Duration::from_secs(5)).await;
     assert_eq!(leader(&members).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_without_a_target_waits_while_it_would_cut_off_a_voter() {
+    let cluster = Cluster::new(1, 4);
+    let members = start_all(&cluster, 4).await;
+    elect(&members, 0).await;
+    // The remaining links form a chain, whose ends are too far apart for a relay.
+    let set_faults = async |fault| {
+        for ends in [[0, 2], [0, 3], [1, 3]] {
+            let [from, to] = ends.map(|number| cluster.machine(number));
+            cluster.simulation().set_link_fault(&from, &to, fault);
+            // One at a time, so that the leader keeps its quorum, and there is no election.
+            sleep(Duration::from_secs(5)).await;
+        }
+    };
+    set_faults(Some(LinkFault::Dropped)).await;
+    let middle = settled_leader(&members).await;
+    assert!([1, 2].contains(&middle));
+    members[middle].transfer_leadership(None).await.unwrap();
+    sleep(Duration::from_secs(2)).await;
+    assert!(members[middle].leadership().borrow().is_leader);
+
+    set_faults(None).await;
+    assert_ne!(settled_leader(&members).await, middle);
 }
