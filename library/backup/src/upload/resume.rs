@@ -88,7 +88,12 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
             return new_timeline(context, &mark, why);
         };
         match continue_timeline(context, listing, &mark).await {
-            Ok(start) => {
+            Ok(None) => {
+                let reason =
+                    "its newest objects are missing, and the others may predate a rollback";
+                return new_timeline(context, &mark, reason);
+            }
+            Ok(Some(start)) => {
                 if start.tail.is_none() {
                     context.on_gap("its newest objects are missing or damaged");
                 }
@@ -123,7 +128,7 @@ pub(super) async fn find_tail<M: StateMachine>(
         {
             return continue_timeline(context, listing, &mark)
                 .await
-                .ok()
+                .ok()?
                 .filter(|start| start.tail.is_some());
         }
     }
@@ -217,18 +222,27 @@ async fn ancestry<M: StateMachine>(
 
 /// Determines where to resume the uploads to the backup directory in `listing`: after its newest
 /// intact log object. `Start::tail` is `None` if no such object is found.
+///
+/// Returns `None` if the newest objects are missing, and no intact one is known to be an ancestor.
+/// The missing objects may be in another member's bucket, while this one holds an abandoned branch.
 async fn continue_timeline<M: StateMachine>(
     context: &Context<M>,
     listing: &Listing,
     mark: &Mark,
-) -> Result<Start, Unreadable> {
+) -> Result<Option<Start>, Unreadable> {
     let directory = listing.directory;
     let mut start = Start { directory, tail: None, uptime_ms: 0 };
     let end = listing.end();
+    let mut has_missing = false;
+    let mut has_unproven = false;
     for &name in listing.log().rev().take(MAX_UNREADABLE) {
         let log = match context.archive.get_log(directory, name).await {
             Ok(log) => log,
-            Err(ObjectError::Missing | ObjectError::Damaged) => continue,
+            Err(ObjectError::Missing) => {
+                has_missing = true;
+                continue;
+            }
+            Err(ObjectError::Damaged) => continue,
             Err(why) => return Err((Name(directory, Object::Log(name)), why)),
         };
         // The uptime decides what is deleted, so it only comes from names that were authenticated.
@@ -236,11 +250,15 @@ async fn continue_timeline<M: StateMachine>(
         let state = (name.last, name.log_hash);
         if Some(state) == end || ancestry(context, state, mark).await == Ancestry::Ancestor {
             start.tail = Some(Tail::new(name, inherited_sample(context, &name, log, mark).await));
-            return Ok(start);
+            return Ok(Some(start));
         }
+        has_unproven |= has_missing;
+    }
+    if has_unproven {
+        return Ok(None);
     }
     start.uptime_ms = start.uptime_ms.max(uptime_of_bases(context, listing).await?);
-    Ok(start)
+    Ok(Some(start))
 }
 
 /// Returns the clock sample (a leader's reading of the cluster time and its wall clock) that is
