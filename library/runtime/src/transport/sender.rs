@@ -196,7 +196,12 @@ impl Sender {
                         messages.retain(|message| first_version(message) <= connection.version);
                         write_messages(&mut writer, &mut messages, &mut out, &self.link).await?;
                     }
-                    Some(()) = take_relay_frames(&mut outlet, &mut out) => {
+                    taken = take_relay_frames(&mut outlet, &mut out), if outlet.is_some() => {
+                        // A sender that was retired during its handshake has displaced this one.
+                        // Its queue is closed, so it never gets here itself.
+                        if taken.is_none() {
+                            outlet = self.transport.mesh(self.lane).outlet(&connection);
+                        }
                         write_messages(&mut writer, &mut messages, &mut out, &self.link).await?;
                     }
                     () = keepalive.due() => write_keepalive(&mut writer).await?,
