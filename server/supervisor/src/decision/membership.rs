@@ -33,7 +33,7 @@ pub(crate) fn needed_changes(seen: &Observation) -> Vec<Change> {
     changes.extend(update_url(own, view));
     if view.is_leader {
         changes.extend(seen.others().filter_map(|peer| admit(own, view, peer)));
-        changes.extend(remove_undeclared(own, view, declaration));
+        changes.extend(remove_undeclared(seen, view, declaration));
     }
     changes
 }
@@ -71,14 +71,25 @@ fn admit(own: &Status, view: &View, peer: &Status) -> Option<Change> {
     }
 }
 
-fn remove_undeclared(own: &Status, view: &View, declaration: &Declaration) -> Vec<Change> {
+fn remove_undeclared(seen: &Observation, view: &View, declaration: &Declaration) -> Vec<Change> {
+    let own = &seen.own;
     // If the declaration exchanges members, the new ones become voters before the old ones leave.
     let has_spare_voter = view.voters().count() > declaration.members.len();
     let mut leaving: Vec<_> = view.members.iter().collect();
     leaving
         .retain(|entry| !entry.is_declared_in(declaration) && (has_spare_voter || !entry.is_voter));
+    leaving.retain(|entry| !entry.is_voter || keeps_quorum(seen, view, declaration));
     // The leader leaves last, so that the leadership changes only once.
     leaving.sort_by_key(|entry| entry.is(&own.process));
     let reason = "it is not declared";
     leaving.iter().map(|it| Change::Remove { id: it.id, name: it.name.clone(), reason }).collect()
+}
+
+/// Whether a quorum remains without one undeclared voter. Raft checks that too, but it still counts
+/// a member that has just stopped, and that member may have lost its data.
+fn keeps_quorum(seen: &Observation, view: &View, declaration: &Declaration) -> bool {
+    let serving = || seen.all().filter(|it| it.view.as_ref().is_some_and(|view| view.has_quorum));
+    let declared = view.voters().filter(|entry| entry.is_declared_in(declaration));
+    let down = declared.filter(|entry| !serving().any(|it| entry.is(&it.process))).count();
+    2 * down + 1 < view.voters().count()
 }

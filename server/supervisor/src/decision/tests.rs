@@ -169,3 +169,12 @@ fn a_member_may_move_but_a_copy_of_the_cluster_does_not_start() {
     statuses[1] = healthy()[1].clone();
     assert_eq!(next_action(&seen_by(0, &statuses)), Action::Run);
 }
+
+#[test]
+fn an_undeclared_voter_stays_while_the_quorum_needs_it() {
+    let mut statuses = healthy();
+    statuses[0].declaration.as_mut().unwrap().members.pop();
+    assert!(matches!(needed_changes(&seen_by(0, &statuses))[..], [Change::Remove { id: 3, .. }]));
+    statuses[1].view = None;
+    assert_eq!(needed_changes(&seen_by(0, &statuses)), []);
+}
