@@ -87,7 +87,10 @@ async fn a_restored_cluster_has_the_snapshots_keys_history_and_users() {
     })
     .await;
     assert_eq!(old, "key0\n7\n");
-    let hashes = run(&[&["endpoint", "hashkv"][..], &at].concat()).await.expect("hashes");
+    let hashes = eventually("all members have started", async || {
+        run(&[&["endpoint", "hashkv"][..], &at].concat()).await.ok()
+    })
+    .await;
     assert_eq!(hashes.matches(&format!(", {}", hash.0)).count(), 3, "{hashes}, not {hash:?}");
     assert_eq!(run(&[&["put", "key0", "new"][..], &at].concat()).await.as_deref(), Ok("OK\n"));
 

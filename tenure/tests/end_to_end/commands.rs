@@ -107,6 +107,8 @@ async fn every_member_serves_every_request() {
             format!("{key}\nthree\n")
         );
     }
+    // A hash is local to a member, and a member outside the quorum may still lag.
+    cluster.assert_equal().await;
     let hashes = tenure_at(&cluster.endpoints(), &["hash"], "");
     let hashes: Vec<_> =
         hashes.lines().map(|line| line.split_once(", ").expect("two columns").1).collect();
@@ -119,7 +121,6 @@ async fn every_member_serves_every_request() {
             "{members}"
         );
     }
-    cluster.assert_equal().await;
 }
 
 #[test]
