@@ -145,6 +145,8 @@ pub(crate) struct ReportedState {
     #[serde(default)]
     pub(crate) snapshot_index: u32,
     pub(crate) snapshot_term: Option<u64>,
+    pub(crate) last_applied: Option<u32>,
+    pub(crate) state_machine: Option<Value>,
     pub(crate) log_from: Option<u32>,
     pub(crate) log: Option<Vec<ReportedEntry>>,
     pub(crate) next_index: Option<BTreeMap<NodeId, u64>>,

@@ -29,6 +29,8 @@ pub enum Rule {
     CurrentTermCommit,
     /// The meaning of `matchIndex` in figure 2.
     MatchIndex,
+    /// The meaning of `lastApplied` in figure 2.
+    ReplicaConsistency,
     /// Progress after the repair of all faults.
     Liveness,
     /// The bound on the length of the log (paper §7).
@@ -58,7 +60,7 @@ impl Rule {
 
     /// The rules of figure 2, from which the guarantees follow. A bug violates them sooner and
     /// more often than it violates a guarantee.
-    pub const INVARIANTS: [Rule; 7] = [
+    pub const INVARIANTS: [Rule; 8] = [
         Rule::OneVotePerTerm,
         Rule::MajorityVote,
         Rule::MonotonicTerm,
@@ -66,6 +68,7 @@ impl Rule {
         Rule::MajorityCommit,
         Rule::CurrentTermCommit,
         Rule::MatchIndex,
+        Rule::ReplicaConsistency,
     ];
 
     /// The rules about progress.
@@ -130,6 +133,10 @@ impl Rule {
             Rule::MatchIndex => (
                 "Match Index",
                 "A follower's log equals the leader's up to its matchIndex (figure 2, §5.3).",
+            ),
+            Rule::ReplicaConsistency => (
+                "Replica Consistency",
+                "A state machine is the result of exactly the entries up to lastApplied (§2, §7).",
             ),
             Rule::Liveness => (
                 "Liveness",

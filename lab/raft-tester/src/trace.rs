@@ -73,6 +73,10 @@ pub struct NodeState {
     pub voted_for: Option<NodeId>,
     /// The commit index.
     pub commit_index: u64,
+    /// The index of the last applied entry; the commit index if no state machine is reported.
+    pub last_applied: u64,
+    /// The content of the state machine, as JSON with sorted keys, if the node reports it.
+    pub state_machine: Option<Rc<str>>,
     /// The index of the last compacted entry; 0 for none.
     pub snapshot_index: u64,
     /// The term of the last compacted entry, if the node reports it.
@@ -129,13 +133,16 @@ impl NodeState {
             })?;
             log.push(entry.clone());
         }
-        for mut entry in report.log.unwrap_or_default() {
+        for entry in report.log.unwrap_or_default() {
             if entry.term == 0 {
                 return Err("an entry has term 0; leave out a placeholder at index 0".to_owned());
             }
-            entry.command.sort_all_objects();
-            log.push(Entry { term: entry.term, command: entry.command.to_string().into() });
+            log.push(Entry { term: entry.term, command: canonical(entry.command) });
         }
+        let last_applied = match report.state_machine {
+            Some(_) => report.last_applied.ok_or("a state_machine needs its last_applied")?,
+            None => report.commit_index,
+        };
         let is_leader = report.role == Role::Leader;
         let is_same_log = snapshot_index == self.snapshot_index && log == *self.log;
         Ok(NodeState {
@@ -143,6 +150,8 @@ impl NodeState {
             term: report.term,
             voted_for: report.voted_for,
             commit_index: report.commit_index.into(),
+            last_applied: last_applied.into(),
+            state_machine: report.state_machine.map(canonical),
             snapshot_index,
             snapshot_term: report.snapshot_term.filter(|_| snapshot_index > 0),
             log: if is_same_log { Rc::clone(&self.log) } else { Rc::new(log) },
@@ -150,6 +159,12 @@ impl NodeState {
             match_index: report.match_index.filter(|_| is_leader).unwrap_or_default(),
         })
     }
+}
+
+/// Returns `value` as JSON with sorted keys, so that equal values have equal texts.
+fn canonical(mut value: serde_json::Value) -> Rc<str> {
+    value.sort_all_objects();
+    value.to_string().into()
 }
 
 /// A message between two nodes. A duplicate is a message of its own.

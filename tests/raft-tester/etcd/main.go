@@ -58,6 +58,8 @@ type state struct {
 	Term          uint64            `json:"term"`
 	VotedFor      string            `json:"voted_for,omitempty"`
 	CommitIndex   uint64            `json:"commit_index"`
+	LastApplied   uint64            `json:"last_applied"`
+	StateMachine  map[string]int64  `json:"state_machine"`
 	SnapshotIndex uint64            `json:"snapshot_index"`
 	SnapshotTerm  uint64            `json:"snapshot_term"`
 	Log           []entry           `json:"log"`

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"log"
+	"maps"
 	"math"
 	"math/rand"
 	"reflect"
@@ -233,6 +234,8 @@ func (n *node) state() state {
 		Role:          roles[status.RaftState],
 		Term:          status.GetTerm(),
 		CommitIndex:   status.GetCommit(),
+		LastApplied:   n.applied,
+		StateMachine:  maps.Clone(n.store.Values),
 		SnapshotIndex: n.snapshotIndex(),
 		SnapshotTerm:  must(n.storage.Term(n.snapshotIndex())),
 		Log:           []entry{},

@@ -159,6 +159,8 @@ impl Server for Raft {
             commit_index: self.commit_index,
             next_index: by_peer(|progress| progress.next_index),
             match_index: by_peer(|progress| progress.match_index),
+            last_applied: self.commit_index,
+            state_machine: json!(self.data),
             snapshot_index: self.snapshot.index,
             snapshot_term: self.snapshot.term,
         }

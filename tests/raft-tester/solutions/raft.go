@@ -94,6 +94,7 @@ func (r *Raft) State() State {
 	return State{
 		Role: r.role, Term: r.term, VotedFor: r.votedFor, Log: r.log, CommitIndex: r.commitIndex,
 		NextIndex: r.nextIndex, MatchIndex: r.matchIndex,
+		LastApplied: r.commitIndex, StateMachine: r.data,
 		SnapshotIndex: r.snapshot.Index, SnapshotTerm: r.snapshot.Term,
 	}
 }

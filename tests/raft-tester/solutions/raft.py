@@ -35,6 +35,8 @@ class Raft:
             "commit_index": self.commit_index,
             "next_index": self.next_index,
             "match_index": self.match_index,
+            "last_applied": self.commit_index,
+            "state_machine": self.data,
             "snapshot_index": self.snapshot["index"],
             "snapshot_term": self.snapshot["term"],
         }

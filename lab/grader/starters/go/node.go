@@ -49,6 +49,8 @@ type State struct {
 	CommitIndex   int            `json:"commit_index,omitempty"`
 	NextIndex     map[string]int `json:"next_index,omitempty"`
 	MatchIndex    map[string]int `json:"match_index,omitempty"`
+	LastApplied   int            `json:"last_applied"`
+	StateMachine  any            `json:"state_machine,omitempty"`
 	SnapshotIndex int            `json:"snapshot_index,omitempty"`
 	SnapshotTerm  int            `json:"snapshot_term,omitempty"`
 }

@@ -38,7 +38,7 @@ class Raft:
         """Returns what the tester checks and draws.
 
         Add these as you go: log (a list of dicts with term and command), commit_index,
-        next_index, match_index, snapshot_index and snapshot_term.
+        next_index, match_index, last_applied, state_machine, snapshot_index and snapshot_term.
         """
         return {"role": self.role, "term": self.current_term, "voted_for": self.voted_for}
 

@@ -11,6 +11,7 @@ use super::io::{ELECTION_TIMEOUT_MS, Io};
 use super::log::{Entry, Log};
 use super::server::{Persistent, Server};
 use super::state_machine::Command;
+use super::state_machine::StateMachine;
 use super::switch::Switch;
 
 /// A cluster of the paper's Raft, which runs in memory.
@@ -67,7 +68,7 @@ pub struct Node {
     server: Option<Server>,
     stored: Persistent,
     /// The state of the latest `idle`.
-    reported: Option<State>,
+    reported: Option<Report>,
 }
 
 #[derive(Deserialize)]
@@ -87,15 +88,19 @@ struct Init {
 }
 
 #[derive(PartialEq, serde::Serialize)]
-struct State {
+struct Report {
     role: Role,
     term: u64,
     voted_for: Option<NodeId>,
     commit_index: u64,
     snapshot_index: u64,
     snapshot_term: u64,
-    next_index: BTreeMap<NodeId, u64>,
-    match_index: BTreeMap<NodeId, u64>,
+    last_applied: u64,
+    state_machine: StateMachine,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_index: Option<BTreeMap<NodeId, u64>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    match_index: Option<BTreeMap<NodeId, u64>>,
     #[serde(skip)]
     log: Vec<Entry>,
 }
@@ -171,16 +176,19 @@ fn persist(server: &mut Server, stored: &mut Persistent) {
 }
 
 /// Ends the step with `idle`, which has the state if it has changed.
-fn report(server: &mut Server, reported: &mut Option<State>) {
-    let state = State {
+fn report(server: &mut Server, reported: &mut Option<Report>) {
+    let is_leader = server.role == Role::Leader;
+    let state = Report {
         role: server.role,
         term: server.current_term,
         voted_for: server.voted_for,
         commit_index: server.commit_index,
         snapshot_index: server.log.snapshot_index(),
         snapshot_term: server.log.snapshot.last_included_term,
-        next_index: server.next_index.clone(),
-        match_index: server.match_index.clone(),
+        last_applied: server.last_applied,
+        state_machine: server.state_machine.clone(),
+        next_index: is_leader.then(|| server.next_index.clone()),
+        match_index: is_leader.then(|| server.match_index.clone()),
         log: server.log.entries.clone(),
     };
     let mut idle = json!({ "type": "idle", "wake": server.io.timer_ms });

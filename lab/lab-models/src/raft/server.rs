@@ -35,8 +35,8 @@ pub(super) struct Server {
     // Volatile state.
     pub(super) role: Role,
     pub(super) commit_index: u64,
-    last_applied: u64,
-    state_machine: StateMachine,
+    pub(super) last_applied: u64,
+    pub(super) state_machine: StateMachine,
 
     // Volatile state of a candidate.
     votes: Vec<NodeId>,

@@ -28,6 +28,7 @@ fn each_safety_rule_is_checked() {
         (Rule::MajorityCommit, Switch::ForgetLog),
         (Rule::CurrentTermCommit, Switch::CommitOldTerms),
         (Rule::MatchIndex, Switch::AlwaysTruncate),
+        (Rule::ReplicaConsistency, Switch::SkipSnapshotData),
     ] {
         let mut plan = Counterexample::of(switch).unwrap().plan;
         plan.ignored = rules.iter().copied().filter(|other| *other != rule).collect();

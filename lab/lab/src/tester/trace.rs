@@ -129,7 +129,7 @@ impl StateConverter {
             last: node.last_index(),
             durable: node.last_index(),
             commit: node.commit_index,
-            applied: node.commit_index,
+            applied: node.last_applied,
             progress: followers
                 .map(|id| {
                     (id.0, node.next_index.get(&id).copied(), node.match_index.get(&id).copied())

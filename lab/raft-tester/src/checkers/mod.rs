@@ -3,12 +3,14 @@
 mod clients;
 mod elections;
 mod logs;
+mod state_machines;
 
 use std::rc::Rc;
 
 pub(crate) use clients::Clients;
 pub(crate) use elections::Elections;
 pub(crate) use logs::Logs;
+pub(crate) use state_machines::StateMachines;
 
 use crate::protocol::{NodeId, Role};
 use crate::trace::NodeState;

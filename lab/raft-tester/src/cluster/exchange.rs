@@ -276,6 +276,7 @@ impl Cluster<'_> {
         let mut findings = Vec::new();
         self.elections.check(&change, &mut findings);
         self.logs.check(&change, &mut findings);
+        self.state_machines.check(&change, &mut findings);
         for (kind, text) in narration::transition(&change) {
             self.record_event(Some(node), kind, text);
         }

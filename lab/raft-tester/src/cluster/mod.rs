@@ -8,7 +8,7 @@ mod recovery;
 
 use std::rc::Rc;
 
-use crate::checkers::{Clients, Elections, Logs};
+use crate::checkers::{Clients, Elections, Logs, StateMachines};
 use crate::plan::{Disk, Ending, Plan};
 use crate::program::Program;
 use crate::protocol::{Capabilities, NodeId, Role, TESTER};
@@ -63,6 +63,7 @@ pub(crate) struct Cluster<'a> {
     machines: Vec<Machine>,
     elections: Elections,
     logs: Logs,
+    state_machines: StateMachines,
     clients: Clients,
     /// The memory that the nodes' output and their states have used, in bytes.
     output_bytes: usize,
@@ -92,6 +93,7 @@ impl Cluster<'_> {
             machines: (0..plan.nodes).map(machine).collect(),
             elections: Elections::default(),
             logs: Logs::default(),
+            state_machines: StateMachines::default(),
             clients: Clients::default(),
             output_bytes: 0,
             stderr_bytes: 0,
@@ -120,12 +122,14 @@ impl Cluster<'_> {
     fn exemptions(&self) -> Vec<&'static str> {
         let states = || self.trace.states.iter().map(|change| &change.state);
         let lacks_matches = states().all(|state| state.match_index.is_empty());
+        let lacks_machines = states().all(|state| state.state_machine.is_none());
         let exemptions = [
             ("declares ordered_links", self.capabilities.ordered_links),
             ("declares steady_clock", self.capabilities.steady_clock),
             ("reports no state", !self.has_states()),
             ("reports no voted_for", states().all(|state| state.voted_for.is_none())),
             ("reports no match_index", lacks_matches && self.plan.ending >= Ending::Serve),
+            ("reports no state_machine", lacks_machines && self.plan.ending >= Ending::Compact),
         ];
         exemptions.into_iter().filter_map(|(text, applies)| applies.then_some(text)).collect()
     }

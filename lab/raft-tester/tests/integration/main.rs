@@ -61,7 +61,10 @@ fn rule(trace: Trace) -> Option<Rule> {
 #[test]
 fn an_illegal_change_of_state_violates_its_rule() {
     let log = json!([{ "term": 1, "command": "a" }, { "term": 2, "command": "b" }]);
-    let before = json!({ "role": "leader", "term": 2, "commit_index": 1, "log": log });
+    let before = json!({
+        "role": "leader", "term": 2, "commit_index": 1, "log": log,
+        "last_applied": 1, "state_machine": { "a": 1 },
+    });
     for (change, expected) in [
         (json!({ "commit_index": 2, "log_from": 3, "log": null }), None),
         (json!({ "term": 1 }), Some(Rule::MonotonicTerm)),
@@ -72,6 +75,9 @@ fn an_illegal_change_of_state_violates_its_rule() {
             json!({ "role": "follower", "snapshot_index": 1, "snapshot_term": 2, "log": [] }),
             Some(Rule::StateMachineSafety),
         ),
+        (json!({ "commit_index": 2, "last_applied": 2, "state_machine": {} }), None),
+        (json!({ "commit_index": 2, "state_machine": {} }), Some(Rule::ReplicaConsistency)),
+        (json!({ "last_applied": null }), Some(Rule::Protocol)),
         (json!({ "log_from": u32::MAX }), Some(Rule::Protocol)),
         (json!({ "snapshot_index": u64::MAX }), Some(Rule::Protocol)),
         (json!({ "commitIndex": 1 }), Some(Rule::Protocol)),

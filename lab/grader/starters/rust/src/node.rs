@@ -74,6 +74,9 @@ pub struct State {
     pub commit_index: usize,
     pub next_index: BTreeMap<String, usize>,
     pub match_index: BTreeMap<String, usize>,
+    pub last_applied: usize,
+    /// The state machine as of `last_applied`, for example `json!(self.data)`.
+    pub state_machine: Value,
     pub snapshot_index: usize,
     pub snapshot_term: u64,
 }
