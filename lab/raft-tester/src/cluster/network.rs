@@ -98,6 +98,11 @@ impl Network {
         self.in_flight.iter().map(|(_, position)| self.messages[*position].link).collect()
     }
 
+    /// Returns the number of messages in flight on `link`.
+    pub(crate) fn in_flight_on(&self, link: Link) -> usize {
+        self.in_flight.iter().filter(|(_, position)| self.messages[*position].link == link).count()
+    }
+
     /// Drops the `nth` oldest message in flight on `link`, counted from 1, and returns its kind.
     pub(super) fn drop_message(&mut self, link: Link, nth: usize, now_ms: u64) -> Option<String> {
         let position = self.take(link, nth)?;

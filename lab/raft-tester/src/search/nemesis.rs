@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::protocol::{NodeId, Role};
 use crate::random::Random;
 use crate::rule::Violation;
-use crate::script::{Action, LinkFault, Links, Operation};
+use crate::script::{Action, Link, LinkFault, Links, Operation};
 use crate::trace::Health;
 
 /// The minimum number of attacks in a case. The maximum is four times as large.
@@ -38,10 +38,11 @@ enum Kind {
     Interrupt,
     Forward,
     Reapply,
+    StaleRead,
 }
 
 /// The kinds of attack, each with its first stage and its maximum weight.
-const KINDS: [(Kind, Stage, u64); 13] = [
+const KINDS: [(Kind, Stage, u64); 14] = [
     (Kind::Repair, Stage::Election, 3),
     (Kind::Failover, Stage::Election, 12),
     (Kind::Partition, Stage::Election, 3),
@@ -55,6 +56,7 @@ const KINDS: [(Kind, Stage, u64); 13] = [
     (Kind::Interrupt, Stage::Persistence, 4),
     (Kind::Forward, Stage::KeyValue, 2),
     (Kind::Reapply, Stage::KeyValue, 6),
+    (Kind::StaleRead, Stage::KeyValue, 3),
 ];
 
 /// Draws the attacks of a case.
@@ -88,6 +90,7 @@ impl Attack {
             Kind::Interrupt => nemesis.interrupt(),
             Kind::Forward => nemesis.overtake_forwarded_write(),
             Kind::Reapply => nemesis.read_after_restart(),
+            Kind::StaleRead => nemesis.read_at_deposed_leader(),
         }?;
         nemesis.wait()
     }
@@ -141,11 +144,8 @@ impl Nemesis<'_, '_> {
         // The entries have arrived by then, and the replies have not.
         self.sleep(self.timeout_ms / 16)?;
         let links = self.cluster.network.busy_links();
-        if let Some(&link) = links.iter().rfind(|link| link.1 == leader)
-            && !self.cluster.capabilities.ordered_links
-        {
-            let newest = links.iter().filter(|other| **other == link).count();
-            self.cluster.apply(Action::Hold(link, newest, self.timeout_ms))?;
+        if let Some(&link) = links.iter().rfind(|link| link.1 == leader) {
+            self.hold_newest(link, self.timeout_ms)?;
         }
         self.await_successor(leader, true)?;
         self.cluster.apply(Action::Heal(Links::All))?;
@@ -223,7 +223,7 @@ impl Nemesis<'_, '_> {
         self.wait_for(1, |it| !it.network.busy_links().is_empty())?;
         let links = self.cluster.network.busy_links();
         let Some(link) = self.random.pick(&links) else { return Ok(()) };
-        let count = links.iter().filter(|other| **other == link).count();
+        let count = self.cluster.network.in_flight_on(link);
         let nth = 1 + self.random.below(count as u64) as usize;
         if self.cluster.capabilities.ordered_links || self.random.one_in(5) {
             return self.cluster.apply(Action::Drop(link, nth));
@@ -296,9 +296,7 @@ impl Nemesis<'_, '_> {
         self.await_leader()?;
         let leader = self.leader();
         let follower = self.other_than(leader);
-        if !self.cluster.capabilities.ordered_links {
-            self.cluster.apply(Action::Break(LinkFault::Double, Links::One((follower, leader))))?;
-        }
+        self.duplicate((follower, leader))?;
         self.cluster.apply(Action::Request(follower, Operation::Put, 'a'))?;
         self.sleep(self.timeout_ms / 3)?;
         self.cluster.apply(Action::Request(leader, Operation::Put, 'a'))?;
@@ -329,6 +327,39 @@ impl Nemesis<'_, '_> {
         self.cluster.apply(Action::Request(node, Operation::Get, 'b'))
     }
 
+    /// Reads at a deposed leader, which then receives a reply from before the read. That reply
+    /// must not confirm its leadership (thesis §6.4), even after a duplicate of an earlier read.
+    fn read_at_deposed_leader(&mut self) -> Result<(), Violation> {
+        self.repair()?;
+        self.await_leader()?;
+        // Lets a new leader commit an entry of its term, without which it serves no reads.
+        self.sleep(self.timeout_ms / 3)?;
+        let leader = self.leader();
+        let follower = self.other_than(leader);
+        let link = (follower, leader);
+        self.duplicate(link)?;
+        self.cluster.apply(Action::Request(follower, Operation::Get, 'a'))?;
+        self.hold_newest(link, self.timeout_ms)?;
+        self.cluster.apply(Action::Heal(Links::One(link)))?;
+
+        // A forwarded read has arrived by then, so the next message is a reply.
+        self.sleep(self.timeout_ms / 16)?;
+        let count = self.cluster.network.in_flight_on(link);
+        self.wait_for(1, |it| it.network.in_flight_on(link) > count)?;
+        self.hold_newest(link, 2 * self.timeout_ms)?;
+        // The other followers confirm the first read.
+        self.sleep(self.timeout_ms / 8)?;
+
+        self.cluster.apply(Action::Break(LinkFault::Cut, Links::Around(vec![leader])))?;
+        self.await_successor(leader, true)?;
+        let successor = self.leader();
+        self.cluster.apply(Action::Request(successor, Operation::Put, 'a'))?;
+        self.sleep(self.timeout_ms / 3)?;
+        self.cluster.apply(Action::Request(leader, Operation::Get, 'a'))?;
+        self.cluster.apply(Action::Heal(Links::One(link)))?;
+        self.sleep(2 * self.timeout_ms)
+    }
+
     fn crash(&mut self) -> Result<(), Violation> {
         let victims =
             if self.random.one_in(8) { self.cluster.running() } else { vec![self.target()] };
@@ -345,6 +376,23 @@ impl Nemesis<'_, '_> {
         let node = self.any_node();
         let lines = self.random.one_in(3).then(|| 1 + self.random.below(4) as usize);
         self.cluster.apply(Action::Interrupt(node, lines))
+    }
+
+    // ---- Faults that a program can opt out of ---------------------------------------------------
+
+    fn duplicate(&mut self, link: Link) -> Result<(), Violation> {
+        if self.cluster.capabilities.ordered_links {
+            return Ok(());
+        }
+        self.cluster.apply(Action::Break(LinkFault::Double, Links::One(link)))
+    }
+
+    fn hold_newest(&mut self, link: Link, duration_ms: u64) -> Result<(), Violation> {
+        let count = self.cluster.network.in_flight_on(link);
+        if count == 0 || self.cluster.capabilities.ordered_links {
+            return Ok(());
+        }
+        self.cluster.apply(Action::Hold(link, count, duration_ms))
     }
 
     fn time_out(&mut self, node: NodeId) -> Result<(), Violation> {
