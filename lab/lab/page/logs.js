@@ -34,7 +34,8 @@ export class Logs {
     const key = (/** @type {string} */ look, /** @type {string} */ text) => html('span', {}, html('span', { class: look }), text);
     this.element = html('section', { class: 'box logs-box' }, html('h2', {}, 'Logs'), html('div', { class: 'zoom' }, ...this.pagers), this.grid,
       html('p', { class: 'legend' }, key('cell t1 committed', run.engine === 'model' ? 'committed' : 'up to commitIndex'), key('cell t1', run.isTested ? 'after it' : 'on disk'),
-        !run.isTested && key('cell t1 volatile', 'in memory'), ever((state) => state.start) && key('cell gone', 'in a snapshot')),
+        !run.isTested && key('cell t1 volatile', 'in memory'), ever((state) => state.start) && key('cell gone', 'in a snapshot'),
+        run.engine !== 'model' && html('span', {}, 'one colour per term')),
       this.hasProgress && html('p', { class: 'legend' }, key('slot next', 'nextIndex'), key('slot matched', 'matchIndex'), this.owner));
     // Hide the box if no member ever has an entry, as in protocols that only elect a leader.
     this.element.hidden = run.engine !== 'paper' && !ever((state) => state.last);
