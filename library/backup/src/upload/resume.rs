@@ -87,13 +87,13 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
                 "the cluster was rolled back, or no longer has the entries after its last upload";
             return new_timeline(context, &mark, why);
         };
+        if may_be_abandoned(context, listing, known, &mark).await {
+            let reason =
+                "its last reported upload is missing, and the others may predate a rollback";
+            return new_timeline(context, &mark, reason);
+        }
         match continue_timeline(context, listing, &mark).await {
-            Ok(None) => {
-                let reason =
-                    "its newest objects are missing, and the others may predate a rollback";
-                return new_timeline(context, &mark, reason);
-            }
-            Ok(Some(start)) => {
+            Ok(start) => {
                 if start.tail.is_none() {
                     context.on_gap("its newest objects are missing or damaged");
                 }
@@ -128,7 +128,7 @@ pub(super) async fn find_tail<M: StateMachine>(
         {
             return continue_timeline(context, listing, &mark)
                 .await
-                .ok()?
+                .ok()
                 .filter(|start| start.tail.is_some());
         }
     }
@@ -200,6 +200,31 @@ async fn own_timeline<'a, M: StateMachine>(
     None
 }
 
+/// Whether the objects in `listing` may be of a branch that a rollback has abandoned, although the
+/// upload of `known` to their timeline was reported. Retries while the bucket fails.
+///
+/// A report says nothing about a bucket that lacks the object, because the previous leader may have
+/// another bucket. The objects that are here must then end in an ancestor of this member's state.
+async fn may_be_abandoned<M: StateMachine>(
+    context: &Context<M>,
+    listing: &Listing,
+    known: Option<Name>,
+    mark: &Mark,
+) -> bool {
+    let Some(known) = known.filter(|name| name.0 == listing.directory) else { return false };
+    let mut others = listing.clone();
+    others.objects.remove(&known.1);
+    let Some(end) = others.end() else { return false };
+    loop {
+        match context.archive.get(known).await {
+            Err(ObjectError::Missing) => break,
+            Err(ObjectError::Bucket(error)) => context.failed("read the backup", &error).await,
+            Ok(_) | Err(_) => return false,
+        }
+    }
+    ancestry(context, end, mark).await != Ancestry::Ancestor
+}
+
 /// Determines whether a state in the backup, given by its index and log hash, is an ancestor of
 /// this member's state at the position `mark`. Extends the hash with this member's entries up to
 /// `mark`, and compares the result with the member's own log hash.
@@ -222,27 +247,18 @@ async fn ancestry<M: StateMachine>(
 
 /// Determines where to resume the uploads to the backup directory in `listing`: after its newest
 /// intact log object. `Start::tail` is `None` if no such object is found.
-///
-/// Returns `None` if the newest objects are missing, and no intact one is known to be an ancestor.
-/// The missing objects may be in another member's bucket, while this one holds an abandoned branch.
 async fn continue_timeline<M: StateMachine>(
     context: &Context<M>,
     listing: &Listing,
     mark: &Mark,
-) -> Result<Option<Start>, Unreadable> {
+) -> Result<Start, Unreadable> {
     let directory = listing.directory;
     let mut start = Start { directory, tail: None, uptime_ms: 0 };
     let end = listing.end();
-    let mut has_missing = false;
-    let mut has_unproven = false;
     for &name in listing.log().rev().take(MAX_UNREADABLE) {
         let log = match context.archive.get_log(directory, name).await {
             Ok(log) => log,
-            Err(ObjectError::Missing) => {
-                has_missing = true;
-                continue;
-            }
-            Err(ObjectError::Damaged) => continue,
+            Err(ObjectError::Missing | ObjectError::Damaged) => continue,
             Err(why) => return Err((Name(directory, Object::Log(name)), why)),
         };
         // The uptime decides what is deleted, so it only comes from names that were authenticated.
@@ -250,15 +266,11 @@ async fn continue_timeline<M: StateMachine>(
         let state = (name.last, name.log_hash);
         if Some(state) == end || ancestry(context, state, mark).await == Ancestry::Ancestor {
             start.tail = Some(Tail::new(name, inherited_sample(context, &name, log, mark).await));
-            return Ok(Some(start));
+            return Ok(start);
         }
-        has_unproven |= has_missing;
-    }
-    if has_unproven {
-        return Ok(None);
     }
     start.uptime_ms = start.uptime_ms.max(uptime_of_bases(context, listing).await?);
-    Ok(Some(start))
+    Ok(start)
 }
 
 /// Returns the clock sample (a leader's reading of the cluster time and its wall clock) that is
@@ -306,3 +318,6 @@ async fn uptime_of_bases<M: StateMachine>(
     }
     Ok(0)
 }
+
+#[cfg(test)]
+mod tests;

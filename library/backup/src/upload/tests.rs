@@ -15,10 +15,10 @@ use crate::names::{LogName, Name, Object};
 use crate::{Archive, ArchiveError, Encryption, Settings, Target, Timestamp};
 
 /// A wait that is long enough for an election and several uploads.
-const SETTLED: Duration = Duration::from_secs(30);
+pub(super) const SETTLED: Duration = Duration::from_secs(30);
 
 #[derive(Default, Serialize, Deserialize)]
-struct Counter(u64);
+pub(super) struct Counter(u64);
 
 impl StateMachine for Counter {
     type Command = u64;
@@ -31,7 +31,7 @@ impl StateMachine for Counter {
     tenure_runtime::serde_snapshots!();
 }
 
-async fn start(cluster: &Cluster, number: u8, archive: &Archive) -> Member<Counter> {
+pub(super) async fn start(cluster: &Cluster, number: u8, archive: &Archive) -> Member<Counter> {
     start_with(cluster, number, archive, Settings::default()).await
 }
 
@@ -234,7 +234,7 @@ async fn a_running_member_that_is_reverted_to_before_the_oldest_object_begins_a_
 
 /// Starts a single-member cluster with a continuous backup, increments its counter fifty times, and
 /// crashes the member. Returns the cluster, its bucket and its archive.
-async fn crashed_member() -> (Cluster, Arc<Memory>, Archive) {
+pub(super) async fn crashed_member() -> (Cluster, Arc<Memory>, Archive) {
     let cluster = Cluster::new(1, 1);
     let bucket = Arc::new(Memory::default());
     let archive = Archive::new(bucket.clone(), Encryption::none());
