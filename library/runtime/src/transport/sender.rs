@@ -332,3 +332,6 @@ async fn read_keepalives(
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

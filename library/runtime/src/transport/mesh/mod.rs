@@ -149,4 +149,4 @@ impl Drop for Inlet {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -16,7 +16,7 @@ use super::router::{MAX_TUNNELS_PER_PATH, MAX_TUNNELS_PER_RELAY};
 use super::*;
 use crate::connections::{Connections, Role};
 
-fn id(number: u64) -> NodeId {
+pub(crate) fn id(number: u64) -> NodeId {
     NodeId::new(number).unwrap()
 }
 
@@ -28,7 +28,7 @@ fn now<T>(future: impl Future<Output = T>) -> Option<T> {
     }
 }
 
-fn connection(own: u64, peer: u64, process: u64) -> Arc<PeerConnection> {
+pub(crate) fn connection(own: u64, peer: u64, process: u64) -> Arc<PeerConnection> {
     let hello = Hello {
         cluster_id: 1,
         from: id(peer),
