@@ -2,7 +2,7 @@
 
 use super::observation::{Observation, proves_obsolete};
 use crate::declaration::Declaration;
-use crate::status::{Status, View};
+use crate::status::{Poll, Status, View};
 
 /// A change of the membership.
 #[derive(PartialEq, Eq, Debug)]
@@ -87,9 +87,17 @@ fn remove_undeclared(seen: &Observation, view: &View, declaration: &Declaration)
 
 /// Whether a quorum remains without one undeclared voter. Raft checks that too, but it still counts
 /// a member that has just stopped, and that member may have lost its data.
+///
+/// Undeclared voters are not polled, so only Raft's check covers them.
 fn keeps_quorum(seen: &Observation, view: &View, declaration: &Declaration) -> bool {
-    let serving = || seen.all().filter(|it| it.view.as_ref().is_some_and(|view| view.has_quorum));
+    let peers = seen.peers.iter().filter_map(|(peer, poll)| match poll {
+        Poll::Status(status) => status.has_quorum().then_some(&status.process),
+        // The restart that enables TLS, and makes the status readable, waits for this removal.
+        Poll::Unreadable(_) => Some(peer),
+        Poll::Silent(_) => None,
+    });
+    let up: Vec<_> = peers.chain([&seen.own.process]).collect();
     let declared = view.voters().filter(|entry| entry.is_declared_in(declaration));
-    let down = declared.filter(|entry| !serving().any(|it| entry.is(&it.process))).count();
+    let down = declared.filter(|entry| !up.iter().any(|process| entry.is(process))).count();
     2 * down + 1 < view.voters().count()
 }

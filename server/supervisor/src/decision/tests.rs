@@ -178,3 +178,15 @@ fn an_undeclared_voter_stays_while_the_quorum_needs_it() {
     statuses[1].view = None;
     assert_eq!(needed_changes(&seen_by(0, &statuses)), []);
 }
+
+#[test]
+fn a_declaration_may_enable_tls_and_shrink_the_cluster_at_once() {
+    let mut seen = seen_by(0, &healthy()[..2]);
+    seen.own.declaration.as_mut().unwrap().members.pop();
+    seen.peers[0].1 = Poll::Unreadable(String::new());
+    // The restarts that enable TLS wait for the removal, so the removal must not wait for them.
+    assert!(reason_to_stay(&seen).is_some());
+    assert!(matches!(needed_changes(&seen)[..], [Change::Remove { id: 3, .. }]));
+    seen.peers[0].1 = Poll::Silent(String::new());
+    assert_eq!(needed_changes(&seen), []);
+}
