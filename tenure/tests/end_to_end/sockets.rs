@@ -79,6 +79,11 @@ async fn a_cluster_runs_on_unix_sockets_only() {
     let [first, second, third] = ["n1", "n2", "n3"].map(|name| members.start(name));
     assert_eq!(members.run("put k v --endpoints unix://n1:1").await, "OK\n");
     assert_eq!(members.run("get k --print-value-only --endpoints unix:n2:1").await, "v\n");
+    eventually("all members have published their client URLs", async || {
+        let list = members.run("member list --endpoints unix://n3:1").await;
+        members.names.iter().all(|name| list.contains(&format!("unix://{name}:1"))).then_some(())
+    })
+    .await;
     let status = members.run("endpoint health --cluster --endpoints unix://n3:1").await;
     assert_eq!(status.matches(" is healthy").count(), 3, "{status}");
 

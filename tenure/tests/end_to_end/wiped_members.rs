@@ -24,7 +24,11 @@ async fn assert_stops(member: &mut Member) {
 async fn with_two_wiped() -> Cluster {
     let mut cluster = Cluster::start_three().await;
     cluster.members[0].client().put("k", "v").await.expect("a put");
-    cluster.members[1..].iter_mut().for_each(wipe);
+    for member in &mut cluster.members[1..] {
+        // A test counts this line, and a kill loses the lines that are not written yet.
+        member.await_log("ready to serve client requests").await;
+        wipe(member);
+    }
     cluster
 }
 
