@@ -54,6 +54,7 @@ anyhow.workspace = true
 axum.workspace = true
 clap.workspace = true
 mimalloc.workspace = true
+tenure-grader.workspace = true
 tenure-lab.workspace = true
 tenure-sim.workspace = true
 tokio.workspace = true
