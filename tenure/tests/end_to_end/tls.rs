@@ -189,7 +189,17 @@ async fn mutual_tls_requires_trusted_certificates_and_maps_common_names_to_users
     // Log throttling must not let one reason for a rejection hide another.
     cluster.members[1].await_log("is signed by an unknown authority").await;
     assert!(cluster.members[1].log().contains("peer sent no certificates"));
-    // Without a token, the common name is the user.
+    // Without a token, the common name is the user. That also holds for a call that a member has
+    // accepted before it applied `auth enable`, such as one that waits for a lock.
+    client.put("lock/holder", "").await.expect("a put");
+    let root = of("root");
+    let port = ports[2];
+    let waiter = tokio::spawn(async move { run(port, &["lock", "lock", "true"], &root).await });
+    eventually("the call waits for the lock", async || {
+        let keys = run(port, &["get", "lock/", "--prefix"], &of("root")).await.ok()?;
+        (keys.matches("lock/").count() == 2).then_some(())
+    })
+    .await;
     for words in
         ["user add root --no-password", "role add root", "user grant-role root root", "auth enable"]
     {
@@ -197,6 +207,8 @@ async fn mutual_tls_requires_trusted_certificates_and_maps_common_names_to_users
         run(ports[0], &words, &of("root")).await.expect("it is done");
     }
     assert_eq!(run(ports[2], &["get", "a"], &of("root")).await.as_deref(), Ok("a\n1\n"));
+    run(ports[0], &["del", "lock/holder"], &of("root")).await.expect("a deletion");
+    waiter.await.expect("no panic").expect("root gets the lock");
     let error = run(ports[2], &["get", "a"], &of("ann")).await.expect_err("she is no user");
     assert!(error.contains("etcdserver: permission denied"), "{error}");
     // Health checks may have a certificate without a common name.

@@ -44,17 +44,17 @@ impl Credentials {
         Credentials::new(request.metadata().as_ref(), common_name)
     }
 
+    /// Returns the user whom the certificate names. A call keeps that user even while
+    /// authentication is disabled, because it may be enabled by the time the call is executed.
+    pub(crate) fn certificate_user(&self) -> Option<Caller> {
+        let name = self.common_name.as_deref()?.to_owned();
+        Some(Caller::User { name, proof: Proof::Certificate })
+    }
+
     /// Returns the caller that these credentials identify at present, or `None` for an anonymous
     /// caller. Fails if the token is invalid or has expired.
     pub(crate) async fn caller(&self, service: &Service) -> Result<Option<Caller>, Error> {
-        let Some(text) = &self.token else {
-            if let Some(name) = self.common_name.as_deref()
-                && service.is_auth_enabled()
-            {
-                return Ok(Some(Caller::User { name: name.to_owned(), proof: Proof::Certificate }));
-            }
-            return Ok(None);
-        };
+        let Some(text) = &self.token else { return Ok(self.certificate_user()) };
         let text = text.to_str().map_err(|_| Error::INVALID_TOKEN)?;
         let text = text.strip_prefix("Bearer ").unwrap_or(text);
         service.caller_of_token(text).await

@@ -157,6 +157,12 @@ impl Services {
             request.extensions_mut().insert(CommonName(name.clone()));
         }
         let call = if is_anybody(&self.handle.service, request.headers()) {
+            if common_name.is_some()
+                && let Some(user) =
+                    Credentials::new(request.headers(), common_name).certificate_user()
+            {
+                request.extensions_mut().insert(Arc::new(user));
+            }
             self.call(service, request)
         } else {
             Box::pin(self.clone().call_as_user(service, common_name, request))
