@@ -78,6 +78,9 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
 
 fn start_lasting_tasks(cluster: &Rc<Cluster>, backup: Option<&Rc<Backup>>) -> Vec<JoinHandle<()>> {
     let mut tasks = Vec::new();
+    for member in 0..cluster.plan.members {
+        tasks.push(spawn_local(clients::check_published(cluster.clone(), member)));
+    }
     if let Some(backup) = backup {
         tasks.push(spawn_local(backup.clone().run()));
         tasks.push(spawn_local(lasting::disturb_bucket(cluster.clone())));

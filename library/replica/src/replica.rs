@@ -264,6 +264,11 @@ impl<M: StateMachine> Replica<M> {
         self.membership.publish(MemberInfo { feature_level, schema_hash, ..info });
     }
 
+    /// Whether the configuration has the attributes that were passed to [`Self::publish`].
+    pub fn has_published(&self) -> bool {
+        self.membership.has_published(&self.shared)
+    }
+
     /// Begins a change to the configuration `target`, and returns the id of the appended entry. The
     /// change is complete when the configuration is committed. To serve a client's request on any
     /// member, use [`Replica::change_members`].

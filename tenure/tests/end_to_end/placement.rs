@@ -99,10 +99,7 @@ async fn only_root_sets_a_priority_and_the_member_list_shows_it() {
     let at = cluster.endpoints();
     let id = format!("{:x}", id_of(&cluster.members[0]).await);
     let run = |line: &str| tenure_at(&at, &line.split(' ').collect::<Vec<_>>(), "");
-    let plain = eventually("the member has published its client URL", async || {
-        Some(run("member list")).filter(|list| list.contains(&at))
-    })
-    .await;
+    let plain = run("member list");
     for line in ["user add root:r", "user add ann:a", "auth enable"] {
         run(line);
     }

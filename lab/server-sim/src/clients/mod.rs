@@ -6,6 +6,7 @@ mod budgets;
 mod cache;
 mod leases;
 mod lock_holders;
+mod member_list;
 mod patient;
 mod revisions;
 mod watches;
@@ -17,6 +18,7 @@ use tokio::task::{JoinHandle, spawn_local};
 
 pub(crate) use self::budgets::{check_released, resize_memory, scrape};
 pub(crate) use self::cache::run as keep_cache;
+pub(crate) use self::member_list::check_published;
 use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::plan::Feature;
 

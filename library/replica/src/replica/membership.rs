@@ -72,14 +72,14 @@ impl Membership {
         &mut self,
         shared: &Shared<M>,
     ) -> Option<MemberChange> {
-        let info = self.publication.info.as_ref()?;
         let id = shared.identity.member_id;
         let configuration = shared.node.configuration();
         let Publication { request, began_at, done_in, .. } = self.publication;
         // A request that was refused or lost is repeated later.
         let began_recently =
             began_at.is_some_and(|at| at.after(shared.options.forward_repeat_us) > shared.now);
-        if done_in == Some(self.version)
+        if self.publication.info.is_none()
+            || done_in == Some(self.version)
             || request.is_some()
             || began_recently
             || shared.node.leader_id().is_none()
@@ -87,17 +87,28 @@ impl Membership {
         {
             return None;
         }
-        let mut info = info.clone();
+        let Some(info) = self.unpublished_info(shared) else {
+            self.publication.done_in = Some(self.version);
+            return None;
+        };
+        Some(MemberChange::Publish { id, info })
+    }
+
+    /// Whether the configuration has this member's attributes, and no request for that is pending.
+    pub(super) fn has_published<M: StateMachine>(&self, shared: &Shared<M>) -> bool {
+        self.publication.request.is_none() && self.unpublished_info(shared).is_none()
+    }
+
+    /// Returns this member's attributes, unless the configuration has them.
+    fn unpublished_info<M: StateMachine>(&self, shared: &Shared<M>) -> Option<MemberInfo> {
+        let mut info = self.publication.info.clone()?;
         if follows_predecessor(&shared.node) {
             // The predecessor's log cannot store these attributes.
             (info.directory_id, info.feature_level, info.schema_hash) = (None, None, None);
         }
-        let known = MemberInfo::from_configuration(configuration, id);
-        if known.published(&info) == known {
-            self.publication.done_in = Some(self.version);
-            return None;
-        }
-        Some(MemberChange::Publish { id, info })
+        let known =
+            MemberInfo::from_configuration(shared.node.configuration(), shared.identity.member_id);
+        (known.published(&info) != known).then_some(info)
     }
 
     /// Requests the membership change that writes this member's attributes into the configuration,

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use tenure_kv::Replica;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -13,6 +14,11 @@ use crate::service::{AuthReadiness, Service};
 
 /// Backoff before a failed linearizable read is retried.
 const RETRY: Duration = Duration::from_millis(100);
+/// Maximum time that calls wait for the member to publish its attributes. A cluster that cannot
+/// commit them, for example because its disks are full, must still serve reads.
+const MAX_PUBLICATION_WAIT: Duration = Duration::from_secs(2);
+/// Interval at which the publication is checked.
+const PUBLICATION_POLL: Duration = Duration::from_millis(5);
 
 /// Publishes the member's [`AuthReadiness`] to `known`, until a linearizable read shows that the
 /// member has caught up.
@@ -27,11 +33,6 @@ pub(crate) async fn run(
     alone_after: Duration,
     mut lost_count: watch::Receiver<usize>,
 ) {
-    let catches_up = async {
-        while service.read().await.is_err() {
-            sleep(RETRY).await;
-        }
-    };
     let mut leadership = service.shared.leadership.clone();
     let is_alone = async {
         loop {
@@ -61,11 +62,30 @@ pub(crate) async fn run(
         }
     };
     let is_known: Result<(), watch::error::RecvError> = tokio::select! {
-        () = catches_up => Ok(()),
+        () = await_current_state(&service) => Ok(()),
         alone = is_alone => alone,
     };
     // An error means that the member has stopped.
     if is_known.is_ok() {
         known.send_replace(AuthReadiness::Yes);
     }
+}
+
+/// Waits until the member has caught up. Like etcd, it then waits until the member list has its
+/// client URLs. A new cluster also needs its feature level, or it would refuse newer features.
+async fn await_current_state(service: &Service) {
+    while service.read().await.is_err() {
+        sleep(RETRY).await;
+    }
+    // The log of an etcd has no feature level.
+    let follows_etcd = service.predecessor().is_some();
+    let is_complete = move |replica: &Replica| {
+        replica.has_published() && (follows_etcd || replica.feature_level() > 0)
+    };
+    let published = async {
+        while let Ok(false) = service.member().inspect(is_complete).await {
+            sleep(PUBLICATION_POLL).await;
+        }
+    };
+    let _ = timeout(MAX_PUBLICATION_WAIT, published).await;
 }
