@@ -328,7 +328,7 @@ impl Server {
             // A recovery or a resize during an upgrade can leave only new members, which raise the
             // feature level. The advice works: this server's next start has the new release.
             _ if self.control_plane.may_raise_level_early.get()
-                && what().contains("start it with a newer version") => {}
+                && what().contains("a newer version") => {}
             // After a split, the states may be compared before the logs are.
             _ if is_split && !self.is_healthy.get() && what().contains(SPLIT_SYMPTOM) => {}
             // The server could not reach the cluster, or reached only members that list another
