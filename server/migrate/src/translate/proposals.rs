@@ -44,6 +44,8 @@ pub fn proposal(id: ProposalId, command: Command, users: &Users) -> Option<Bytes
         Command::AsUser(CallerCommand { caller, command }) => (Some(caller), *command),
         command => (None, command),
     };
+    // A name makes transactions more expensive (see `authorize_reads`), so omit it if possible.
+    let caller = caller.filter(|_| users.is_enabled());
     if matches!(command, Command::Keys(KeyCommand::Compact { .. }) | Command::Cluster(_)) {
         users.permit(caller.as_ref(), true).ok()?;
     }
@@ -305,4 +307,19 @@ fn txn(request: TxnRequest) -> Option<pb::TxnRequest> {
         success: request.success.into_iter().map(operation).collect::<Option<_>>()?,
         failure: request.failure.into_iter().map(operation).collect::<Option<_>>()?,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_names_no_user_while_authentication_is_disabled() {
+        let id = ProposalId { member: NodeId::new(1).unwrap(), incarnation: 1, attempt: 1 };
+        let encode = |command| proposal(id, command, &Users::default()).unwrap();
+        let command = Command::Leases(LeaseCommand::Revoke { id: 1 });
+        let caller = Caller::User { name: "apiserver".to_owned(), proof: Proof::Certificate };
+        let named = Command::AsUser(CallerCommand { caller, command: Box::new(command.clone()) });
+        assert_eq!(encode(named), encode(command));
+    }
 }

@@ -202,7 +202,7 @@ impl Authorizer<'_> {
                 self.covers_lease(&self.permissions.writes, *id)
             }
             // A write renews its session, so it needs the permissions for a renewal. Only `root`
-            // may use a session that began while authentication was disabled.
+            // may use a session that began without a user.
             Command::Sessions(SessionCommand { session, command, .. }) => {
                 allow(self.tables.leases.get(*session).is_none_or(|lease| lease.owner != 0))?;
                 self.covers_lease(&self.permissions.writes, *session)?;

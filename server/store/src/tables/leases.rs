@@ -42,10 +42,9 @@ pub struct Lease {
     /// The time at which the lease expires unless it is renewed, in microseconds of cluster time
     /// (the clock of the log entries' timestamps).
     pub end_us: u64,
-    /// A hash of the name of the user who granted the lease; 0 if it was granted while
-    /// authentication was disabled. Two values are reserved, for leases that come from a backup or
-    /// from etcd and for leases that can no longer be renewed: see
-    /// [`is_restored`](Self::is_restored).
+    /// A hash of the name of the user who granted the lease; 0 if the request named no user. Two
+    /// values are reserved, for leases that come from a backup or from etcd and for leases that can
+    /// no longer be renewed: see [`is_restored`](Self::is_restored).
     pub owner: u64,
 }
 
