@@ -87,6 +87,9 @@ impl Handle {
     /// Checks for a health probe that this member would serve a client's linearizable read.
     pub(crate) async fn probe_read(&self) -> Result<(), Status> {
         self.read().await?;
+        if !self.service.knows_users() {
+            return Err(Status::unavailable("the member is still starting"));
+        }
         if self.service.awaits_auth() {
             return Err(Status::unavailable("authentication is not enabled yet"));
         }

@@ -12,7 +12,7 @@ use tenure_raft::Learner;
 use tenure_runtime::Leadership;
 use tokio::sync::watch;
 
-use crate::service::Service;
+use crate::service::{AuthReadiness, Service};
 
 /// Backoff before a failed read is retried, unless the leadership changes earlier.
 const RETRY: Duration = Duration::from_millis(200);
@@ -83,7 +83,9 @@ async fn catch_up(service: &Service) -> bool {
             && service.read().await.is_ok()
             && !service.awaits_auth()
         {
-            return true;
+            // Calls are held back until then.
+            let mut readiness = service.auth_readiness().clone();
+            return readiness.wait_for(|it| *it == AuthReadiness::Yes).await.is_ok();
         }
         if let Ok(Err(_)) = tokio::time::timeout(RETRY, leadership.changed()).await {
             return false;
