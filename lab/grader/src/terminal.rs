@@ -56,6 +56,8 @@ pub(crate) fn printable(text: &str) -> String {
     let is_unsafe = |character: char| match character {
         '\n' | '\t' => false,
         '\u{fffe}' | '\u{ffff}' => true,
+        // These change the direction of the text that follows.
+        '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => true,
         _ => character.is_control(),
     };
     text.replace(is_unsafe, "\u{fffd}")

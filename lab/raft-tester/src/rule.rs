@@ -155,7 +155,7 @@ impl Rule {
             Rule::Hang => {
                 ("Hang", "A node ends its output for each input with idle, and flushes stdout.")
             }
-            Rule::Flood => ("Flood", "A node sends a bounded number of messages."),
+            Rule::Flood => ("Flood", "A node sends a bounded number of messages, of bounded size."),
             Rule::Determinism => (
                 "Determinism",
                 "A node's output depends only on its input since init: not on real time, unseeded \

@@ -143,6 +143,12 @@ impl NodeState {
             Some(_) => report.last_applied.ok_or("a state_machine needs its last_applied")?,
             None => report.commit_index,
         };
+        let last_index = snapshot_index + log.len() as u64;
+        if u64::from(last_applied) > last_index.max(report.commit_index.into()) {
+            return Err(format!(
+                "last_applied is {last_applied}, but the log ends at {last_index}"
+            ));
+        }
         let is_leader = report.role == Role::Leader;
         let is_same_log = snapshot_index == self.snapshot_index && log == *self.log;
         Ok(NodeState {

@@ -29,7 +29,7 @@ impl StateMachines {
         if first.content == *content {
             return;
         }
-        let verb = if change.is_restart { "restarts with" } else { "has" };
+        let verb = if change.is_restart { "starts with" } else { "has" };
         let cause = format!(
             "{node} {verb} the state machine {} at lastApplied {index}, but {} had {} at that \
              index, at {} ms",

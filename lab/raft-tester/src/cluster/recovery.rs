@@ -46,6 +46,7 @@ impl Cluster<'_> {
         }
         if self.has_states() {
             self.await_catch_up()?;
+            self.await_application()?;
             self.await_stable_leader()?;
         }
         Ok(())
@@ -159,6 +160,17 @@ impl Cluster<'_> {
             }
         }
         Ok(())
+    }
+
+    fn await_application(&mut self) -> Result<(), Violation> {
+        let target = self.states.iter().map(|state| state.commit_index).min().unwrap_or(0);
+        let behind = |it: &Self| it.nodes().find(|node| it.states[node.0].last_applied < target);
+        self.run_until(self.deadline_ms(), |it| behind(it).is_none())?;
+        let Some(node) = behind(self) else { return Ok(()) };
+        let applied = self.states[node.0].last_applied;
+        let symptom =
+            format!("{node} has committed entry {target}, but its lastApplied is {applied}");
+        Err(self.stalled(&symptom))
     }
 
     fn await_stable_leader(&mut self) -> Result<(), Violation> {

@@ -77,6 +77,7 @@ fn an_illegal_change_of_state_violates_its_rule() {
         ),
         (json!({ "commit_index": 2, "last_applied": 2, "state_machine": {} }), None),
         (json!({ "commit_index": 2, "state_machine": {} }), Some(Rule::ReplicaConsistency)),
+        (json!({ "last_applied": 3 }), Some(Rule::Protocol)),
         (json!({ "last_applied": null }), Some(Rule::Protocol)),
         (json!({ "log_from": u32::MAX }), Some(Rule::Protocol)),
         (json!({ "snapshot_index": u64::MAX }), Some(Rule::Protocol)),
@@ -128,6 +129,18 @@ fn each_ending_requires_its_progress() {
         let log = vec![json!({ "term": 1 }); 4];
         let state = json!({ "role": role, "term": 1, "commit_index": 4, "log": log });
         assert_eq!(rule(run("", ending, server(write.clone(), 1, state))), expected, "{ending:?}");
+    }
+}
+
+#[test]
+fn committed_entries_must_be_applied_in_the_end() {
+    for (last_applied, expected) in [(0, Some(Rule::Liveness)), (1, None)] {
+        let state = json!({
+            "role": "leader", "term": 1, "commit_index": 1, "log": [{ "term": 1 }],
+            "last_applied": last_applied, "state_machine": {},
+        });
+        let node = server(json!({ "type": "write_ok" }), 1, state);
+        assert_eq!(rule(run("", Ending::Serve, node)), expected);
     }
 }
 
