@@ -55,9 +55,8 @@ pub(crate) fn print(text: &str) {
 pub(crate) fn printable(text: &str) -> String {
     let is_unsafe = |character: char| match character {
         '\n' | '\t' => false,
-        '\u{fffe}' | '\u{ffff}' => true,
-        // These change the direction of the text that follows.
-        '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => true,
+        // XML forbids the first two. The ranges change the direction of the text that follows.
+        '\u{fffe}' | '\u{ffff}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => true,
         _ => character.is_control(),
     };
     text.replace(is_unsafe, "\u{fffd}")
