@@ -240,3 +240,12 @@ pub fn quote(text: &str) -> String {
         None => text.to_owned(),
     }
 }
+
+/// Shortens two texts to the parts around their first difference.
+pub(crate) fn quote_difference(first: &str, second: &str) -> [String; 2] {
+    let common = first.chars().zip(second.chars()).take_while(|(a, b)| a == b).count();
+    [first, second].map(|text| match common.saturating_sub(MAX_QUOTE / 2) {
+        0 => quote(text),
+        skipped => format!("…{}", quote(&text.chars().skip(skipped).collect::<String>())),
+    })
+}

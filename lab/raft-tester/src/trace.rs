@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use serde_json::Value;
+
 use crate::protocol::{NodeId, ReportedState, Role, kind_of};
 use crate::rule::Violation;
 use crate::script::{Link, Step};
@@ -167,10 +169,28 @@ impl NodeState {
     }
 }
 
-/// Returns `value` as JSON with sorted keys, so that equal values have equal texts.
-fn canonical(mut value: serde_json::Value) -> Rc<str> {
+/// Returns `value` as JSON in a form in which equal values have equal texts.
+fn canonical(mut value: Value) -> Rc<str> {
     value.sort_all_objects();
+    restore_integers(&mut value);
     value.to_string().into()
+}
+
+/// Replaces numbers like `1.0` with `1`. Some JSON libraries decode all numbers as floats, so a
+/// follower can report another spelling than the leader that created the value.
+fn restore_integers(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(restore_integers),
+        Value::Object(fields) => fields.values_mut().for_each(restore_integers),
+        Value::Number(number) if number.is_f64() => {
+            // Rust prints a whole float without a fraction or an exponent.
+            let text = number.as_f64().expect("the number is a float").to_string();
+            if let Ok(integer) = text.parse::<i64>() {
+                *number = integer.into();
+            }
+        }
+        _ => {}
+    }
 }
 
 /// A message between two nodes. A duplicate is a message of its own.

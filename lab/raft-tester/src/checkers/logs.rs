@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::Transition;
-use crate::protocol::{NodeId, Role, quote};
+use crate::protocol::{NodeId, Role, quote_difference};
 use crate::rule::{Finding, Rule};
 use crate::script::names;
 use crate::trace::{Entry, NodeState};
@@ -97,10 +97,9 @@ impl Logs {
             let first = self.created.entry((index, *term)).or_insert_with(created);
             let place = if first.node == node { "earlier on" } else { "on" };
             if first.command != *command {
+                let [ours, theirs] = quote_difference(command, &first.command);
                 let cause = format!(
-                    "entry {index} of term {term} is {} on {node}, but {} {place} {}",
-                    quote(command),
-                    quote(&first.command),
+                    "entry {index} of term {term} is {ours} on {node}, but {theirs} {place} {}",
                     first.node
                 );
                 return Some((Rule::LogMatching, cause));

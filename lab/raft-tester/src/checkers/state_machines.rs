@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::Transition;
-use crate::protocol::{NodeId, quote};
+use crate::protocol::{NodeId, quote_difference};
 use crate::rule::{Finding, Rule};
 
 /// The first report of a state machine for each value of lastApplied.
@@ -30,13 +30,11 @@ impl StateMachines {
             return;
         }
         let verb = if change.is_restart { "starts with" } else { "has" };
+        let [ours, theirs] = quote_difference(content, &first.content);
         let cause = format!(
-            "{node} {verb} the state machine {} at lastApplied {index}, but {} had {} at that \
-             index, at {} ms",
-            quote(content),
-            first.node,
-            quote(&first.content),
-            first.at_ms
+            "{node} {verb} the state machine {ours} at lastApplied {index}, but {} had {theirs} at \
+             that index, at {} ms",
+            first.node, first.at_ms
         );
         findings.push((Rule::ReplicaConsistency, cause));
     }

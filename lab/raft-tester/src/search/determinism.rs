@@ -2,12 +2,9 @@
 
 use serde_json::Value;
 
-use crate::protocol::quote;
+use crate::protocol::quote_difference;
 use crate::rule::{Rule, Violation};
 use crate::trace::Trace;
-
-/// The number of characters that are quoted before the first difference of two lines.
-const CONTEXT: usize = 120;
 
 /// Returns the first line of output in which two runs of the same plan differ, as a violation of
 /// [`Rule::Determinism`]. The order of the keys in a JSON object, and stderr, may differ.
@@ -19,17 +16,12 @@ pub fn compare_runs(first: &Trace, second: &Trace) -> Option<Violation> {
             if ours == theirs || parse(ours) == parse(theirs) {
                 return None;
             }
-            let common = ours.chars().zip(theirs.chars()).take_while(|(a, b)| a == b).count();
-            let excerpt = |line: &str| match common.saturating_sub(CONTEXT) {
-                0 => quote(line),
-                skipped => format!("…{}", quote(&line.chars().skip(skipped).collect::<String>())),
-            };
+            let [ours, theirs] = quote_difference(ours, theirs);
             let cause = format!(
-                "{} got the same inputs twice, but line {} of its output was first {} and then {}",
+                "{} got the same inputs twice, but line {} of its output was first {ours} and \
+                 then {theirs}",
                 one.node,
-                one.first_line + position,
-                excerpt(ours),
-                excerpt(theirs)
+                one.first_line + position
             );
             Some(Violation { at_ms: one.at_ms, rule: Rule::Determinism, cause })
         })

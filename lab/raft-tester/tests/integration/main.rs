@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use serde_json::{Value, json};
 use tenure_raft_tester::{
-    Ending, NodeId, Plan, Program, ProgramError, Rule, Trace, parse_script, play,
+    Ending, NodeId, Plan, Program, ProgramError, Rule, Trace, Violation, parse_script, play,
 };
 
 /// A program whose output is a function of its input line. The `init_ok` is added.
@@ -89,6 +89,46 @@ fn an_illegal_change_of_state_violates_its_rule() {
         let mut lines = vec![idle(None, &after), idle(Some(1), &before)];
         let trace = run("", Ending::Stop, |_| Vec::from_iter(lines.pop()));
         assert_eq!(rule(trace), expected, "{change}");
+    }
+}
+
+/// Returns the violations of a node that reports `first` and then `second`: once as the command of
+/// an entry, and once as its state machine.
+fn compare_values(first: &Value, second: &Value) -> [Option<Violation>; 2] {
+    ["/log/0/command", "/state_machine"].map(|pointer| {
+        let report = |wake, value: &Value| {
+            let mut state = json!({
+                "role": "follower", "term": 1, "log": [{ "term": 1, "command": 0 }],
+                "last_applied": 0, "state_machine": 0,
+            });
+            *state.pointer_mut(pointer).unwrap() = value.clone();
+            idle(wake, &state)
+        };
+        let mut lines = vec![report(None, second), report(Some(1), first)];
+        run("", Ending::Stop, |_| Vec::from_iter(lines.pop())).violation
+    })
+}
+
+#[test]
+fn numbers_are_compared_by_their_values() {
+    for (first, second, is_equal) in [
+        (json!({ "a": [1, -2] }), json!({ "a": [1.0, -2.0] }), true),
+        (json!(1), json!(1.5), false),
+        (json!(1e30), json!(2e30), false),
+        (json!(i64::MAX), json!(i64::MAX - 1), false),
+    ] {
+        for violation in compare_values(&first, &second) {
+            assert_eq!(violation.is_none(), is_equal, "{first} and {second}");
+        }
+    }
+}
+
+#[test]
+fn long_values_are_quoted_where_they_differ() {
+    let common = "é".repeat(1000);
+    for violation in compare_values(&json!([common, "left"]), &json!([common, "right"])) {
+        let cause = violation.unwrap().cause;
+        assert!(cause.contains("left") && cause.contains("right"), "{cause}");
     }
 }
 
