@@ -12,7 +12,7 @@ use super::{add_all, await_rejection, force, let_members_meet, replace, start, s
 use crate::cluster::Cluster;
 use crate::coverage::Event;
 use crate::faults;
-use crate::plan::{Bootstrap, Mistake};
+use crate::plan::{Bootstrap, Fault, Mistake};
 use crate::server::Server;
 
 /// Starts the cluster's initial members in the way that `how` describes, and recovers from any
@@ -167,9 +167,30 @@ async fn reject_and_replace(cluster: &Cluster, servers: &[Rc<Server>]) {
     cluster.settle().await;
 }
 
+/// Sometimes isolates the first member that a joining server asks for its id, so that this member
+/// misses the replacement of `replaced`. Returns whether it has done so.
+fn maybe_isolate_first_peer(cluster: &Cluster, replaced: &[Rc<Server>]) -> bool {
+    let [replaced] = replaced else { return false };
+    // With fewer members, the replacement would have no quorum.
+    let can_isolate = cluster.servers.len() >= 5 && cluster.plan.faults.contains(&Fault::Isolate);
+    if !can_isolate || cluster.percent(50) {
+        return false;
+    }
+    let peer = &cluster.servers[usize::from(replaced.index == 0)];
+    tracing::info!("fault: Isolate at {}", peer.name());
+    for other in cluster.servers.iter().filter(|other| other.index != peer.index) {
+        cluster.simulation.cut(&peer.machine, &other.machine);
+    }
+    true
+}
+
 async fn replace_during_faults(cluster: &Cluster, servers: &[Rc<Server>]) {
+    let has_stale_member = maybe_isolate_first_peer(cluster, servers);
     let steps = async {
         replace(cluster, servers).await;
+        if has_stale_member {
+            cluster.simulation.heal();
+        }
         // After such a crash, the new member gets its id from members that have not applied their
         // logs yet.
         faults::maybe_crash_all(cluster).await;
