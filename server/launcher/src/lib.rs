@@ -6,7 +6,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, OpenOptions};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::{env, io};
 
@@ -26,6 +26,14 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     }
     command.stdin(Stdio::null());
     command
+}
+
+/// Returns a path by which this process can start its own program now, even if a package upgrade or
+/// a build has replaced the file.
+pub fn own_program() -> PathBuf {
+    // Linux appends " (deleted)" to the path of a replaced file. The link works in either case, but
+    // would give every child the name `exe` in `ps` and `top`.
+    env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into())
 }
 
 /// Returns the flags that set a member's name, data directory and URLs. A caller can override any

@@ -3,7 +3,6 @@
 //! The standard input of each member is a pipe whose write end this process holds. When the pipe is
 //! closed, deliberately or because this process has died, the member shuts down gracefully.
 
-use std::env;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
@@ -11,7 +10,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
-use tenure_launcher::{member_flags, open_log};
+use tenure_launcher::{member_flags, open_log, own_program};
 use tokio::process::{ChildStdin, Command};
 use tokio::task::JoinSet;
 
@@ -66,10 +65,9 @@ impl<'a> Members<'a> {
     }
 
     fn command(&self, member: &MemberPlan) -> anyhow::Result<Command> {
-        let program = env::current_exe().context("cannot find the current executable")?;
         let path = member.log_path();
         let log = open_log(&path).with_context(|| format!("cannot open {}", path.display()))?;
-        let mut command = Command::from(tenure_launcher::command(program));
+        let mut command = Command::from(tenure_launcher::command(own_program()));
         command
             .args(["serve", "--stop-with-stdin"])
             .args(member_flags(

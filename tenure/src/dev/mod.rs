@@ -162,6 +162,6 @@ fn program() -> String {
         return "tenure".to_owned();
     }
     let here = env::current_dir().unwrap_or_default();
-    let path = env::current_exe().unwrap_or_else(|_| called.into());
+    let path = PathBuf::from(called);
     path.strip_prefix(here).unwrap_or(&path).display().to_string()
 }

@@ -139,7 +139,7 @@ impl RealPlatform {
         config: &Config,
     ) -> std::io::Result<std::process::Output> {
         let has = |flag| recovery.args.iter().any(|it| it.split('=').next() == Some(flag));
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = Command::new(tenure_launcher::own_program());
         // The binary may have been started under the name `etcd`.
         command.arg0("tenure");
         if recovery.from == RecoverySource::Backup {

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -46,8 +47,11 @@ impl Deployment {
     }
 
     fn start(&self, number: u16) -> Process {
+        self.start_with(tenure(), number)
+    }
+
+    fn start_with(&self, mut command: Command, number: u16) -> Process {
         let client_port = self.client_port(number);
-        let mut command = tenure();
         command.current_dir(self.directory.path());
         command.args(["serve", "--declared-cluster=file:cluster.json"]).args([
             format!("--name=n{number}"),
@@ -94,7 +98,13 @@ async fn a_waiting_process_answers_probes_and_exits_on_sigterm() {
 async fn a_cluster_is_restored_once_and_then_shrinks() {
     let deployment = Deployment::new();
     deployment.declare(2, &Value::Null);
-    let first = deployment.start(1);
+    // The first member's binary is replaced while it runs, as by a package upgrade.
+    let installed = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let binary = installed.path().join("tenure");
+    fs::hard_link(tenure().get_program(), &binary).unwrap();
+    let first = deployment.start_with(tenure_launcher::command(&binary), 1);
+    fs::remove_file(&binary).unwrap();
+    fs::write(&binary, "another release").unwrap();
     let mut second = deployment.start(2);
     deployment.put(1, "saved").await;
     let mut save = tenure();

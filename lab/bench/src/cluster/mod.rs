@@ -124,9 +124,13 @@ pub(crate) fn program(path: &Path) -> Result<PathBuf, String> {
 
 /// Returns the Tenure binary to measure: the one at `path`, or else this program.
 pub(crate) fn tenure_program(path: Option<&Path>) -> Result<PathBuf, String> {
-    let own =
-        || std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"));
-    path.map_or_else(own, program)
+    if let Some(path) = path {
+        return program(path);
+    }
+    // A build may replace the file during a run, whose rounds must all measure the same program.
+    // The link has this process's id, because `self` would be strace if that starts the member.
+    let link = fs::canonicalize("/proc/self").map(|process| process.join("exe"));
+    Ok(link.unwrap_or_else(|_| tenure_launcher::own_program()))
 }
 
 /// Runs `measure` with a new directory in `data`, until it ends or this process is interrupted.
