@@ -1,9 +1,10 @@
 //! A log file with rotation by size. A full file is renamed to a name with a timestamp, and a new
-//! file is started.
+//! file is started. Other programs may also delete, rename or truncate the file at any time.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use tracing_subscriber::fmt::format::Writer;
@@ -18,7 +19,6 @@ const TIME: &str = "0000-00-00T00-00-00.000000";
 pub(super) struct LogFile {
     path: PathBuf,
     file: File,
-    length: u64,
     rotation: Option<Rotation>,
 }
 
@@ -26,8 +26,24 @@ impl LogFile {
     /// Opens a file for appending, and creates it if it does not exist.
     pub(super) fn open(path: &Path, rotation: Option<Rotation>) -> io::Result<LogFile> {
         let file = OpenOptions::new().create(true).append(true).open(path)?;
-        let length = file.metadata()?.len();
-        Ok(LogFile { path: path.to_owned(), file, length, rotation })
+        Ok(LogFile { path: path.to_owned(), file, rotation })
+    }
+
+    /// Opens the path again if it no longer leads to the open file. If that fails, a renamed file
+    /// remains in use. A deleted one does not: it would fill the disk, and nobody could read it.
+    fn reopen_if_moved(&mut self) -> io::Result<()> {
+        let open = self.file.metadata().ok();
+        let named = fs::metadata(&self.path).ok();
+        let id = |file: &fs::Metadata| (file.dev(), file.ino());
+        if open.as_ref().zip(named.as_ref()).is_some_and(|(open, named)| id(open) == id(named)) {
+            return Ok(());
+        }
+        match LogFile::open(&self.path, self.rotation) {
+            Ok(reopened) => *self = reopened,
+            Err(_) if open.is_some_and(|open| open.nlink() > 0) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
     fn rotate(&mut self, rotation: Rotation) -> io::Result<()> {
@@ -81,16 +97,15 @@ impl LogFile {
 
 impl Write for LogFile {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.reopen_if_moved()?;
         if let Some(rotation) = self.rotation
-            && self.length > 0
-            && self.length + line.len() as u64 > rotation.file_bytes
+            && let length @ 1.. = self.file.metadata()?.len()
+            && length + line.len() as u64 > rotation.file_bytes
         {
             // If the rotation fails, keep writing: an oversized file is better than no log.
             let _ = self.rotate(rotation);
         }
-        let written = self.file.write(line)?;
-        self.length += written as u64;
-        Ok(written)
+        self.file.write(line)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -163,5 +178,41 @@ mod tests {
         let mut log = LogFile::open(&path, None).expect("a file");
         log.write_all(b"more\n").expect("there is space");
         assert_eq!(fs::read_to_string(&path).expect("the file"), "line\nmore\n");
+    }
+
+    #[test]
+    fn log_continues_at_its_path_after_another_program_has_changed_the_file() {
+        let changes: [fn(&Path) -> io::Result<()>; 4] = [
+            |path| fs::remove_file(path),
+            |path| fs::rename(path, path.with_extension("1")),
+            |path| fs::rename(path, path.with_extension("1")).and_then(|()| fs::write(path, "")),
+            |path| fs::write(path, ""),
+        ];
+        let rotation = Rotation { file_bytes: 10, max_age: None, max_backups: None };
+        for rotation in [None, Some(rotation)] {
+            for change in changes {
+                let directory = tempfile::tempdir().expect("a directory");
+                let path = directory.path().join("log");
+                let mut log = LogFile::open(&path, rotation).expect("a file");
+                log.write_all(b"before\n").expect("there is space");
+                change(&path).expect("the file exists");
+                log.write_all(b"after\n").expect("there is space");
+                assert_eq!(fs::read_to_string(&path).expect("the file"), "after\n");
+                let names = names(directory.path());
+                assert!(!names.iter().any(|name| name.starts_with("log-")), "{names:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn lines_are_dropped_while_the_directory_is_deleted() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("log");
+        let mut log = LogFile::open(&path, None).expect("a file");
+        fs::remove_dir_all(directory.path()).expect("it exists");
+        log.write_all(b"dropped\n").expect_err("the deleted file must not grow");
+        fs::create_dir(directory.path()).expect("it was deleted");
+        log.write_all(b"kept\n").expect("there is space");
+        assert_eq!(fs::read_to_string(&path).expect("the file"), "kept\n");
     }
 }
