@@ -2,8 +2,13 @@
 //! also encrypts and authenticates the content.
 //!
 //! ```text
-//! object = "TENUREAR" version:1 key_id:8 salt:32 content tag        key_id is 0 without encryption
+//! object = header content tag
+//! header = "TENUREAR" version:1 key_id:8 salt:32 crc:4              key_id is 0 without encryption
 //! ```
+//!
+//! `crc` is the CRC-32C of the bytes before it. It tells a damaged object, which an upload skips,
+//! from a newer format or an unknown key, which need the operator. Later formats must therefore
+//! keep the magic, the version and `crc` at their offsets.
 //!
 //! Each object has its own AES-256-GCM key, which HKDF-SHA256 derives from the operator's key and
 //! the random salt, so the nonce can be constant. The associated data are the header and the
@@ -23,7 +28,7 @@ use crate::point::SettingError;
 const MAGIC: &[u8; 8] = b"TENUREAR";
 const VERSION: u8 = 1;
 pub(crate) const SALT_BYTES: usize = 32;
-const HEADER_BYTES: usize = MAGIC.len() + 1 + 8 + SALT_BYTES;
+const HEADER_BYTES: usize = MAGIC.len() + 1 + 8 + SALT_BYTES + 4;
 const MAX_TAG_BYTES: usize = 16;
 /// The minimum length of a key in the key file. In hexadecimal digits, this is 128 bits.
 const MIN_KEY_BYTES: usize = 32;
@@ -84,6 +89,7 @@ impl Encryption {
     pub(crate) fn seal(&self, name: &str, salt: [u8; SALT_BYTES], content: &[u8]) -> Bytes {
         let mut object = Vec::with_capacity(HEADER_BYTES + content.len() + MAX_TAG_BYTES);
         object.extend([&MAGIC[..], &[VERSION], &self.key_id().to_le_bytes(), &salt].concat());
+        object.extend(crc32c::crc32c(&object).to_le_bytes());
         let associated = [&object, name.as_bytes()].concat();
         object.extend_from_slice(content);
         if let Some(key) = self.0.first() {
@@ -98,8 +104,12 @@ impl Encryption {
     /// (0 if it is not encrypted).
     pub(crate) fn open(&self, name: &str, object: Bytes) -> Result<(Bytes, u64), ObjectError> {
         let header: [u8; HEADER_BYTES] = *object.first_chunk().ok_or(ObjectError::Damaged)?;
+        let (fields, crc) = header.split_last_chunk().ok_or(ObjectError::Damaged)?;
+        if crc32c::crc32c(fields).to_le_bytes() != *crc {
+            return Err(ObjectError::Damaged);
+        }
         let (&version, rest) =
-            header.strip_prefix(MAGIC).and_then(<[u8]>::split_first).ok_or(ObjectError::Damaged)?;
+            fields.strip_prefix(MAGIC).and_then(<[u8]>::split_first).ok_or(ObjectError::Damaged)?;
         let (id, salt) = rest.split_first_chunk().ok_or(ObjectError::Damaged)?;
         let id = u64::from_le_bytes(*id);
         let associated = [&header, name.as_bytes()].concat();
@@ -157,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn tampering_with_an_object_or_its_name_is_detected() {
+    fn tampering_with_an_object_or_its_name_is_reported_as_damage() {
         for encryption in [keys("a"), Encryption::none()] {
             let object = encryption.seal("name", [7; _], b"a secret");
             assert_eq!(
@@ -168,16 +178,27 @@ mod tests {
                 object.windows(6).any(|window| window == b"secret"),
                 encryption.key_id() == 0
             );
-            assert!(encryption.open("other", object.clone()).is_err());
+            let is_damaged =
+                |name, object| matches!(encryption.open(name, object), Err(ObjectError::Damaged));
+            assert!(is_damaged("other", object.clone()));
             for at in 0..object.len() {
-                let mut changed = object.to_vec();
-                changed[at] ^= 1;
-                assert!(
-                    encryption.open("name", changed.into()).is_err()
-                        && encryption.open("name", object.slice(..at)).is_err()
-                );
+                assert!(is_damaged("name", object.slice(..at)), "{at} bytes");
+                for bit in 0..8 {
+                    let mut changed = object.to_vec();
+                    changed[at] ^= 1 << bit;
+                    assert!(is_damaged("name", changed.into()), "byte {at}, bit {bit}");
+                }
             }
         }
+    }
+
+    #[test]
+    fn an_intact_header_with_a_later_version_is_a_newer_format() {
+        let mut object = keys("a").seal("name", [7; _], b"").to_vec();
+        object[MAGIC.len()] = VERSION + 1;
+        let (fields, crc) = object[..HEADER_BYTES].split_last_chunk_mut().expect("a header");
+        *crc = crc32c::crc32c(fields).to_le_bytes();
+        assert!(matches!(keys("a").open("name", object.into()), Err(ObjectError::NewerFormat)));
     }
 
     #[test]

@@ -421,6 +421,22 @@ async fn the_name_of_a_damaged_object_does_not_advance_the_retention() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn uploads_continue_after_an_object_with_a_damaged_header() {
+    let version = 8;
+    let key_id = 10;
+    for offset in [version, key_id] {
+        let (cluster, bucket, archive) = crashed_member().await;
+        let name = bucket.objects().keys().rfind(|name| name.contains("/log-")).unwrap().clone();
+        let mut object = bucket.objects()[&name].to_vec();
+        object[offset] ^= 2;
+        bucket.objects().insert(name, object.into());
+
+        count_to_fifty(&start(&cluster, 0, &archive).await).await;
+        assert_eq!(restored_count(&archive).await, 100, "byte {offset}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn objects_that_a_restore_would_not_read_are_refused_by_the_settings_name() {
     let (member, _, archive) = single_member().await;
     let settings = Settings { object_bytes: 200 << 20, ..Settings::default() };
