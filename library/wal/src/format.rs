@@ -73,7 +73,7 @@ pub(crate) struct SegmentHeader {
 pub(crate) enum BadHeader {
     /// The header is corrupt, for the given reason.
     Damaged(&'static str),
-    /// The header has this unsupported format version.
+    /// The header is intact, but has this unsupported format version.
     Version(u32),
 }
 
@@ -105,14 +105,15 @@ impl SegmentHeader {
             return Err(BadHeader::Damaged("invalid segment magic number"));
         }
         let version = rest.get_u32_le();
-        if version != FORMAT_VERSION {
-            return Err(BadHeader::Version(version));
-        }
         let chain = rest.get_u32_le();
         let salt = rest.get_u64_le();
         let checksum = u32_at(block, SEGMENT_HEADER_BYTES - 4);
         if Seed::new(salt).checksum(&block[..SEGMENT_HEADER_BYTES - 4]) != checksum {
             return Err(BadHeader::Damaged("segment header checksum mismatch"));
+        }
+        // The checksum comes first, so that a damaged version is not taken for a newer format.
+        if version != FORMAT_VERSION {
+            return Err(BadHeader::Version(version));
         }
         let sequence = rest.get_u64_le();
         let len_bytes = rest.get_u64_le();

@@ -73,7 +73,6 @@ fn any_flipped_byte_of_a_closed_log_is_noticed() {
                 Err(WalError::Corrupt { segment, .. }) => {
                     assert_eq!(segment.to_str(), Some(&name[..]));
                 }
-                Err(WalError::UnsupportedVersion { .. }) => assert!((8..12).contains(&offset)),
                 Err(error) => panic!("byte {offset} of {name}: {error}"),
                 // A flip in a segment's last record is harmless: that record only says that all
                 // earlier records were synced, or that another segment follows, which is present.
@@ -136,10 +135,7 @@ fn any_flipped_byte_below_the_recorded_synced_offset_is_detected() {
         let disk = disk.fork();
         disk.flip(&name, offset, 1 << (offset % 8));
         let refused = open(&disk).expect_err("a durable record vouches for it");
-        assert!(
-            matches!(refused, WalError::Corrupt { .. } | WalError::UnsupportedVersion { .. }),
-            "{offset}"
-        );
+        assert!(matches!(refused, WalError::Corrupt { .. }), "{offset}");
     }
 }
 
@@ -228,10 +224,19 @@ fn a_segment_that_is_missing_or_shortened_is_noticed() {
     }
 }
 
+fn update_header_checksum(segment: &mut [u8]) {
+    let (covered, checksum) = segment[..HEADER_BYTES].split_last_chunk_mut().expect("a header");
+    let salt = crc32c::crc32c(&SMALL.salt.to_le_bytes());
+    *checksum = crc32c::crc32c_append(salt, covered).to_le_bytes();
+}
+
 #[test]
 fn newer_format_version_is_rejected() {
     let (disk, _) = small_log();
-    disk.flip(&segment(1), 8, 0x01);
+    let mut content = disk.content(&segment(1)).expect("there");
+    content[8] += 1;
+    update_header_checksum(&mut content);
+    disk.place(&segment(1), &content);
     let error = open(&disk).expect_err("nobody knows version 3");
     assert!(
         matches!(error, WalError::UnsupportedVersion { found: 3, supported: 2, .. }),
@@ -253,9 +258,7 @@ fn segment_header_with_impossible_fields_is_rejected() {
     for (field, value) in [(epoch, u64::MAX), (last_index, u64::MAX), (last_term, 1)] {
         let mut block = sound.clone();
         block[field..field + 8].copy_from_slice(&value.to_le_bytes());
-        let salt = crc32c::crc32c(&SMALL.salt.to_le_bytes());
-        let checksum = crc32c::crc32c_append(salt, &block[..HEADER_BYTES - 4]);
-        block[HEADER_BYTES - 4..].copy_from_slice(&checksum.to_le_bytes());
+        update_header_checksum(&mut block);
         block.resize(2 * HEADER_BYTES, 0);
         disk.place(&segment(1), &block);
         let error = open(&disk).expect_err("the checksum fits, but not the content");
