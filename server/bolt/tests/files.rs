@@ -96,6 +96,18 @@ proptest! {
 /// Corrupts a leaf page by extending every value to the end of the page, so that the values overlap
 /// and together are far larger than the file. Reading must fail.
 #[test]
+fn any_flipped_byte_of_both_meta_pages_is_reported_as_corruption() {
+    let file = written(&Contents::new(), &Contents::new());
+    // The 64 bytes of metadata follow the page header.
+    for offset in 16..16 + 64 {
+        let mut flipped = file.to_vec();
+        flipped[offset] ^= 1;
+        flipped[4096 + offset] ^= 1;
+        assert_eq!(pairs(&flipped.into(), "first"), Err(BoltError::NoMeta), "byte {offset}");
+    }
+}
+
+#[test]
 fn overlapping_pairs_are_reported_as_corruption() {
     let pairs = (0..30_u8).map(|number| (vec![number], vec![7; 100]));
     let mut file = written(&pairs.collect(), &Contents::new()).to_vec();

@@ -88,3 +88,20 @@ pub(crate) fn decode_header(bytes: &[u8]) -> Option<DataFile> {
     };
     (encode_header(&file) == bytes).then_some(file)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn header_with_any_flipped_bit_is_rejected() {
+        let file = DataFile { id: FileId(0), cursor: 1, len_bytes: 2, crc: 3, is_withheld: false };
+        let header = encode_header(&file);
+        assert_eq!(decode_header(&header), Some(file));
+        for bit in 0..8 * HEADER_BYTES {
+            let mut flipped = header.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(decode_header(&flipped), None, "bit {bit}");
+        }
+    }
+}

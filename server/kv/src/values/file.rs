@@ -253,4 +253,16 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn any_flipped_bit_after_the_values_is_reported_as_damage() {
+        let content = encode(&values(3, 0));
+        let values_end = (&content[content.len() - FOOTER_BYTES..]).get_u32_le() as usize;
+        for bit in 8 * values_end..8 * content.len() {
+            let mut flipped = content.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            let error = open(&flipped).expect_err("it is damaged");
+            assert_eq!(error.kind(), io::ErrorKind::InvalidData, "bit {bit}");
+        }
+    }
 }

@@ -7,7 +7,7 @@ pub(crate) mod parse;
 pub(crate) mod render;
 
 use bytes::Bytes;
-use tenure_store::checkpoint::{Reader, Writer};
+use tenure_store::checkpoint::{CheckpointError, Reader, Writer};
 use tenure_store::{
     Command, KeyCommand, Limits, RangeRequest, Rejection, Store, TxnRequest, check, check_range,
     check_txn,
@@ -94,18 +94,23 @@ pub(crate) fn checkpoint(store: &Store) -> Vec<u8> {
     Writer::new(store.snapshot()).flatten().collect()
 }
 
-pub(crate) fn restore(bytes: &[u8]) -> Result<Store, tenure_store::checkpoint::CheckpointError> {
+pub(crate) fn restore(bytes: &[u8]) -> Result<Store, CheckpointError> {
     let mut reader = Reader::new();
     reader.push(bytes)?;
     reader.finish()
 }
 
-/// Asserts that the checkpoint is rejected if any single bit of it is flipped.
+/// Asserts that the checkpoint is rejected as damaged if any single bit of it is flipped.
 pub(crate) fn assert_notices_every_flipped_bit(mut bytes: Vec<u8>) {
     for at in 0..bytes.len() {
         for bit in 0..8 {
             bytes[at] ^= 1 << bit;
-            assert!(restore(&bytes).is_err(), "bit {bit} of byte {at}");
+            let error = restore(&bytes).err();
+            // A block with a damaged length may seem to extend beyond the end.
+            assert!(
+                matches!(error, Some(CheckpointError::Damaged { .. } | CheckpointError::Truncated)),
+                "bit {bit} of byte {at}: {error:?}"
+            );
             bytes[at] ^= 1 << bit;
         }
     }
