@@ -15,6 +15,9 @@
 //! `cargo test --workspace --test end_to_end` runs these tests; a plain `cargo test` does not.
 //! A test that takes more than a few seconds is marked `#[ignore = "slow"]`, and `.ci/run` runs it.
 //! A test that saturates the machine belongs in [`overload`].
+//!
+//! Half of the server processes use the single-threaded runtime, and half the multi-threaded one.
+//! `WORKER_THREADS=1` or `WORKER_THREADS=4` selects one for all.
 
 #![forbid(unsafe_code)]
 

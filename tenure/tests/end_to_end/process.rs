@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
-use std::{fs, io};
+use std::{env, fs, io, thread};
 
 use tenure_launcher::Signal;
 
@@ -13,6 +13,18 @@ pub(crate) fn tenure() -> Command {
     tenure_launcher::command(env!("CARGO_BIN_EXE_tenure"))
 }
 
+/// Selects the single-threaded or the multi-threaded runtime for a server, which would otherwise
+/// depend on the machine's cores. Unless `WORKER_THREADS` is set, the names of the test and of the
+/// log file decide: the members of a cluster alternate, in the same way in every run.
+fn select_runtime(command: &mut Command, log_path: &Path) {
+    let test = thread::current();
+    let log_name = log_path.file_name().unwrap_or_default().as_encoded_bytes();
+    let names = test.name().unwrap_or_default().as_bytes().iter().chain(log_name);
+    let is_even = names.fold(0, |parity, byte| parity ^ byte) & 1 == 0;
+    let by_name = if is_even { "1" } else { "4" };
+    command.env("TENURE_WORKER_THREADS", env::var("WORKER_THREADS").as_deref().unwrap_or(by_name));
+}
+
 /// A child process that writes its output to a log file, and is killed when dropped.
 pub(crate) struct Process {
     child: tenure_launcher::Process,
@@ -21,7 +33,8 @@ pub(crate) struct Process {
 
 impl Process {
     /// Starts `command`, and appends its output to the file at `log_path`.
-    pub(crate) fn start(command: Command, log_path: &Path) -> Process {
+    pub(crate) fn start(mut command: Command, log_path: &Path) -> Process {
+        select_runtime(&mut command, log_path);
         let child = tenure_launcher::Process::start(command, log_path).expect("the binary starts");
         Process { child, log_path: log_path.to_owned() }
     }
@@ -29,6 +42,7 @@ impl Process {
     /// Starts `command` with standard output and standard error on one pipe, and returns the pipe's
     /// read end too. Writes block when the pipe is full.
     pub(crate) fn start_piped(mut command: Command) -> (Process, io::PipeReader) {
+        select_runtime(&mut command, Path::new(""));
         let (reader, writer) = io::pipe().expect("a pipe");
         command.stdout(writer.try_clone().expect("another handle")).stderr(writer);
         let child = tenure_launcher::Process::spawn(&mut command).expect("the binary starts");

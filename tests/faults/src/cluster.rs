@@ -33,6 +33,9 @@ pub(crate) struct Settings {
     pub(crate) directory: PathBuf,
     pub(crate) snapshot_count: u64,
     pub(crate) snapshot_catchup_entries: u64,
+    /// The worker threads of every member. With `None`, the members alternate between the
+    /// single-threaded and the multi-threaded runtime.
+    pub(crate) worker_threads: Option<u16>,
 }
 
 /// A member's name, ports and disk, and its process while it runs.
@@ -110,6 +113,8 @@ impl Cluster {
         let Settings { snapshot_count, snapshot_catchup_entries, .. } = &self.settings;
         command.args(["--snapshot-count", &snapshot_count.to_string()]);
         command.args(["--snapshot-catchup-entries", &snapshot_catchup_entries.to_string()]);
+        let worker_threads = self.settings.worker_threads.unwrap_or([4, 1][at % 2]);
+        command.args(["--worker-threads", &worker_threads.to_string()]);
         command
     }
 

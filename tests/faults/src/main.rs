@@ -42,11 +42,12 @@ use disk::Disk;
 use plan::{Kind, Plan};
 use report::Tally;
 
-const USAGE: &str = "tests/faults/run [--minutes N] [--seed N] [--members N] [--only WORDS,…]
+const USAGE: &str = "tests/faults/run [OPTION…]
 
   --minutes N     duration of the run; may be a fraction, such as 0.5 (default: 15)
   --seed N        seed that determines the faults (default: taken from the clock)
   --members N     number of members (default: 3)
+  --threads N     worker threads of each member (default: alternately 4 and 1)
   --only WORDS,…  inject only the faults whose name in the report contains one of these words
 
 Set TENURE to test a different binary from the one built in this tree.";
@@ -59,6 +60,7 @@ struct Arguments {
     minutes: f64,
     seed: u64,
     members: usize,
+    worker_threads: Option<u16>,
     kinds: Vec<Kind>,
     /// Whether the program runs in a private mount namespace, so that it may mount a small tmpfs
     /// for disk-full faults.
@@ -73,13 +75,21 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_err(|error| error.to_string())?;
     let seed = now.as_micros() as u64;
     let kinds = Kind::ALL.to_vec();
-    let mut arguments = Arguments { minutes: 15.0, seed, members: 3, kinds, may_mount: false };
+    let mut arguments = Arguments {
+        minutes: 15.0,
+        seed,
+        members: 3,
+        worker_threads: None,
+        kinds,
+        may_mount: false,
+    };
     while let Some(option) = words.next() {
         let mut value = || words.next().ok_or_else(|| format!("{option} needs a value"));
         match option.as_str() {
             "--minutes" => arguments.minutes = number(&option, &value()?, 0.0..=1e6)?,
             "--seed" => arguments.seed = number(&option, &value()?, 0..=u64::MAX)?,
             "--members" => arguments.members = number(&option, &value()?, 1..=9)?,
+            "--threads" => arguments.worker_threads = Some(number(&option, &value()?, 1..=1024)?),
             "--only" => {
                 let wanted = value()?;
                 arguments
@@ -142,7 +152,13 @@ fn set_up(arguments: &Arguments, directory: &Path, random: &mut Random) -> Resul
     );
     let snapshot_catchup_entries = snapshot_count / 4;
     let directory = directory.to_owned();
-    let settings = Settings { binary, directory, snapshot_count, snapshot_catchup_entries };
+    let settings = Settings {
+        binary,
+        directory,
+        snapshot_count,
+        snapshot_catchup_entries,
+        worker_threads: arguments.worker_threads,
+    };
     Cluster::new(settings, disks).map_err(|error| error.to_string())
 }
 
