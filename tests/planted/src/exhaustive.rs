@@ -8,7 +8,7 @@ use crate::fault::Fault;
 use crate::tree::VARIABLE;
 
 /// The model checker's scenarios that take at most a few seconds, with the fastest first.
-const SCENARIOS: [&str; 17] = [
+const SCENARIOS: [&str; 18] = [
     "election-small",
     "figure-8-small",
     "read-index-small",
@@ -26,6 +26,7 @@ const SCENARIOS: [&str; 17] = [
     "figure-8",
     "early-old-configuration",
     "early-divergent-log",
+    "early-stale-notice",
 ];
 /// Minimum number of faults that the model checker must find.
 const MIN_FOUND: usize = 20;

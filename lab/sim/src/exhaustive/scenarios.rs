@@ -2,8 +2,8 @@
 //! numbered from 1.
 
 use tenure_raft::{
-    ClusterTime, Configuration, Entry, EntryId, Envelope, HardState, Index, Learner, Message,
-    NodeId, Payload, Restored, Term, Voters,
+    AppendReply, ClusterTime, Configuration, Entry, EntryId, Envelope, HardState, Index, Learner,
+    Message, NodeId, Payload, Restored, Term, Voters,
 };
 
 use super::server::{Input, Output, Server};
@@ -29,6 +29,8 @@ pub struct Scenario {
     pub(super) allowances: Vec<Allowance>,
     /// Pairs of servers between which nothing is delivered.
     cut: &'static [(u64, u64)],
+    /// A filter for further messages that are lost, which keeps a search over many terms small.
+    loses: fn(&Envelope) -> bool,
     /// Whether the network delivers the messages that only speed Raft up: refused votes and
     /// pre-votes, commit notices, and notices of a newer term.
     carries_hints: bool,
@@ -80,6 +82,7 @@ impl Scenario {
             last_term: Term(last_term),
             allowances,
             cut: &[],
+            loses: |_| false,
             carries_hints: false,
             carries_heartbeats: true,
             has_early_commit: false,
@@ -90,6 +93,7 @@ impl Scenario {
     pub fn all() -> Vec<Scenario> {
         let mut all = Scenario::of_plain_raft();
         all.extend(Scenario::of_early_commit());
+        all.push(Scenario::of_stale_notice());
         all.sort_by_key(|scenario| !scenario.name.ends_with("-small"));
         all
     }
@@ -291,6 +295,46 @@ impl Scenario {
         ]
     }
 
+    /// Creates the scenario in which a notice of an earlier term must not count:
+    ///
+    /// 1. n1 leads, brings n3 up to date, and announces its own entry 2 to the learner n4.
+    /// 2. n3 leads without that entry, and does the same with n2 and another entry 2. With n1's
+    ///    notice, n4 would see a quorum for it.
+    /// 3. n2 elects n1 again. Neither has n3's entry.
+    fn of_stale_notice() -> Scenario {
+        let mut configuration = voters(&[1, 2, 3]);
+        configuration.learners.extend(NodeId::new(4).map(|id| (id, Learner::Waits)));
+        let snapshot = Restored::bootstrap(configuration).snapshot;
+        let disks = [disk(1, &[1]), disk(1, &[]), disk(1, &[]), disk(1, &[1])];
+        let allowances = vec![allow(2, Input::Timeout, &[1]), allow(1, Input::Timeout, &[3])];
+        Scenario {
+            disks: disks.map(|disk| Restored { snapshot: snapshot.clone(), ..disk }).to_vec(),
+            loses: |Envelope { from, to, term, message }| {
+                let route = (term.0, from.as_u64(), to.as_u64());
+                match message {
+                    // A pre-vote has the term before that of its election.
+                    Message::PreVote { .. } => !matches!(route, (1, 1, 3) | (2, 3, 2) | (3, 1, 2)),
+                    Message::RequestVote { .. } => {
+                        !matches!(route, (2, 1, 3) | (3, 3, 2) | (4, 1, 2))
+                    }
+                    Message::AppendEntries { .. } => {
+                        !matches!(route, (2, 1, 3 | 4) | (3, 3, 2 | 4))
+                    }
+                    // n3's notice also deposes n1.
+                    Message::DurableNotice { .. } => !matches!(route, (2, 1, 4) | (3, 3, 1 | 4)),
+                    // Only the learner could commit entry 2.
+                    Message::AppendEntriesReply(AppendReply::Accepted { match_index, .. }) => {
+                        match_index.0 > 1
+                    }
+                    _ => false,
+                }
+            },
+            has_early_commit: true,
+            carries_heartbeats: false,
+            ..Scenario::new("early-stale-notice", 4, allowances)
+        }
+    }
+
     /// Returns the scenario named `name`, if there is one.
     pub fn named(name: &str) -> Option<Scenario> {
         Scenario::all().into_iter().find(|scenario| scenario.name == name)
@@ -328,6 +372,7 @@ impl Scenario {
         );
         let is_heartbeat = matches!(envelope.message, Message::Heartbeat { .. });
         !self.cut.contains(&(from.min(to), from.max(to)))
+            && !(self.loses)(envelope)
             && (self.carries_heartbeats || !is_heartbeat)
             && (self.carries_hints || !is_hint)
     }
