@@ -6,7 +6,9 @@
 set -euo pipefail
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-cd "$work" && mkdir src && touch src/lib.rs
+cd "$work"
+mkdir src
+touch src/lib.rs
 cat >Cargo.toml <<END
 [package]
 name = "probe"
