@@ -68,7 +68,7 @@ pub use proposal::command::{CommandError, Conditions, ProposalId, command_bytes}
 pub use recovery::{
     Recovery, RecoveryError, Start, Started, begin_with, prepare_log, recover, start,
 };
-pub use replica::{Halt, Lag, Replica, ReplicaStatus};
+pub use replica::{Halt, Lag, Replica, ReplicaStatus, invariants};
 pub use request::{ChangeApplied, ChangeFailure, Failure, Reply, RequestId};
 pub use restore::{Replay, Restore};
 pub use state::{Position, State};

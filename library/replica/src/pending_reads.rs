@@ -52,6 +52,11 @@ impl PendingReads {
         assert_eq!(reads.clone().count(), self.count, "each read is in one stage");
         let is_timed = |read: &Read| self.next_deadline.is_some_and(|next| next <= read.deadline);
         assert!(reads.into_iter().all(is_timed), "no read outlasts its deadline");
+        assert!(self.in_flight.len() <= MAX_IN_FLIGHT, "the read index requests are bounded");
+        assert!(
+            self.in_flight.iter().is_sorted_by_key(|batch| batch.asked_at),
+            "a read index is used only for reads that arrived before its request"
+        );
     }
 
     pub(crate) fn insert(&mut self, deadline: Time, request: RequestId) {

@@ -36,12 +36,14 @@
 //! - [`inputs`] routes the time, the peers' messages and the workers' results.
 //! - [`work`] has the loop that routes Raft's effects, and the steps that span components.
 //! - [`status`] has the getters, and [`halt`] the reasons to stop.
+//! - [`invariants`] has the checks that the simulators run after each step.
 //! - [`takeover_hooks`] has the inputs and getters that only the Tenure server uses.
 
 mod applier;
 mod halt;
 mod inputs;
 mod integrity;
+pub mod invariants;
 mod levels;
 mod membership;
 mod peers;

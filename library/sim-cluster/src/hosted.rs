@@ -13,6 +13,7 @@ use tenure_raft::{
     ChangeError, Configuration, EntryId, Event, Index, Node, NodeId, Snapshot, Time, TransferError,
 };
 use tenure_replica::identity::{Hello, Verdict};
+use tenure_replica::invariants::{self, Summary};
 use tenure_replica::{
     ApplyDone, AutomaticTransfer, CheckpointDone, CheckpointFault, CheckpointJob,
     CheckpointOutcome, CheckpointWorker, Halt, Identity, Job, LogDone, LogJob, MemberChange,
@@ -23,6 +24,8 @@ use tenure_replica::{
 /// `M`. Dereferences to the replica.
 pub struct Hosted<M: StateMachine> {
     replica: Replica<M>,
+    /// The replica's summary at the last check of its invariants.
+    checked: Summary,
     checkpoint_jobs: VecDeque<CheckpointJob<M>>,
     /// The result of the running checkpoint job, which is delivered after the job's duration.
     checkpoint_outcome: Option<CheckpointOutcome<M>>,
@@ -159,6 +162,7 @@ pub trait AnyReplica: Any {
 impl<M: StateMachine> Hosted<M> {
     pub(crate) fn new(replica: Replica<M>) -> Self {
         Hosted {
+            checked: invariants::summary(&replica),
             replica,
             checkpoint_jobs: VecDeque::new(),
             checkpoint_outcome: None,
@@ -198,6 +202,7 @@ where
     fn clone(&self) -> Self {
         Hosted {
             replica: self.replica.clone(),
+            checked: self.checked.clone(),
             checkpoint_jobs: self.checkpoint_jobs.clone(),
             checkpoint_outcome: self.checkpoint_outcome.clone(),
             applied: self.applied.clone(),
@@ -222,7 +227,13 @@ impl<M: StateMachine> DerefMut for Hosted<M> {
 impl<M: StateMachine> AnyReplica for Hosted<M> {
     fn poll_task(&mut self) -> Option<Task> {
         loop {
-            match self.replica.poll_job()? {
+            let Some(job) = self.replica.poll_job() else {
+                invariants::check(&self.replica);
+                invariants::check_step(&self.checked, &self.replica);
+                self.checked = invariants::summary(&self.replica);
+                return None;
+            };
+            match job {
                 Job::Send { to, message } => return Some(Task::Send(to, message)),
                 Job::Log(job) => return Some(Task::Log(job)),
                 Job::Checkpoint(job) => self.checkpoint_jobs.push_back(job),

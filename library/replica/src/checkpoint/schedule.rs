@@ -68,6 +68,14 @@ impl CheckpointSchedule {
         }
     }
 
+    /// Panics unless the schedule agrees with the last indexes of the `newest` durable checkpoint
+    /// and of the `applied` state.
+    pub(crate) fn check_invariants(&self, newest: Index, applied: Index) {
+        let durable = if self.is_running { self.before.0 } else { self.covered_index };
+        assert_eq!(durable, newest.0, "Raft's snapshot is the newest durable checkpoint");
+        assert!(self.covered_index <= applied.0, "a checkpoint has applied entries only");
+    }
+
     /// Records an applied entry, with the size of the state before and after it. The entry counts
     /// with its own size or the growth of the state, whichever is larger.
     pub(crate) fn on_applied(&mut self, entry_bytes: u64, (before_bytes, state_bytes): (u64, u64)) {
@@ -100,6 +108,8 @@ impl CheckpointSchedule {
 
     /// Records that a checkpoint at the index `applied` has begun.
     pub(crate) fn begin(&mut self, applied: Index) {
+        assert!(!self.is_running, "one checkpoint is written at a time");
+        assert!(self.covered_index < applied.0, "a checkpoint never overwrites the previous one");
         self.is_running = true;
         self.before = (self.covered_index, self.bytes_since, self.peak_bytes);
         (self.covered_index, self.bytes_since, self.peak_bytes) = (applied.0, 0, self.state_bytes);
@@ -107,6 +117,7 @@ impl CheckpointSchedule {
 
     /// Records that the running checkpoint is durable.
     pub(crate) fn finish(&mut self) {
+        assert!(self.is_running, "only a running checkpoint finishes");
         self.is_running = false;
         self.is_asked_for = false;
         self.on_space();
@@ -115,6 +126,7 @@ impl CheckpointSchedule {
     /// Records that the running checkpoint failed for lack of space. It is retried with exponential
     /// backoff.
     pub(crate) fn fail(&mut self, now: Time, options: &Options) {
+        assert!(self.is_running, "only a running checkpoint fails");
         self.is_running = false;
         let (covered_index, bytes, peak_bytes) = self.before;
         (self.covered_index, self.peak_bytes) = (covered_index, self.peak_bytes.max(peak_bytes));

@@ -13,6 +13,14 @@ pub(crate) struct LogQueue {
 }
 
 impl LogQueue {
+    /// Panics if writes are out of order, or wait although the log worker has none.
+    pub(crate) fn check_invariants(&self) {
+        assert!(self.running.is_some() || self.is_idle(), "a write waits only for another write");
+        let running = self.running.iter().map(|(token, _)| token);
+        let tokens = running.chain(self.gathering.iter().map(|write| &write.token));
+        assert!(tokens.is_sorted_by(|a, b| a < b), "writes keep the order that Raft gave them");
+    }
+
     /// Enqueues the write of an [`Effect::Persist`](tenure_raft::Effect::Persist).
     pub(crate) fn push(&mut self, write: Write) {
         self.gathering.push(write);

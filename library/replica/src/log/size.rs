@@ -31,6 +31,11 @@ impl LogSize {
         LogSize { marks: VecDeque::from([last]), last, mark_bytes }
     }
 
+    /// The index of the last entry that was counted.
+    pub(crate) fn last_index(&self) -> u64 {
+        self.last.index
+    }
+
     /// Records that the log has grown by `bytes`, and now ends at `index`.
     pub(crate) fn add(&mut self, index: u64, bytes: u64) {
         self.last = Mark { index, bytes: self.last.bytes + bytes };

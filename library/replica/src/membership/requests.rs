@@ -65,6 +65,23 @@ pub(crate) struct ChangeRequests {
     term: Term,
 }
 
+impl ChangeRequests {
+    /// Panics if a queue exceeds its bound, or a request has skipped or repeats a stage.
+    pub(crate) fn check_invariants(&self) {
+        assert!(self.pending.len() <= MAX_CHANGES, "the pending changes are bounded");
+        assert!(self.tasks.len() <= MAX_CHANGES, "the leader's tasks are bounded");
+        assert!(self.responses.len() <= MAX_RESPONSES, "the remembered responses are bounded");
+        assert!(
+            self.pending.values().all(|it| it.is_allowed || it.last_sent.is_none()),
+            "a change is sent to the leader only after its read"
+        );
+        assert!(
+            self.tasks.keys().all(|task| self.responses.iter().all(|(done, _)| done != task)),
+            "a change that has a response is not carried out again"
+        );
+    }
+}
+
 /// The methods for the member that received the client's request.
 impl ChangeRequests {
     /// Adds a pending request. Returns false if too many are pending.

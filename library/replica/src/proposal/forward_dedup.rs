@@ -48,6 +48,16 @@ pub(crate) struct ForwardDedup {
 }
 
 impl ForwardDedup {
+    /// Panics if a forwarded write is recorded with two outcomes.
+    pub(crate) fn check_invariants(&self) {
+        for Window { taken, refused, .. } in self.windows.values() {
+            assert!(
+                !refused.keys().any(|&attempt| taken.contains(attempt)),
+                "a rejected write is not in the log, because its sender submits it again"
+            );
+        }
+    }
+
     /// Records that this member leads `term`, and discards the records of any earlier term.
     pub(crate) fn lead(&mut self, term: Term) {
         if term > self.term {

@@ -105,6 +105,10 @@ impl PendingProposals {
             self.attempts.keys().all(|&attempt| attempt < self.next_attempt),
             "no attempt number is used twice"
         );
+        assert!(
+            self.writes.values().is_sorted_by_key(|write| write.deadline),
+            "the oldest write times out first"
+        );
         let offered_bytes =
             self.attempts.values().map(|request| self.writes[request].command.len()).sum();
         let bytes = self.writes.values().map(|write| write.command.len()).sum();
@@ -136,7 +140,9 @@ impl PendingProposals {
     pub(crate) fn insert(&mut self, now: Time, deadline: Time, request: RequestId, command: Bytes) {
         self.bytes += command.len();
         let stage = Stage::Parked { not_before: now, refused_in: Term(0) };
-        self.writes.insert(request, Write { command, deadline, stage, lost_leader: false });
+        let write = Write { command, deadline, stage, lost_leader: false };
+        let replaced = self.writes.insert(request, write);
+        assert!(replaced.is_none(), "no request id is used twice");
         self.parked += 1;
     }
 
@@ -241,6 +247,10 @@ impl PendingProposals {
         self.next_attempt += 1;
         self.parked -= 1;
         let write = self.writes.get_mut(&request).expect("it is parked");
+        assert!(
+            matches!(write.stage, Stage::Parked { .. }),
+            "a write has one attempt at a time, or it could be executed twice"
+        );
         let command = std::mem::take(&mut write.command);
         write.command = with_id(command, ProposalId { member, incarnation, attempt: number });
         write.stage = Stage::Proposed { term, attempt: number, is_repeated: false };

@@ -61,6 +61,36 @@ impl Applier {
         }
     }
 
+    /// Panics unless the queue continues the applied log, and Raft agrees on whether apply is
+    /// paused.
+    pub(super) fn check_invariants(&self, node: &Node) {
+        let log = node.log();
+        if self.slow_at.is_some() {
+            assert!(self.has_entries(), "a slow entry stays queued until the worker gets it");
+            assert!(!self.is_running, "no entry is examined while the worker applies earlier ones");
+        }
+        if node.is_apply_paused() {
+            assert!(!self.has_entries(), "Raft hands the entries out again after a pause");
+            assert!(self.resume_at() < Time::NEVER, "a pause of apply ends");
+        }
+        let Some((first, last)) = self.entries.front().zip(self.entries.back()) else { return };
+        let first = first.entry.id;
+        let last = last.entry.id;
+        assert_eq!(
+            first.index == log.last_applied().next(),
+            !self.is_running,
+            "the next entry is either queued or with the worker"
+        );
+        assert_eq!(
+            first.index.0 + self.entries.len() as u64,
+            last.index.next().0,
+            "the queued entries are consecutive"
+        );
+        assert!(last.index <= log.commit_index(), "only committed entries are queued");
+        assert!(last.index <= log.persisted_index(), "only durable entries are queued");
+        assert!(log.matches(last), "no queued entry is replaced in the log");
+    }
+
     /// Queues committed entries. `awaits` returns whether a client of this member waits for a
     /// proposal.
     pub(super) fn enqueue(
@@ -142,6 +172,7 @@ impl Applier {
         effects: &mut Effects,
     ) -> Outcome<M::Output> {
         let committed = self.entries.pop_front().expect("it is the first");
+        assert_eq!(committed.entry.id.index, entry.index, "the decoded entry is the first");
         let state = slot.state_mut().expect("it has the machine");
         let outcome =
             state.apply(&committed, entry.decoded, shared.options.compare_entries, effects);
@@ -169,6 +200,7 @@ impl Applier {
         slot: &mut Slot<M>,
         max_unsaved_bytes: u64,
     ) {
+        assert!(!self.is_running, "the worker applies one batch at a time");
         let Some(state) = slot.lend() else { return };
         let entries = std::mem::take(&mut self.entries);
         (self.slow_at, self.is_running) = (None, true);
@@ -206,6 +238,7 @@ impl Applier {
     /// hands the entries out again when the pause ends. May return a request for a snapshot, which
     /// must be sent to the leader.
     pub(super) fn pause<M: StateMachine>(&mut self, shared: &mut Shared<M>) -> Option<Repair> {
+        assert!(!self.is_running, "Raft must not hand out the worker's entries again");
         self.entries.clear();
         self.slow_at = None;
         self.pause.begin(shared)

@@ -46,6 +46,10 @@ struct Publication {
 }
 
 impl Membership {
+    pub(super) fn check_invariants(&self) {
+        self.change_requests.check_invariants();
+    }
+
     pub(super) fn version(&self) -> u64 {
         self.version
     }

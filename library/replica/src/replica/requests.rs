@@ -71,6 +71,7 @@ impl Requests {
 
     pub(super) fn check_invariants(&self) {
         self.writes.check_invariants();
+        self.forwarded.check_invariants();
         self.reads.check_invariants();
     }
 

@@ -92,17 +92,6 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Checks the invariants that hold whenever [`Replica::poll_job`] has returned `None`. The
-    /// check is meant for tests, because its cost grows with the number of pending requests.
-    ///
-    /// # Panics
-    ///
-    /// Panics if an invariant is broken, with a message that names it.
-    pub fn check_invariants(&self) {
-        self.requests.check_invariants();
-        self.peers.check_invariants(&self.shared, self.halt.is_some());
-    }
-
     /// The numbers of pending client writes and of pending client reads, in that order.
     pub fn pending(&self) -> (usize, usize) {
         self.requests.pending()

@@ -10,7 +10,9 @@ mod chunk_reads;
 mod replica_reads;
 mod retention;
 
-use tenure_raft::{EntryId, Envelope, Index, Node, NodeId, Snapshot, Time, Write, WriteToken};
+use tenure_raft::{
+    EntryId, Envelope, Index, Node, NodeId, RaftLog, Snapshot, Time, Write, WriteToken,
+};
 
 use self::checkpoints::Checkpoints;
 use self::chunk_reads::ChunkReads;
@@ -80,6 +82,25 @@ impl<M: StateMachine> Storage<M> {
         }
     }
 
+    /// Panics unless the log writes, the checkpoints and the install agree with Raft's `log`.
+    pub(super) fn check_invariants(&self, log: &RaftLog) {
+        self.log.check_invariants();
+        self.checkpoints.check_invariants(log);
+        self.retention.check_invariants(log);
+        match self.install {
+            None if self.log.is_idle() => {
+                assert_eq!(log.persisted_index(), log.last_index(), "every entry is written");
+            }
+            None | Some(Install::Received { .. }) => {}
+            Some(Install::WaitsForLog { .. }) => {
+                assert!(!self.log.is_idle(), "a loaded snapshot waits only for log writes");
+            }
+            Some(Install::Checking { .. } | Install::ResetsLog { .. }) => {
+                assert!(!self.is_saving(), "a state that is being replaced is not saved");
+            }
+        }
+    }
+
     pub(super) fn next_deadline(&self, options: &Options) -> Time {
         self.space.next_deadline(options).min(self.checkpoints.next_deadline())
     }
@@ -93,6 +114,10 @@ impl<M: StateMachine> Storage<M> {
     // ---- The log --------------------------------------------------------------------------------
 
     pub(super) fn persist(&mut self, write: Write) {
+        assert!(
+            write.entries.is_empty() || !matches!(self.install, Some(Install::ResetsLog { .. })),
+            "no entry of the old log is written after its reset"
+        );
         self.log.push(write);
     }
 
@@ -195,6 +220,7 @@ impl<M: StateMachine> Storage<M> {
         slot: &mut Slot<M>,
         withholds_damaged: bool,
     ) {
+        assert!(!self.is_installing(), "a state that is being replaced is not saved");
         if self.space.is_urgent(shared.now) {
             self.space.on_urgent(shared.now, &shared.options);
         }
@@ -290,6 +316,7 @@ impl<M: StateMachine> Storage<M> {
     }
 
     pub(super) fn on_snapshot_received(&mut self, snapshot: Snapshot) {
+        assert!(!self.is_installing(), "one snapshot is installed at a time");
         self.install = Some(Install::Received { snapshot });
     }
 

@@ -27,6 +27,7 @@ use std::time::Duration;
 use tenure_net::LogThrottle;
 use tenure_raft::{Event, Index, Time};
 use tenure_replica::identity::IdentityFault;
+use tenure_replica::invariants::{self, Summary};
 use tenure_replica::takeover::{self, Settlement};
 use tenure_replica::{
     ChangeApplied, ChangeFailure, Halt, Job, LogDone, Notice, OptionNames, Replica, Reply,
@@ -85,6 +86,8 @@ pub(crate) struct Context<M: StateMachine> {
 
 struct EventLoop<M: StateMachine> {
     replica: Replica<M>,
+    /// The replica's summary at the last check of its invariants; `None` if they are not checked.
+    checked: Option<Summary>,
     context: Context<M>,
     clock: Clock,
     alarm: Alarm,
@@ -121,6 +124,7 @@ pub(crate) async fn run<M: StateMachine>(
     context: Context<M>,
 ) -> Result<(), Stop> {
     let mut this = EventLoop {
+        checked: context.check_invariants.then(|| invariants::summary(&replica)),
         replica,
         elections: context.metrics.elections.clone(),
         context,
@@ -263,8 +267,10 @@ impl<M: StateMachine> EventLoop<M> {
         while let Some(job) = self.replica.poll_job() {
             self.on_job(job);
         }
-        if self.context.check_invariants {
-            self.replica.check_invariants();
+        if let Some(checked) = &mut self.checked {
+            invariants::check(&self.replica);
+            invariants::check_step(checked, &self.replica);
+            *checked = invariants::summary(&self.replica);
         }
         // Notify the observer before the responses are sent: a client that starts a watch after its
         // write has returned must not receive that write as a new event. Skip the observer if a

@@ -51,7 +51,6 @@ fn check_equal(members: &[MemberView<'_>]) -> Verdict {
                 member.id()
             )
         })?;
-        member.replica.check_invariants();
         member.replica.machine().into_iter().for_each(tenure_kv::Kv::check_invariants);
     }
     Ok(())

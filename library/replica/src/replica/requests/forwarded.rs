@@ -23,6 +23,10 @@ pub(super) struct ForwardedWrites {
 }
 
 impl ForwardedWrites {
+    pub(super) fn check_invariants(&self) {
+        self.dedup.check_invariants();
+    }
+
     /// Handles writes that a peer has forwarded to this member as the leader of a term.
     pub(super) fn on_forward<M: StateMachine>(
         &mut self,

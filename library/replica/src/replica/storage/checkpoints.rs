@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use tenure_raft::{EntryId, Index, Node, Time};
+use tenure_raft::{EntryId, Index, Node, RaftLog, Time};
 
 use crate::Options;
 use crate::checkpoint::job::CheckpointJob;
@@ -51,6 +51,15 @@ impl<M: StateMachine> Checkpoints<M> {
             damaged: BTreeSet::new(),
             ask_at: None,
         }
+    }
+
+    pub(super) fn check_invariants(&self, log: &RaftLog) {
+        let newest = log.snapshot().last_included.index;
+        self.schedule.check_invariants(newest, log.last_applied());
+        assert!(
+            self.held.is_none_or(|held| held.index <= newest),
+            "a backup reads only a durable checkpoint"
+        );
     }
 
     pub(super) fn next_deadline(&self) -> Time {
@@ -111,6 +120,11 @@ impl<M: StateMachine> Checkpoints<M> {
     ) {
         let snapshot = shared.node.log().applied_snapshot();
         let Some(state) = slot.lend() else { return };
+        assert_eq!(
+            state.applied_index, snapshot.last_included.index,
+            "a checkpoint is named after the last entry of its state"
+        );
+        assert!(self.saved.is_none(), "the files of the last checkpoint were adopted");
         self.schedule.begin(state.applied_index);
         let sent = shared.node.snapshots_sent().chain(self.held).collect();
         self.needs_checkpoint = false;

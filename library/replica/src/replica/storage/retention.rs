@@ -4,7 +4,7 @@
 //! A read replica is never kept more than `catch_up_bytes`, which the log may keep in any case. If
 //! it lags further, it is sent the changes between checkpoints until it is within that distance.
 
-use tenure_raft::{EntryId, Index, Node};
+use tenure_raft::{EntryId, Index, Node, RaftLog};
 
 use crate::Options;
 use crate::disk_space::DiskSpace;
@@ -55,6 +55,14 @@ impl Retention {
         }
     }
 
+    pub(super) fn check_invariants(&self, log: &RaftLog) {
+        assert_eq!(
+            self.log_size.last_index(),
+            log.last_applied().0,
+            "the log's size counts exactly the applied entries"
+        );
+    }
+
     pub(super) fn on_applied(&mut self, index: Index, entry_bytes: u64) {
         self.log_size.add(index.0, entry_bytes);
     }
@@ -97,6 +105,10 @@ impl Retention {
         if through <= log.start().index {
             return;
         }
+        assert!(
+            through <= log.snapshot().last_included.index,
+            "only entries in a durable checkpoint are deleted"
+        );
         let Some(term) = log.term_at(through) else { return };
         shared.node.compact_log(through);
         self.log_size.forget_through(through.0);
