@@ -5,7 +5,7 @@ pub use tenure_replica::{ClusterEvent, MemberChange, Notice, Replica};
 
 pub use crate::backup::CheckpointReader;
 pub use crate::bootstrap::inherit;
-pub use crate::bootstrap::open::{prepare_restore, restore_state};
+pub use crate::bootstrap::open::{check_format, prepare_restore, restore_state};
 pub use crate::event_loop::backups::CheckpointChunk;
 pub use crate::host::{ThreadWork, first_panic};
 pub use crate::observer::{Dropper, Observer};

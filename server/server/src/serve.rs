@@ -11,7 +11,7 @@ use tenure_kv::{Kv, ValueOptions};
 use tenure_migrate::{EtcdLock, Layout, Migration, Settings};
 use tenure_net::tls::{Tls, TlsSettings};
 use tenure_net::{Listener, Url};
-use tenure_runtime::unstable::{Recovered, first_panic};
+use tenure_runtime::unstable::{Recovered, check_format, first_panic};
 use tenure_runtime::{StartError, Term};
 use tenure_service::admission::fd_budget::FdBudget;
 use tenure_service::{Jwt, OnPhase, Phase, Running};
@@ -102,6 +102,8 @@ async fn run_once(
     on_start: Option<&OnStart>,
 ) -> Result<AfterStop, ServeError> {
     let mut options = config.member_options();
+    // Self-signed certificates and the migration write to the directory before it is opened.
+    check_format(&options)?;
     // etcd's files and processes are not simulated.
     let layout = (!config.host.is_simulated()).then(|| config.layout());
     // The lock is taken before the ports are bound: a running etcd holds both, and the lock gives

@@ -52,6 +52,8 @@ impl Volume {
     /// Completes or discards an interrupted installation, and returns the directory's content. The
     /// member must not be running.
     pub(crate) fn load(&self) -> Result<Option<Data>, SupervisorError> {
+        // A directory in another format must be refused before anything in it is deleted.
+        self.read_data()?;
         let staged = self.staging.join(MEMBER_DIR);
         if let Some(new) = self.read_state::<DurableState>(&staged)? {
             if let Some(old) = self.read_data()? {

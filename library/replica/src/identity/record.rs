@@ -27,7 +27,7 @@ use crate::MemberInfo;
 use crate::data_dir::IDENTITY_FILE;
 use crate::log::record::{decode_configuration, encode_configuration};
 
-const FORMAT: SmallFile = SmallFile { magic: b"TENUREID", version: 2 };
+const FORMAT: SmallFile = SmallFile { magic: b"TENUREID", version: 3 };
 /// The number of a member's latest starts whose random ids are kept in its record. A peer that last
 /// saw an older start cannot use that start's id to detect a rolled-back data directory.
 const MAX_INCARNATION_IDS: usize = 1024;
@@ -84,9 +84,9 @@ pub struct BootstrapFlags {
 pub enum IdentityError {
     /// The identity file has a format version that this program does not support.
     #[error(
-        "{path} has format version {found}; this program knows version {}: use the version that \
-         wrote it",
-        FORMAT.version
+        "{path} has format version {found}; this program knows version {}: {}",
+        FORMAT.version,
+        version_advice(*.found)
     )]
     Version {
         /// The path of the identity file.
@@ -120,6 +120,14 @@ pub enum IdentityError {
         /// The underlying I/O error.
         r#source: io::Error,
     },
+}
+
+fn version_advice(found: u32) -> &'static str {
+    if found > FORMAT.version {
+        return "use the version that wrote it";
+    }
+    "the data directory belongs to a development build, and is left unchanged. Export its data \
+     with that build"
 }
 
 impl MemberRecord {

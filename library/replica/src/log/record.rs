@@ -15,6 +15,9 @@ use tenure_wal::{Position, Record};
 const KIND_EMPTY: u8 = 0;
 const KIND_COMMAND: u8 = 1;
 const KIND_CONFIGURATION: u8 = 2;
+const LEARNER_WAITS: u8 = 0;
+const LEARNER_STAYS: u8 = 1;
+const LEARNER_JOINS: u8 = 2;
 /// The maximum length of a list of members in an encoded configuration. No cluster has this many.
 pub(crate) const MAX_MEMBERS: usize = 1024;
 /// The maximum size of an encoded configuration. It is more than a leader produces, and small
@@ -111,9 +114,7 @@ pub(crate) fn entry_id(position: Position) -> EntryId {
 ///
 /// - A list of voters is preceded by its quorums, if they are configured. A voter is its id and its
 ///   votes.
-/// - A learner is its id and the votes that it will have, or zero if it waits to be promoted.
-/// - A read replica is listed twice, with zero votes. A release without read replicas reads that as
-///   one learner, and so gets far enough to report that the feature level is too high for it.
+/// - A learner is its id, its kind and, if it is promoted automatically, its future votes.
 /// - An item of the context is a member's id, a length, and that many bytes.
 pub fn encode_configuration(configuration: &Configuration) -> Vec<u8> {
     let mut out = Vec::new();
@@ -122,15 +123,17 @@ pub fn encode_configuration(configuration: &Configuration) -> Vec<u8> {
     if let Some(old_voters) = &configuration.old_voters {
         put_voters(&mut out, old_voters);
     }
-    let replicas = configuration.learners.iter().filter(|&(_, &it)| it == Learner::Stays);
-    let learners = configuration.learners.iter().chain(replicas);
-    out.put_u32_le(learners.clone().count() as u32);
-    for (id, learner) in learners {
+    out.put_u32_le(configuration.learners.len() as u32);
+    for (id, learner) in &configuration.learners {
         out.put_u64_le(id.as_u64());
-        out.put_u32_le(match *learner {
-            Learner::Waits | Learner::Stays => 0,
-            Learner::Joins { votes } => votes,
-        });
+        match *learner {
+            Learner::Waits => out.put_u8(LEARNER_WAITS),
+            Learner::Stays => out.put_u8(LEARNER_STAYS),
+            Learner::Joins { votes } => {
+                out.put_u8(LEARNER_JOINS);
+                out.put_u32_le(votes);
+            }
+        }
     }
     out.put_u32_le(configuration.context.len() as u32);
     for (id, context) in &configuration.context {
@@ -160,13 +163,7 @@ pub fn decode_configuration(mut bytes: &[u8]) -> Result<Configuration, RecordErr
     };
     let mut learners = BTreeMap::new();
     for _ in 0..take_count(input)? {
-        let id = take_id(input)?;
-        let learner = match take_u32(input)? {
-            0 if learners.contains_key(&id) => Learner::Stays,
-            0 => Learner::Waits,
-            number => Learner::Joins { votes: number },
-        };
-        learners.insert(id, learner);
+        learners.insert(take_id(input)?, take_learner(input)?);
     }
     let mut context = BTreeMap::new();
     for _ in 0..take_count(input)? {
@@ -215,6 +212,18 @@ fn take_voters(input: &mut &[u8]) -> Result<Voters, RecordError> {
         voters.push((take_id(input)?, take_u32(input)?));
     }
     Ok(Voters::weighted(voters).with_quorums(quorums))
+}
+
+fn take_learner(input: &mut &[u8]) -> Result<Learner, RecordError> {
+    match input.try_get_u8() {
+        Ok(LEARNER_WAITS) => Ok(Learner::Waits),
+        Ok(LEARNER_STAYS) => Ok(Learner::Stays),
+        Ok(LEARNER_JOINS) => match take_u32(input)? {
+            0 => Err(RecordError::Configuration),
+            votes => Ok(Learner::Joins { votes }),
+        },
+        Ok(_) | Err(_) => Err(RecordError::Configuration),
+    }
 }
 
 fn take_u32(input: &mut &[u8]) -> Result<u32, RecordError> {

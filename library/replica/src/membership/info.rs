@@ -6,12 +6,11 @@
 //! that entry is appended.
 //!
 //! ```text
-//! level:1 has_directory:1 directory:8 name peer_urls client_urls [schema_hash:4 [priority:4]] …
+//! level:1 has_directory:1 directory:8 name peer_urls client_urls schema_hash:4 priority:4 …
 //!     text = length:4 bytes      urls = count:4 text…      numbers are little endian
 //! ```
 //!
-//! A later version may add fields at the end, after zeros for the absent ones; this version
-//! ignores them.
+//! A later version may add fields at the end; this version ignores them.
 
 use std::num::NonZeroU32;
 
@@ -91,12 +90,8 @@ impl MemberInfo {
                 put_text(&mut out, url);
             }
         }
-        if schema_hash.is_some() || *election_priority > 0 {
-            out.put_u32_le(schema_hash.map_or(0, NonZeroU32::get));
-        }
-        if *election_priority > 0 {
-            out.put_u32_le(*election_priority);
-        }
+        out.put_u32_le(schema_hash.map_or(0, NonZeroU32::get));
+        out.put_u32_le(*election_priority);
         out.into()
     }
 
@@ -112,8 +107,8 @@ impl MemberInfo {
             client_urls: take_texts(input)?,
             directory_id: has_directory.then_some(directory_id),
             feature_level: (level > 0).then_some(FeatureLevel(level)),
-            schema_hash: input.try_get_u32_le().ok().and_then(NonZeroU32::new),
-            election_priority: input.try_get_u32_le().unwrap_or(0),
+            schema_hash: NonZeroU32::new(input.try_get_u32_le().ok()?),
+            election_priority: input.try_get_u32_le().ok()?,
         })
     }
 }
@@ -164,7 +159,7 @@ mod tests {
         fn member_info_round_trips_and_ignores_trailing_bytes(info in info(), later in ".{0,9}") {
             let bytes = [&info.encode()[..], later.as_bytes()].concat();
             prop_assert_eq!(MemberInfo::decode(&bytes), Some(info.clone()));
-            for length in 0..info.encode().len() - 8 {
+            for length in 0..info.encode().len() {
                 prop_assert_eq!(MemberInfo::decode(&bytes[..length]), None);
             }
         }

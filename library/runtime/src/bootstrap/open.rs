@@ -193,12 +193,30 @@ pub(super) fn log_options(options: &Options) -> tenure_wal::Options {
     tenure_wal::Options { first_segment_bytes: 32 << 10, segment_bytes: 128 << 10, ..defaults }
 }
 
+/// Checks the format version of the data directory. Call this before any other use of it: only a
+/// program that knows the format can tell which files are leftovers.
+///
+/// # Errors
+///
+/// Fails only if the identity file is intact and has another version. Other faults are reported
+/// when the directory is opened.
+pub fn check_format(options: &Options) -> Result<(), StartError> {
+    if options.is_bootstrapped()
+        && let Ok(disk) = Directories::new(options).member_disk()
+        && let Err(error @ IdentityError::Version { .. }) = MemberRecord::load(&disk)
+    {
+        return Err(error.into());
+    }
+    Ok(())
+}
+
 /// Opens the data directory and recovers its content.
 pub(crate) async fn open<M: StateMachine>(
     options: &Options,
     machine: M,
     endpoint: &Endpoint,
 ) -> Result<Opened<M>, StartError> {
+    check_format(options)?;
     let new = match (options.is_bootstrapped(), options.join_existing) {
         (true, true) => rejoiner_record::<M>(options, &endpoint.tls).await?,
         (true, false) => None,

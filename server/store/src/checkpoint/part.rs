@@ -38,8 +38,7 @@ impl Header {
         };
         let mut reader = Reader::copying(rest);
         match reader.byte("format version")? {
-            // Version 8 only adds a kind of item, so version 7 is read in the same way.
-            7 | FORMAT_VERSION => {}
+            FORMAT_VERSION => {}
             other => return Err(CheckpointError::UnknownVersion(other)),
         }
         let since = reader.signed()?;

@@ -186,7 +186,7 @@ fn counters_that_would_overflow_are_rejected() {
     let max = [&max[..], &[1]].concat();
     let max_signed = [&max_signed[..], &[1]].concat();
     let header = |index: &[u8], revision: &[u8], compact_revision: &[u8]| {
-        block(1, 0, &[b"TENURECP\x07\x00", index, revision, compact_revision].concat())
+        block(1, 0, &[b"TENURECP\x08\x00", index, revision, compact_revision].concat())
     };
     let refusal = |header: Vec<u8>, put: &[u8]| {
         let mut reader = Reader::new();
@@ -222,7 +222,7 @@ fn counters_that_would_overflow_are_rejected() {
 fn what_a_compaction_drops_is_not_in_the_first_part() {
     // Index 9, revision 5, compacted there; as a signed, revision 2 is 4. A put: table, kind, main,
     // sub, key, create revision, version, lease, value.
-    let header = block(1, 0, &[&b"TENURECP\x07\x00"[..], &[9, 10, 10]].concat());
+    let header = block(1, 0, &[&b"TENURECP\x08\x00"[..], &[9, 10, 10]].concat());
     let put = |main: u8| [2, 1, main, 0, 1, b'k', 4, 2, 0, 0];
     let delete = [2, 2, 6, 0, 1, b'k'];
     for (count, items, why) in [
@@ -243,7 +243,7 @@ fn what_a_compaction_drops_is_not_in_the_first_part() {
 /// them.
 #[test]
 fn items_of_tables_out_of_order_or_unknown_are_refused() {
-    let header = block(1, 0, &[&b"TENURECP\x07\x00"[..], &[9, 4, 1]].concat());
+    let header = block(1, 0, &[&b"TENURECP\x08\x00"[..], &[9, 4, 1]].concat());
     // A put at revision 2, a quota of 7, an item of an unknown table.
     let put = &[2, 1, 4, 0, 1, b'k', 4, 2, 0, 0][..];
     let quota = &[1, 5, 7][..];

@@ -68,8 +68,8 @@ fn any_damage_is_noticed() {
             "byte {offset}"
         );
     }
-    disk.place(IDENTITY_FILE, &SmallFile { version: 3, ..FORMAT }.encode(&body));
-    assert!(matches!(MemberRecord::load(&disk), Err(IdentityError::Version { found: 3, .. })));
+    disk.place(IDENTITY_FILE, &SmallFile { version: 4, ..FORMAT }.encode(&body));
+    assert!(matches!(MemberRecord::load(&disk), Err(IdentityError::Version { found: 4, .. })));
 }
 
 #[test]
