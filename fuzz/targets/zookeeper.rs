@@ -25,7 +25,7 @@ fuzz_target!(|bytes: &[u8]| {
     let mut store = Store::new();
     let mut rest = bytes;
     let mut processor = Processor::new(store.tree().clone(), false);
-    processor.configure_quotas(u8::MAX, true);
+    processor.enforce_quotas(true);
     let connect =
         Connect { connection: 1, last_zxid: 0, timeout_ms: 4_000, session: 0, password: [1; 16] };
     let command = processor.connect(Time(0), connect, Arc::new([]));

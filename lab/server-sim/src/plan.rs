@@ -76,8 +76,8 @@ kinds! {
         /// Faults are injected while the operator forces a new cluster, restores a backup or adds
         /// members.
         FaultyRecoveries,
-        /// The cluster begins as an older release (a lower feature level), and is upgraded during
-        /// the run.
+        /// The cluster is upgraded to an artificial next release, which has one more peer protocol
+        /// version and feature level.
         Upgrade,
         /// Wall clocks are wrong by up to weeks, in either direction.
         WrongClocks,

@@ -31,9 +31,6 @@ pub(crate) const PEER_PORT: u16 = 2380;
 pub(crate) const METRICS_PORT: u16 = 2381;
 const STATUS_PORT: u16 = 2382;
 pub(crate) const ZOOKEEPER_PORT: u16 = 2181;
-/// The feature level (the version of the supported commands) that a server reports before the
-/// simulated upgrade. That level does not support znodes.
-const OLD_FEATURE_LEVEL: u8 = 2;
 /// The memory limit with which a machine begins.
 pub(crate) const MEMORY_BYTES: u64 = 32 << 20;
 /// The name and the password of the administrator.
@@ -79,8 +76,8 @@ pub(crate) struct Server {
     pub(crate) member_name: RefCell<Option<String>>,
     /// Whether the next process starts with `--keep-leases`.
     pub(crate) keep_leases: Cell<bool>,
-    /// Whether the server's next start simulates the older release, in a run that tests an upgrade.
-    pub(crate) has_old_release: Cell<bool>,
+    /// Whether the server's next start imitates the next release, in a run that tests an upgrade.
+    pub(crate) is_upgraded: Cell<bool>,
     /// The continuous backup's configuration for the server's next start, as `--backup-url` would
     /// set it.
     pub(crate) backup: RefCell<Option<BackupConfig>>,
@@ -124,7 +121,7 @@ impl Server {
             is_read_replica: false.into(),
             member_name: None.into(),
             keep_leases: false.into(),
-            has_old_release: plan.has(Feature::Upgrade).into(),
+            is_upgraded: false.into(),
             backup: None.into(),
             is_healthy: true.into(),
             memory_bytes: Arc::new(MEMORY_BYTES.into()),
@@ -384,7 +381,7 @@ impl Server {
             root_password: (self.plan.has(Feature::RootPassword) && !is_neighbour)
                 .then(|| ROOT.parse().expect("a password")),
             watch_progress_notify_interval: Duration::from_secs(1),
-            max_feature_level: self.has_old_release.get().then_some(OLD_FEATURE_LEVEL),
+            imitates_next_release: self.is_upgraded.get(),
             early_commit: if self.plan.has(Feature::EarlyCommit) {
                 EarlyCommit::Always
             } else {
@@ -465,6 +462,6 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         advertise_zookeeper_url: None,
         zookeeper: tenure_zookeeper::Options::default(),
         backup: None,
-        max_feature_level: None,
+        imitates_next_release: false,
     }
 }

@@ -473,7 +473,7 @@ fn replica_options(
         // See `draw_apart`.
         suspect_silent_leader: false,
         early_commit: EarlyCommit::Off,
-        early_commit_level: FeatureLevel(1),
+        imitates_next_release: false,
         request_timeout_us,
         read_retry_us: election_timeout_us / 2,
         forward_repeat_us: election_timeout_us / 2,

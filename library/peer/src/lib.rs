@@ -17,50 +17,17 @@ pub use encode::{
 };
 pub use frame::{FrameDecoder, FrameTooLarge};
 pub use relay::{
-    LinkState, MAX_LINKS, MAX_PACKET_BYTES, Packet, PacketBody, RELAY_VERSION, RelayFrame,
-    TUNNEL_WINDOW_BYTES,
+    LinkState, MAX_LINKS, MAX_PACKET_BYTES, Packet, PacketBody, RelayFrame, TUNNEL_WINDOW_BYTES,
 };
 
-use tenure_raft::{Learner, NodeId};
+use tenure_raft::NodeId;
+use tenure_replica::PeerMessage;
 use tenure_replica::identity::{Hello, HistoryId, InitialState, Witness};
-use tenure_replica::{ChangeMembers, MemberChange, PeerMessage};
 
 /// The range of protocol versions that this release supports. A release that adds a version still
 /// supports the newest version of the previous release, so that the members of a cluster can be
-/// upgraded one at a time.
-pub const VERSIONS: Versions = Versions { oldest: 2, newest: 4 };
-
-/// The first protocol version with [keepalives](Frame::Keepalive) and [requests](Request).
-pub const REQUESTS_VERSION: u32 = 3;
-
-/// Returns the first protocol version that has `message`. A connection with an older version must
-/// drop the message, as if the network had lost it.
-pub fn first_version(message: &PeerMessage) -> u32 {
-    match message {
-        PeerMessage::Placement(_)
-        | PeerMessage::ChangeMembers(ChangeMembers {
-            change:
-                MemberChange::SetPriority { .. } | MemberChange::Add { learner: Learner::Stays, .. },
-            ..
-        }) => 4,
-        PeerMessage::Raft(envelope) if envelope.message.is_for_early_commit() => 4,
-        PeerMessage::Raft(_)
-        | PeerMessage::Forward(_)
-        | PeerMessage::ForwardRefused(_)
-        | PeerMessage::ForwardProbe(_)
-        | PeerMessage::ForwardMissing(_)
-        | PeerMessage::ChangeMembers(_)
-        | PeerMessage::MembersChanged(_)
-        | PeerMessage::DiskSpace { .. }
-        | PeerMessage::Acknowledged(_)
-        | PeerMessage::LogHash(_)
-        | PeerMessage::StateHash { .. }
-        | PeerMessage::Takeover(_)
-        | PeerMessage::Repair(_)
-        | PeerMessage::ExtendTimers(_)
-        | PeerMessage::ExtendTimersReply(_) => VERSIONS.oldest,
-    }
-}
+/// upgraded one at a time. The numbers below 5 belong to development builds, which are refused.
+pub const VERSIONS: Versions = Versions { oldest: 5, newest: 5 };
 
 /// The maximum size of a frame, in bytes. The configured maximum size of a command must leave room
 /// for the rest of its frame.

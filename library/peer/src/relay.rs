@@ -8,8 +8,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use tenure_raft::NodeId;
 
-/// The first protocol version with [`RelayFrame`]s.
-pub const RELAY_VERSION: u32 = 4;
 /// The maximum number of peers in a [`LinkState`].
 pub const MAX_LINKS: usize = 256;
 /// The maximum size of the data in one [`Packet`], in bytes.

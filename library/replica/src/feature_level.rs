@@ -21,6 +21,11 @@ impl FeatureLevel {
     /// The highest possible level. As a limit, it allows everything that the state machine
     /// implements.
     pub const MAX: FeatureLevel = FeatureLevel(u8::MAX);
+
+    /// Returns the level of the state machine `M`, or the artificial level that follows it.
+    pub(crate) fn of<M: StateMachine>(imitates_next_release: bool) -> FeatureLevel {
+        FeatureLevel(M::FEATURE_LEVEL.saturating_add(imitates_next_release.into()))
+    }
 }
 
 impl fmt::Display for FeatureLevel {

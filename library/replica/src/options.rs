@@ -16,6 +16,10 @@ pub struct Options {
     /// An upper limit on the state machine's feature level. While members of a new release are
     /// limited to the old level, they can still be downgraded.
     pub feature_level: FeatureLevel,
+    /// Whether the member supports an artificial feature level above the state machine's, which
+    /// adds no command. Only tests of upgrades set this.
+    #[doc(hidden)]
+    pub imitates_next_release: bool,
     /// The maximum time that a new founder waits for the other founders before it takes part in
     /// Raft; 0 disables the wait. A founder is one of the cluster's initial members, and is new
     /// until it has voted or followed a leader.
@@ -35,8 +39,6 @@ pub struct Options {
     pub suspect_silent_leader: bool,
     /// The conditions under which this member, as the leader, lets its followers commit early.
     pub early_commit: EarlyCommit,
-    /// The feature level that the cluster must have reached before followers may commit early.
-    pub early_commit_level: FeatureLevel,
     /// The request timeout. The outcome of a request that times out may be unknown.
     pub request_timeout_us: u64,
     /// The time after which a read index request is retried if the leader has not responded.
@@ -165,11 +167,11 @@ impl Default for Options {
         Options {
             raft: tenure_raft::Options::default(),
             feature_level: FeatureLevel::MAX,
+            imitates_next_release: false,
             bootstrap_timeout_us: 0,
             bootstrap_listen_us: 250_000,
             suspect_silent_leader: false,
             early_commit: EarlyCommit::Off,
-            early_commit_level: FeatureLevel(1),
             request_timeout_us: 7_000_000,
             read_retry_us: 500_000,
             forward_repeat_us: 500_000,

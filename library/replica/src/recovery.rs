@@ -295,7 +295,7 @@ impl Start {
     /// The feature level that the member supports: the state machine's level, capped by the
     /// options.
     pub(crate) fn feature_level<M: StateMachine>(&self) -> FeatureLevel {
-        self.options.feature_level.min(FeatureLevel(M::FEATURE_LEVEL))
+        self.options.feature_level.min(FeatureLevel::of::<M>(self.options.imitates_next_release))
     }
 }
 

@@ -20,6 +20,7 @@ pub struct Restore<M, D: Disk> {
     checkpoints: CheckpointWorker<D>,
     state: State<M>,
     offset: u64,
+    level: FeatureLevel,
 }
 
 impl<M: StateMachine, D: Disk> Restore<M, D> {
@@ -37,7 +38,15 @@ impl<M: StateMachine, D: Disk> Restore<M, D> {
                 "the data directory or the state machine's storage is not empty".to_owned(),
             ));
         }
-        Ok(Restore { checkpoints, state, offset: 0 })
+        Ok(Restore { checkpoints, state, offset: 0, level: FeatureLevel(M::FEATURE_LEVEL) })
+    }
+
+    /// Sets whether the backup may have the artificial feature level of
+    /// [`Options::imitates_next_release`](crate::Options::imitates_next_release).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn imitating_next_release(self, imitates: bool) -> Self {
+        Restore { level: FeatureLevel::of::<M>(imitates), ..self }
     }
 
     /// Stores the next bytes of the checkpoint, in the format that is sent to a follower without a
@@ -66,9 +75,9 @@ impl<M: StateMachine, D: Disk> Restore<M, D> {
     /// Fails if the checkpoint is incomplete or corrupt, does not match `snapshot`, or cannot be
     /// loaded by this release.
     pub fn load(self, snapshot: Snapshot) -> Result<Replay<M, D>, RecoveryError> {
-        let Restore { mut checkpoints, mut state, .. } = self;
+        let Restore { mut checkpoints, mut state, level, .. } = self;
         let loaded = checkpoints.load_incoming(&mut state);
-        let release = Release::new::<M>(FeatureLevel(M::FEATURE_LEVEL));
+        let release = Release::new::<M>(level);
         // Checked first, because an incompatible release best explains why the checkpoint does not
         // load.
         release.check(state.cluster.level, &state.cluster.schema)?;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use tenure_net::Url;
 use tenure_net::tls::Stream;
-use tenure_peer::{Lane, REQUESTS_VERSION, VERSIONS, Versions};
+use tenure_peer::{Lane, Versions};
 use tenure_raft::NodeId;
 use tenure_replica::identity::{Hello, Witness};
 use tokio_util::sync::CancellationToken;
@@ -42,11 +42,6 @@ pub(crate) struct PeerConnection {
 }
 
 impl PeerConnection {
-    /// Whether the peer's release has requests and keepalives.
-    pub(crate) fn has_requests(&self) -> bool {
-        self.version >= REQUESTS_VERSION
-    }
-
     pub(crate) fn is_relayed(&self) -> bool {
         self.role == Role::Relayed
     }
@@ -71,12 +66,19 @@ pub(crate) struct Offer {
 }
 
 /// The open peer connections of a member.
-#[derive(Default)]
-pub(crate) struct Connections(Mutex<Vec<Weak<PeerConnection>>>);
+pub(crate) struct Connections {
+    /// The protocol versions that this member announces.
+    pub(crate) versions: Versions,
+    table: Mutex<Vec<Weak<PeerConnection>>>,
+}
 
 impl Connections {
+    pub(crate) fn new(versions: Versions) -> Connections {
+        Connections { versions, table: Mutex::default() }
+    }
+
     fn table(&self) -> MutexGuard<'_, Vec<Weak<PeerConnection>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn insert(
@@ -86,7 +88,7 @@ impl Connections {
         lane: Lane,
         role: Role,
     ) -> Arc<PeerConnection> {
-        let version = VERSIONS.common(versions).unwrap_or(VERSIONS.oldest);
+        let version = self.versions.common(versions).unwrap_or(self.versions.oldest);
         let superseded = CancellationToken::new();
         let connection = Arc::new(PeerConnection { hello, lane, role, version, superseded });
         let mut table = self.table();
@@ -114,10 +116,9 @@ impl Connections {
             })
     }
 
-    /// Returns the peers that this member has dialed for `lane` and that accept requests, each with
-    /// the URL that has worked.
+    /// Returns the peers that this member has dialed for `lane`, each with the URL that has worked.
     pub(crate) fn dialed(&self, lane: Lane) -> Vec<(Hello, Url)> {
-        let usable = self.in_use().filter(|it| it.lane == lane && it.has_requests());
+        let usable = self.in_use().filter(|it| it.lane == lane);
         usable
             .filter_map(|it| {
                 let Role::Sending(url) = &it.role else { return None };

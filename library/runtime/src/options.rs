@@ -6,6 +6,7 @@ use std::time::Duration;
 use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_peer::MAX_FRAME_BYTES;
+use tenure_peer::{VERSIONS, Versions};
 use tenure_raft::NodeId;
 use tenure_replica::data_dir::{IDENTITY_FILE, MEMBER_DIR};
 use tenure_replica::{EarlyCommit, FeatureLevel, LeaderPlacement, OptionNames};
@@ -103,9 +104,6 @@ pub struct Options {
     /// The conditions under which this member, as the leader, lets its followers serve writes and
     /// reads in one round trip instead of two; [`EarlyCommit::Auto`] by default.
     pub early_commit: EarlyCommit,
-    /// The feature level from which `early_commit` applies; 1 by default. Early commit is also safe
-    /// with members whose release lacks it.
-    pub early_commit_level: u8,
     /// The maximum size of an encoded command, in bytes; 16 MiB by default, and at most 48 MiB.
     pub max_command_bytes: usize,
     /// The maximum number of learners that wait for a manual promotion; 1 by default.
@@ -142,6 +140,10 @@ pub struct Options {
     /// that this member announces; no limit by default. While any member is limited to the previous
     /// release's level, the cluster's level does not rise, and every member can be rolled back.
     pub max_feature_level: u8,
+    /// Whether the member announces one more peer protocol version and feature level than it has,
+    /// so that tests can upgrade to a release that does not exist yet.
+    #[doc(hidden)]
+    pub imitates_next_release: bool,
     /// The maximum number of events, of all types, by which a
     /// [subscriber](crate::Member::subscribe) may fall behind; 4,096 by default. The value is
     /// rounded up to a power of two.
@@ -190,7 +192,6 @@ impl Options {
         campaign_at_start: bool,
         leader_placement: bool,
         early_commit: EarlyCommit,
-        early_commit_level: u8,
         max_command_bytes: usize,
         max_learners: usize,
         max_read_replicas: usize,
@@ -237,7 +238,6 @@ impl Options {
             campaign_at_start: true,
             leader_placement: true,
             early_commit: EarlyCommit::Auto,
-            early_commit_level: 1,
             max_command_bytes: 16 << 20,
             max_learners: 1,
             max_read_replicas: 8,
@@ -250,6 +250,7 @@ impl Options {
             disk_reserve_bytes: 16 << 20,
             scrub_interval: Duration::from_hours(6),
             max_feature_level: u8::MAX,
+            imitates_next_release: false,
             max_queued_events: 4_096,
             max_unknown_peers: 32,
             max_handshakes: 64,
@@ -348,6 +349,11 @@ impl Options {
         self.host.exists(&self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE)) != Some(false)
     }
 
+    /// Returns the peer protocol versions that this member announces in handshakes.
+    pub(crate) fn protocol_versions(&self) -> Versions {
+        Versions { newest: VERSIONS.newest + u32::from(self.imitates_next_release), ..VERSIONS }
+    }
+
     /// Returns the id that this member gets if it bootstraps a cluster. The id does not depend on
     /// the other members.
     #[doc(hidden)]
@@ -408,9 +414,9 @@ impl Options {
         options.bootstrap_timeout_us = 5_000_000;
         options.request_timeout_us = self.request_timeout.as_micros() as u64 + 2 * election_us;
         options.feature_level = FeatureLevel(self.max_feature_level);
+        options.imitates_next_release = self.imitates_next_release;
         options.max_learners = self.max_learners;
         options.early_commit = self.early_commit;
-        options.early_commit_level = FeatureLevel(self.early_commit_level);
         options.raft.distant_follower_us = Some(DISTANT_FOLLOWER_US);
         options.leader_placement =
             if self.leader_placement { LeaderPlacement::On } else { LeaderPlacement::MeasureOnly };

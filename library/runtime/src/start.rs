@@ -164,6 +164,7 @@ impl<M: StateMachine> Recovered<M> {
         } = self;
         let Started { mut replica, log, checkpoints, .. } = started;
         let identity = *replica.identity();
+        let connections = Connections::new(options.protocol_versions());
         let listen_urls = options.listen_urls().expect("the listeners were bound to them");
         let Options { name, client_urls, election_timeout, host, .. } = options;
         replica.publish(MemberInfo {
@@ -190,7 +191,7 @@ impl<M: StateMachine> Recovered<M> {
             leadership: leadership.clone(),
             tls,
             listen_urls,
-            connections: Connections::default(),
+            connections,
             urgent_mesh,
             bulk_mesh,
             was_dialed: false.into(),

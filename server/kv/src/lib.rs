@@ -13,7 +13,7 @@ mod values;
 mod view;
 pub mod zookeeper;
 
-pub use command::{EARLY_COMMIT_LEVEL, Proposal, READ_REPLICA_LEVEL};
+pub use command::Proposal;
 pub use machine::{Compacted, Kv, Written};
 pub use renewals::{KeptAlive, RenewalBatch, Renewals};
 pub use values::{Salvaged, UnreadableValue, ValueCache, ValueOptions, ValueStatus};

@@ -21,7 +21,7 @@ use tenure_store::{
     ValueError, ValueFile,
 };
 
-use crate::command::{self, Proposal};
+use crate::command::Proposal;
 use crate::values::{self, Salvage, Salvaged, Storage, UnreadableValue, ValueOptions, ValueStatus};
 
 /// Default for the maximum number of keys that a command may touch on the event loop. A larger
@@ -256,12 +256,6 @@ impl StateMachine for Kv {
     const CAPABILITIES: Capabilities<Self> = tenure_replica::capabilities!(
         Kv: SlowCommands, Incremental, Files, Repair, Space, ClusterHooks
     );
-
-    const FEATURE_LEVEL: u8 = command::FEATURE_LEVEL;
-
-    fn command_level(proposal: &Proposal) -> Option<u8> {
-        Some(proposal.feature_level())
-    }
 
     fn apply(&mut self, context: &mut Context<'_>, Proposal(command): &Proposal) -> Written {
         let execute = |kv: &mut Kv, index, is_awaited| {

@@ -13,6 +13,8 @@ use tenure_replica::{Replay, Restore};
 use tenure_runtime::StartError;
 use tenure_store::{Cursor, Snapshot};
 
+use crate::config::imitates_next_release;
+
 /// While a backup is replayed, large values are moved from memory to files whenever they add up to
 /// this many bytes.
 const MAX_UNSAVED_BYTES: u64 = 128 << 20;
@@ -66,7 +68,8 @@ impl Recovered {
         let restore = Restore::begin(
             RealDisk::open(directory.path()).map_err(StartError::from)?,
             Kv::default(),
-        )?;
+        )?
+        .imitating_next_release(imitates_next_release());
         plan.max_unsaved_bytes = MAX_UNSAVED_BYTES;
         let (replay, moment) = archive.replay(&plan, restore, observer).await?;
         Ok(Recovered { replay, moment, _directory: directory })

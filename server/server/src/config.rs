@@ -150,9 +150,9 @@ pub struct Config {
     pub zookeeper: tenure_zookeeper::Options,
     /// The configuration of the continuous backup, if it is enabled.
     pub backup: Option<crate::backup::BackupConfig>,
-    /// Caps the feature level (version of the commands and state) that the member claims to
-    /// support, so that upgrade tests can imitate an older release. `None` for no limit.
-    pub max_feature_level: Option<u8>,
+    /// Whether the member announces an artificial next peer protocol version and feature level, for
+    /// tests of upgrades.
+    pub imitates_next_release: bool,
     /// The environment in which the member runs: the operating system, or a simulation.
     pub host: Host,
 }
@@ -532,7 +532,8 @@ impl Config {
         // The default URL applies only at the first start. Later, an omitted flag must not look
         // like a change of the URLs.
         let default_urls = || (!self.is_initialized()).then(|| self.advertised_peer_urls());
-        let defaults = Options::new(&self.name, &self.data_dir, "");
+        let mut defaults = Options::new(&self.name, &self.data_dir, "");
+        defaults.imitates_next_release = self.imitates_next_release;
         let scrub_interval = defaults.scrub_interval;
         defaults
             .max_unsaved_bytes(tenure_service::max_unsaved_bytes(self.memory_budget_bytes))
@@ -561,7 +562,6 @@ impl Config {
             .campaign_at_start(self.initial_election_tick_advance)
             .leader_placement(self.leader_placement)
             .early_commit(self.early_commit)
-            .early_commit_level(tenure_kv::EARLY_COMMIT_LEVEL)
             .max_command_bytes(MAX_COMMAND_BYTES)
             .max_learners(self.max_learners)
             .max_read_replicas(self.max_read_replicas)
@@ -569,20 +569,15 @@ impl Config {
             .snapshot_entries(self.snapshot_count)
             .catch_up_entries(self.snapshot_catchup_entries)
             .max_unarchived_bytes(self.backup.as_ref().map_or(0, |backup| backup.max_log_bytes))
-            .max_feature_level(self.max_feature_level.or_else(pretended_level).unwrap_or(u8::MAX))
             .option_names(&FLAG_NAMES)
             .host(self.host.clone())
     }
 }
 
-/// Returns the feature level in `TENURE_TEST_FEATURE_LEVEL`, with which upgrade tests make a member
-/// behave like an older version. Release builds ignore the variable.
-fn pretended_level() -> Option<u8> {
-    if !cfg!(debug_assertions) {
-        return None;
-    }
-    let level = std::env::var("TENURE_TEST_FEATURE_LEVEL").ok()?;
-    Some(level.parse().expect("a test names a level"))
+/// Whether `TENURE_TEST_NEXT_RELEASE` is set, with which tests make the binary imitate the next
+/// release. Release builds ignore the variable.
+pub fn imitates_next_release() -> bool {
+    cfg!(debug_assertions) && std::env::var_os("TENURE_TEST_NEXT_RELEASE").is_some()
 }
 
 /// Fails if `tls` requires checks of remote certificates but has no CA to verify them, which would

@@ -17,7 +17,7 @@ mod salvage;
 mod serve;
 
 pub use backup::{BackupConfig, Recovered, revision_target};
-pub use config::{Config, ConfigError};
+pub use config::{Config, ConfigError, imitates_next_release};
 pub use error::ServeError;
 pub use flag_names::FLAG_NAMES;
 pub use listeners::ListenError;

@@ -371,7 +371,7 @@ impl ServeArguments {
             listen_zookeeper_urls: self.zookeeper.listen_zookeeper_urls.0.clone(),
             advertise_zookeeper_url: self.zookeeper.advertise_zookeeper_url.clone(),
             zookeeper: self.zookeeper.options(),
-            max_feature_level: None,
+            imitates_next_release: tenure_server::imitates_next_release(),
             backup: self.backup.config().map_err(ConfigError::Backup)?,
         })
     }

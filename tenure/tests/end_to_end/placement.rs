@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 use tenure_api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
 use tenure_api::pb::etcdserverpb::{
@@ -84,13 +83,6 @@ async fn leadership_stays_if_placement_is_switched_off() {
     let leader = cluster.leader().await;
     set_priority(&cluster.members[(leader + 1) % 3], "1").await.expect("a change");
     assert_eq!(settled_leader(&cluster).await, leader);
-}
-
-#[tokio::test(flavor = "local", start_paused = true)]
-async fn priorities_wait_for_the_feature_level() {
-    let cluster = Cluster::in_process(1, |config| config.max_feature_level = Some(4)).await;
-    let refused = set_priority(&cluster.members[0], "1").await.expect_err("too early");
-    assert_eq!(ApiError::from_message(refused.message()), Some(ApiError::NotCapable));
 }
 
 #[tokio::test]

@@ -97,23 +97,6 @@ async fn a_replica_that_is_too_small_limits_only_itself() {
     put(16).await;
 }
 
-#[tokio::test]
-async fn a_replica_is_refused_until_all_members_are_upgraded() {
-    let mut cluster = Cluster::new(1, &[]);
-    let mut old = cluster.command(0);
-    old.env("TENURE_TEST_FEATURE_LEVEL", "4");
-    cluster.members[0].launch(old);
-    cluster.healthy().await;
-    let at = endpoint(&cluster, 0);
-    let url = format!("--peer-urls=http://127.0.0.1:{}", free_ports(1));
-    let words = ["member", "add", "r", "--read-replica", &url];
-    let refusal = ask(&at, &words).await.unwrap_err();
-    assert!(refusal.contains("upgrade all members"), "{refusal}");
-    cluster.members[0].kill();
-    cluster.start().await;
-    eventually("the level is raised", async || ask(&at, &words).await.ok()).await;
-}
-
 /// The machines of the page: three voters, and the replicas `R1` and `R2`.
 struct Sites {
     cluster: Cluster,

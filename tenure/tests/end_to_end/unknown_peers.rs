@@ -1,11 +1,13 @@
 //! Peer connections from a process that is not a member, and knows only the ids in the header of
 //! any client response.
 
+use std::time::Duration;
+
 use bytes::{Bytes, BytesMut};
 use tenure_api::pb::etcdserverpb::ResponseHeader;
 use tenure_peer::{
     Frame, FrameDecoder, Handshake, HandshakeReply, Lane, VERSIONS, decode_frame, encode_frame,
-    encode_handshake,
+    encode_handshake, encode_keepalive,
 };
 use tenure_raft::{ClusterTime, EntryId, Envelope, Index, LogSlice, Message, NodeId, Round, Term};
 use tenure_replica::identity::{Hello, Incarnation, InitialState};
@@ -13,6 +15,7 @@ use tenure_replica::{Forward, PeerMessage};
 use tenure_store::{Command, PutRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use crate::cluster::Cluster;
 
@@ -37,9 +40,7 @@ pub(crate) fn handshake(header: &ResponseHeader, from: NodeId, lane: Lane) -> Ha
     };
     // Nothing listens at this peer URL: no member should connect to it.
     let peer_urls = vec!["http://127.0.0.1:1".to_owned()];
-    // The oldest version has no keepalives, which the tests would have to send and to skip.
-    let versions = tenure_peer::Versions { newest: VERSIONS.oldest, ..VERSIONS };
-    Handshake { versions, hello, lane, peer_urls, is_request: false }
+    Handshake { versions: VERSIONS, hello, lane, peer_urls, is_request: false }
 }
 
 /// Connects to a member's peer port under the node id `from`, which is not in the cluster. Returns
@@ -67,6 +68,16 @@ pub(crate) async fn introduce(
         if stream.read_buf(decoder.buffer()).await? == 0 {
             return Err(std::io::ErrorKind::ConnectionReset.into());
         }
+    }
+}
+
+/// Responds to the member's keepalives until it closes the connection.
+pub(crate) async fn keep_alive(stream: &mut TcpStream) {
+    let mut keepalive = BytesMut::new();
+    encode_keepalive(&mut keepalive);
+    while stream.read(&mut [0; 64]).await.is_ok_and(|count| count > 0) {
+        // If the write fails, so does the next read.
+        let _ = stream.write_all(&keepalive).await;
     }
 }
 
@@ -140,7 +151,7 @@ async fn an_unknown_peer_cannot_change_the_term_or_write() {
         let mut bytes = BytesMut::new();
         encode_handshake(&handshake(header, unknown_peer, Lane::Bulk), &mut bytes);
         stream.write_all(&bytes).await.expect("nobody minds");
-        assert_eq!(stream.read(&mut [0]).await.unwrap_or(0), 0, "it is closed");
+        timeout(Duration::from_secs(30), keep_alive(stream)).await.expect("it is closed");
     }
     for client in cluster.clients() {
         client.put("k", "v").await.expect("a put");

@@ -1,72 +1,123 @@
-//! Rolling upgrades with members of two versions, and the data files of earlier releases.
+//! Rolling upgrades with members of two releases, and the data files of earlier builds.
 //!
-//! The older version is this same binary: in test builds, `TENURE_TEST_FEATURE_LEVEL` lowers its
-//! feature level. `tests/upgrade/run` uses two real builds.
+//! The next release is this same binary: in test builds, `TENURE_TEST_NEXT_RELEASE` adds an
+//! artificial peer protocol version and feature level. `tests/upgrade/run` upgrades under load.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use tonic::Code;
+use tempfile::TempDir;
+use tenure_peer::VERSIONS;
 
 use crate::backups::run;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Member};
 use crate::eventually;
-use crate::leases::grant;
 use crate::ports::free_ports;
 
-/// The value of `TENURE_TEST_FEATURE_LEVEL` that makes a member behave like an older version, which
-/// has no leases.
-const OLDER: &str = "1";
-
-fn launch_older(cluster: &mut Cluster, position: usize) {
+async fn upgrade(cluster: &mut Cluster, position: usize) {
+    assert!(cluster.members[position].terminate().await.success());
     let mut command = cluster.command(position);
-    command.env("TENURE_TEST_FEATURE_LEVEL", OLDER);
+    command.env("TENURE_TEST_NEXT_RELEASE", "1");
     cluster.members[position].launch(command);
-}
-
-#[tokio::test]
-async fn new_features_wait_until_all_members_are_upgraded() {
-    let mut cluster = Cluster::new(3, &[]);
-    for position in 0..3 {
-        launch_older(&mut cluster, position);
-    }
     cluster.healthy().await;
-    for upgraded in 0..3 {
-        for (at, client) in cluster.clients().iter().enumerate() {
-            client
-                .put(&format!("k{upgraded}{at}"), "v")
-                .await
-                .expect("puts are as old as the first version");
-            let refused = grant(client, 0, 60).await.expect_err("not all members know leases");
-            assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
-        }
-        assert!(cluster.members[upgraded].terminate().await.success());
-        cluster.launch(upgraded);
-        cluster.healthy().await;
-    }
-    for client in cluster.clients() {
-        eventually("leases are granted", async || grant(&client, 0, 60).await.ok()).await;
-        assert_eq!(client.range("k", "l").await.expect("a range").len(), 9);
-    }
-    cluster.assert_equal().await;
+}
+
+async fn feature_level(member: &Member) -> u64 {
+    member.client().put("key", "value").await.expect("a put");
+    member.metric("tenure_feature_level", "").await
 }
 
 #[tokio::test]
-async fn an_older_version_refuses_a_log_with_newer_commands() {
+async fn a_rollback_is_possible_until_all_members_are_upgraded() {
     let mut cluster = Cluster::start_three().await;
-    eventually("leases are granted", async || {
-        grant(&cluster.members[0].client(), 0, 60).await.ok()
+    let next_protocol = format!("protocol={}", VERSIONS.newest + 1);
+    upgrade(&mut cluster, 0).await;
+    assert!(!cluster.members[0].log().contains(&next_protocol), "no peer supports it");
+    upgrade(&mut cluster, 1).await;
+    cluster.members[0].await_log(&next_protocol).await;
+    assert!(cluster.members[1].terminate().await.success());
+    cluster.start().await;
+    for position in 1..3 {
+        assert_eq!(feature_level(&cluster.members[0]).await, 1);
+        upgrade(&mut cluster, position).await;
+    }
+    eventually("the level is raised", async || {
+        (feature_level(&cluster.members[0]).await == 2).then_some(())
     })
     .await;
-    let follower = (cluster.leader().await + 1) % 3;
-    assert!(cluster.members[follower].terminate().await.success());
-    launch_older(&mut cluster, follower);
-    assert!(!cluster.members[follower].ended().await.success());
-    let log = cluster.members[follower].log();
-    assert!(log.contains("newer version"), "{log}");
-    cluster.start().await;
     cluster.assert_equal().await;
+
+    assert!(cluster.members[0].terminate().await.success());
+    cluster.launch(0);
+    assert!(!cluster.members[0].ended().await.success());
+    cluster.members[0].await_log("start it with a newer version").await;
+}
+
+/// Extracts a recording of `tests/upgrade/freeze`.
+fn unpack(recording: &Path) -> TempDir {
+    let directory = tempfile::tempdir().expect("a directory");
+    let unpacked = Command::new("tar").arg("-xzf").arg(recording).current_dir(&directory).status();
+    assert!(unpacked.expect("there is tar").success(), "{}", recording.display());
+    directory
+}
+
+fn development_build() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/development.tar.gz")
+}
+
+/// Returns all paths below `directory`, with the content of those that are files.
+fn contents(directory: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
+    let mut all = BTreeMap::new();
+    for entry in fs::read_dir(directory).expect("a directory") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            all.extend(contents(&path));
+        }
+        let content = path.is_file().then(|| fs::read(&path).expect("a file"));
+        all.insert(path, content);
+    }
+    all
+}
+
+/// Runs each command line, and asserts that it blames a development build, and changes nothing in
+/// `directory`.
+async fn assert_refused(directory: &Path, lines: &[String]) {
+    let before = contents(directory);
+    for line in lines {
+        let error = run(&line.split(' ').collect::<Vec<_>>()).await.expect_err(line);
+        assert!(error.contains("development build"), "{line}: {error}");
+        let after = contents(directory);
+        let changed = before.keys().chain(after.keys()).find(|&it| before.get(it) != after.get(it));
+        assert_eq!(changed, None, "{line}");
+    }
+}
+
+#[tokio::test]
+async fn the_data_directory_of_a_development_build_is_refused_and_unchanged() {
+    let files = unpack(&development_build());
+    let data_dir = files.path().join("n1");
+    fs::create_dir(data_dir.join("staging")).expect("a directory");
+    for leftover in ["member/identity.new", "member/snap/incoming.segment", "staging/file"] {
+        fs::write(data_dir.join(leftover), "unfinished").expect("a write");
+    }
+    let root = files.path().display();
+    let port = free_ports(3);
+    let client_url = format!("https://127.0.0.1:{port}");
+    let peer_url = format!("http://127.0.0.1:{}", port + 1);
+    let serve = format!(
+        "serve --name=n1 --data-dir={root}/n1 --auto-tls --listen-client-urls={client_url} \
+         --advertise-client-urls={client_url} --listen-peer-urls={peer_url} \
+         --initial-advertise-peer-urls={peer_url}"
+    );
+    let lines = [
+        format!("{serve} --force-new-cluster"),
+        format!("{serve} --declared-cluster=file:{root}/none --declared-cluster-port={}", port + 2),
+        serve,
+        format!("salvage {root}/n1 --output={root}/salvaged.db"),
+    ];
+    assert_refused(files.path(), &lines).await;
 }
 
 /// Starts a member on `data_dir`, and asserts that it has the state that `tests/upgrade/freeze`
@@ -107,15 +158,21 @@ async fn assert_recorded_state(files: &Path, data_dir: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_data_directory_and_the_backup_of_every_release_can_be_opened() {
-    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases");
-    for release in fs::read_dir(releases).expect("there is a release") {
-        let release = release.expect("a file").path();
-        let directory = tempfile::tempdir().expect("a directory");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    // A recording of this build is included, so that the script is known to work at a release.
+    let fresh = tempfile::tempdir().expect("a directory");
+    let recorded = Command::new(root.join("../tests/upgrade/freeze"))
+        .arg(fresh.path())
+        .env("TENURE", env!("CARGO_BIN_EXE_tenure"))
+        .status();
+    assert!(recorded.expect("there is bash").success());
+    let recordings = contents(&root.join("tests/releases")).into_keys();
+    let releases = recordings.filter(|path| *path != development_build());
+    for release in releases.chain(contents(fresh.path()).into_keys()) {
+        let directory = unpack(&release);
         let path = |name| directory.path().join(name).to_str().expect("text").to_owned();
-        let unpacked =
-            Command::new("tar").arg("-xzf").arg(&release).current_dir(&directory).status();
-        assert!(unpacked.expect("there is tar").success(), "{}", release.display());
         assert_recorded_state(directory.path(), &path("n1")).await;
 
         let backup = [

@@ -21,7 +21,6 @@ const PING: i32 = 11;
 const ADD_WATCH: i32 = 106;
 const WHO_AM_I: i32 = 107;
 const MARSHALLING_ERROR: i32 = -5;
-const UNIMPLEMENTED: i32 = -6;
 const NO_NODE: i32 = -101;
 const NO_AUTH: i32 = -102;
 const QUOTA_EXCEEDED: i32 = -125;
@@ -286,29 +285,6 @@ async fn members_with_different_flags_for_quotas_and_acls_have_the_same_tree() {
     }
     cluster.members[0].await_log("3 znodes in /a exceed the hard limit of 2").await;
     cluster.members[1].await_log("ACLs are not checked").await;
-}
-
-#[tokio::test]
-async fn quotas_wait_until_all_members_are_upgraded() {
-    let mut cluster = Cluster::new(2, &["--zookeeper-enforce-quota"]);
-    let port = free_ports(2);
-    for position in 0..2 {
-        let mut command = command(&cluster, position, port);
-        command.env("TENURE_TEST_FEATURE_LEVEL", "3");
-        cluster.members[position].launch(command);
-    }
-    let set_quota = create("/zookeeper/quota/a", b"", 0);
-    for position in 0..2 {
-        let mut session = Session::open(port, 40_000, None).await;
-        assert_eq!(session.call(&create("/n", b"", 2)).await, 0);
-        assert_eq!(session.call(&set_quota).await, UNIMPLEMENTED);
-        cluster.members[position].kill();
-        let command = command(&cluster, position, port);
-        cluster.members[position].launch(command);
-    }
-    let mut session = Session::open(port, 40_000, None).await;
-    eventually("a quota is set", async || (session.call(&set_quota).await == 0).then_some(()))
-        .await;
 }
 
 #[tokio::test]

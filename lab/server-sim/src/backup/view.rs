@@ -73,7 +73,8 @@ impl View<'_> {
     ) -> Result<Restored, ArchiveError> {
         let mut plan = self.archive.plan(&self.catalog, timeline, target).await?;
         plan.max_unsaved_bytes = 50_000;
-        let restore = Restore::begin(MemoryDisk::new(), Kv::default())?;
+        let restore =
+            Restore::begin(MemoryDisk::new(), Kv::default())?.imitating_next_release(true);
         let (replay, moment) = Box::pin(self.archive.replay(&plan, restore, &mut ())).await?;
         let store = replay.state().machine().store();
         let state = store.snapshot();

@@ -44,8 +44,8 @@ pub(super) fn end_slowdowns(cluster: &Cluster) {
 /// Checks that a healed cluster moves its leadership to the member with the highest priority, and
 /// away from it when it becomes slow, but not after an operator has moved it back.
 pub(crate) async fn check(cluster: &Cluster) {
-    // The backup and damaged values move leadership too, and an old release has no priorities.
-    let obstacles = [Feature::Backup, Feature::DamagedValues, Feature::Upgrade];
+    // The backup and damaged values move leadership too.
+    let obstacles = [Feature::Backup, Feature::DamagedValues];
     if obstacles.into_iter().any(|feature| cluster.plan.has(feature)) {
         return;
     }

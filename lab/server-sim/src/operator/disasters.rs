@@ -223,7 +223,9 @@ impl Recovery {
         self.cluster.settle().await;
         let spare = &self.cluster.spare;
         spare.replace_data(Some(&server.copy_data()));
-        let options = Options::new("backup", DATA_DIR, "").host(Host::simulated(&spare.machine));
+        let mut options =
+            Options::new("backup", DATA_DIR, "").host(Host::simulated(&spare.machine));
+        options.imitates_next_release = server.is_upgraded.get();
         let state =
             read_stopped(&options, Kv::default().salvaging()).expect("a copy can be read").state;
         snapshot_file(&state.machine().salvaged().state, 1)
@@ -358,7 +360,7 @@ impl Recovery {
     async fn force_one(&self, servers: &[Rc<Server>]) {
         let cluster = &*self.cluster;
         let (survivor, lost) = servers.split_at(1);
-        if !survivor[0].has_old_release.get() && cluster.uses(Feature::ReadReplica) {
+        if cluster.uses(Feature::ReadReplica) {
             make_read_replica(cluster, &survivor[0]).await;
             survivor[0].join_existing.set(false);
             let_members_meet(cluster).await;

@@ -40,7 +40,7 @@ pub(crate) async fn upgrade(cluster: &Cluster) {
     tracing::info!("operator: upgrades");
     cluster.note(Event::Feature(Feature::Upgrade));
     for server in cluster.servers.iter().chain([&cluster.spare]) {
-        server.has_old_release.set(false);
+        server.is_upgraded.set(true);
     }
     for server in cluster.shuffled() {
         if cluster.percent(85) {

@@ -17,7 +17,6 @@ use super::{add, let_members_meet, remove};
 use crate::clients::scrape;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, error_of};
 use crate::faults;
-use crate::plan::Feature;
 use crate::server::{MEMORY_BYTES, PEER_PORT, Server, url};
 
 const CHECKER: &str = "read-replica";
@@ -58,13 +57,6 @@ pub(crate) async fn run_read_replica(cluster: &Cluster) {
 
 /// Replaces the member on `server`, if there is one, by a read replica, and waits until it serves.
 pub(super) async fn make_read_replica(cluster: &Cluster, server: &Rc<Server>) {
-    if cluster.plan.has(Feature::Upgrade) {
-        // Follow the advice: "Upgrade all members before you add a read replica."
-        for member in &cluster.servers {
-            member.stop().await;
-            member.start();
-        }
-    }
     let_members_meet(cluster).await;
     let replace = async {
         remove(cluster, server).await;

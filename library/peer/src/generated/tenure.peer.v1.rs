@@ -56,14 +56,12 @@ pub mod frame {
         StateQuery(super::StateQuery),
         #[prost(message, tag = "20")]
         LogHash(super::LogHash),
-        /// The following frames exist since version 3.
         #[prost(message, tag = "21")]
         Keepalive(super::Keepalive),
         #[prost(message, tag = "22")]
         Request(super::Request),
         #[prost(message, tag = "23")]
         Response(super::Response),
-        /// The following frames exist since version 4.
         #[prost(message, tag = "24")]
         LinkState(super::LinkState),
         #[prost(message, tag = "25")]
@@ -321,7 +319,6 @@ pub mod raft {
         CommitNotice(super::CommitNotice),
         #[prost(message, tag = "18")]
         NewerTerm(super::NewerTerm),
-        /// The following messages exist since version 4.
         #[prost(message, tag = "19")]
         DurableNotice(super::DurableNotice),
         #[prost(message, tag = "20")]
@@ -807,7 +804,6 @@ pub mod change_members {
         Promote(super::PromoteMember),
         #[prost(message, tag = "8")]
         Publish(super::PublishMember),
-        /// Since version 4.
         #[prost(message, tag = "12")]
         SetPriority(super::SetPriority),
     }

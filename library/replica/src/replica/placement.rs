@@ -200,7 +200,7 @@ impl Placement {
     }
 
     /// Returns the leader's estimates. There are none while the voters change, or while a working
-    /// voter reports nothing, as an older release does: it may be what makes this leader fast.
+    /// voter has not reported yet: it may be what makes this leader fast.
     fn estimates(&self, node: &Node, election_timeout_us: u64) -> Option<Estimates> {
         let configuration = node.configuration();
         if configuration.is_joint() || !configuration.is_voter(node.id()) {

@@ -292,16 +292,13 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn decide_early_commit(&mut self) {
-        let options = &self.shared.options;
-        let is_wanted = match options.early_commit {
+        let is_wanted = match self.shared.options.early_commit {
             EarlyCommit::Off => false,
             EarlyCommit::Auto => self.placement.favors_early_commit(),
             EarlyCommit::Always => true,
         };
         // Reads wait for the announced entries, which a full disk might never store.
-        let is_enabled = is_wanted
-            && self.slot.cluster().level >= options.early_commit_level.0
-            && !self.storage.space().is_any_voter_short(&self.shared.node);
+        let is_enabled = is_wanted && !self.storage.space().is_any_voter_short(&self.shared.node);
         self.shared.node.set_early_commit(self.shared.now, is_enabled);
     }
 

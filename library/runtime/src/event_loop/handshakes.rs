@@ -46,7 +46,7 @@ impl Handshakes {
                 let verdict = replica.on_hello(&hello);
                 let is_foreign = matches!(verdict, Verdict::Refuse(Mismatch::Cluster { .. }));
                 let reply = HandshakeReply {
-                    versions: tenure_peer::VERSIONS,
+                    versions: connections.versions,
                     hello: (!is_foreign).then(|| replica.hello(hello.from)),
                     refusal: refusal(verdict, own_id(replica), names),
                 };

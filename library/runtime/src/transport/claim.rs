@@ -100,9 +100,6 @@ async fn ask_all_voters(
     }
     GrantedClaim::from_witnesses(&witnesses).map_err(|missing| {
         let ids: Vec<String> = missing.iter().map(|id| format!("{:x}", id.as_u64())).collect();
-        io::Error::other(format!(
-            "voters [{}] are unreachable or run an older release",
-            ids.join(", ")
-        ))
+        io::Error::other(format!("voters [{}] are unreachable", ids.join(", ")))
     })
 }

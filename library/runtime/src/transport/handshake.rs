@@ -10,9 +10,8 @@ use tenure_net::Url;
 use tenure_net::socket::Socket;
 use tenure_net::tls::{self, Stream};
 use tenure_peer::{
-    Frame, FrameDecoder, Handshake, HandshakeReply, Lane, Request, VERSIONS, Versions,
-    decode_frame, encode_handshake, encode_handshake_reply, encode_members, encode_request,
-    encode_response,
+    Frame, FrameDecoder, Handshake, HandshakeReply, Lane, Request, Versions, decode_frame,
+    encode_handshake, encode_handshake_reply, encode_members, encode_request, encode_response,
 };
 use tenure_raft::NodeId;
 use tenure_replica::identity::{Pin, Witness};
@@ -118,7 +117,8 @@ async fn greet(
     let hello = ask(transport, |done| HandshakeStep::Greet { to, done }).await?;
     let peer_urls = transport.member_list.borrow().own_urls.clone();
     let is_request = !matches!(role, Role::Sending(_) | Role::Relayed);
-    let handshake = Handshake { versions: VERSIONS, hello, lane, peer_urls, is_request };
+    let versions = transport.connections.versions;
+    let handshake = Handshake { versions, hello, lane, peer_urls, is_request };
     let mut out = BytesMut::new();
     encode_handshake(&handshake, &mut out);
     stream.write_all(&out).await?;
@@ -190,14 +190,14 @@ async fn write_response(stream: &mut Stream, response: &Result<Witness, String>)
     stream.flush().await
 }
 
-fn check_versions(theirs: Versions) -> Result<(), String> {
+fn check_versions(theirs: Versions, own: Versions) -> Result<(), String> {
     let why = || {
         format!(
-            "no common peer protocol version ({theirs}, and {VERSIONS}): upgrade one minor release \
-             at a time"
+            "no common peer protocol version ({theirs}, and {own}): upgrade one minor release \
+             at a time, and not from a development build"
         )
     };
-    VERSIONS.common(theirs).map(drop).ok_or_else(why)
+    own.common(theirs).map(drop).ok_or_else(why)
 }
 
 /// Parses the URLs that a peer has reported. Anybody can report any URL, so this skips Unix
@@ -217,11 +217,12 @@ pub(crate) async fn respond(
     transport: &TransportContext,
 ) -> io::Result<Option<(Arc<PeerConnection>, Arc<[Url]>)>> {
     let mut out = BytesMut::new();
+    let own_versions = transport.connections.versions;
     let Handshake { versions, hello, lane, peer_urls, is_request } =
         match next_frame(stream, decoder).await? {
             Frame::Handshake(handshake) => handshake,
             Frame::MembersRequest { versions, .. } => {
-                check_versions(versions).map_err(invalid)?;
+                check_versions(versions, own_versions).map_err(invalid)?;
                 let mut members = transport.member_list.borrow().for_joiners.clone();
                 members.has_leader = transport.leadership.borrow().is_available();
                 encode_members(&members, &mut out).map_err(invalid)?;
@@ -245,9 +246,11 @@ pub(crate) async fn respond(
         Some(_) => return Err(invalid("the handshake does not match its tunnel")),
     };
     let step = |done| HandshakeStep::Greeted { hello, versions, lane, role, done };
-    let (reply, connection) = match check_versions(versions) {
+    let (reply, connection) = match check_versions(versions, own_versions) {
         Ok(()) => ask(transport, step).await?,
-        Err(why) => (HandshakeReply { versions: VERSIONS, hello: None, refusal: Some(why) }, None),
+        Err(why) => {
+            (HandshakeReply { versions: own_versions, hello: None, refusal: Some(why) }, None)
+        }
     };
     encode_handshake_reply(&reply, &mut out);
     stream.write_all(&out).await?;

@@ -3,7 +3,6 @@
 //! TCP's own keepalives end at a proxy. The proxy would close a connection that has no messages,
 //! which looks like a failed leader, and would keep one open whose other end is gone.
 
-use std::future::pending;
 use std::io;
 use std::time::Duration;
 
@@ -26,30 +25,24 @@ const MAX_SILENCE: Duration = Duration::from_secs(5);
 /// its path is monitored anyway.
 const MAX_RELAYED_SILENCE: Duration = Duration::from_secs(30);
 
-/// The timer for one direction of a connection. It never fires if the peer has no keepalives.
+/// The timer for one direction of a connection.
 pub(super) struct Keepalive {
-    ticks: Option<Interval>,
+    ticks: Interval,
     interval: Duration,
     max_silence: Duration,
 }
 
 impl Keepalive {
     pub(super) fn new(connection: &PeerConnection, interval: Duration) -> Keepalive {
-        let ticks = connection.has_requests().then(|| {
-            let mut ticks = interval_at(Instant::now() + interval, interval);
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-            ticks
-        });
+        let mut ticks = interval_at(Instant::now() + interval, interval);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let max_silence = if connection.is_relayed() { MAX_RELAYED_SILENCE } else { MAX_SILENCE };
         Keepalive { ticks, interval, max_silence }
     }
 
     /// Waits until the next keepalive is due.
     pub(super) async fn due(&mut self) {
-        match &mut self.ticks {
-            Some(ticks) => _ = ticks.tick().await,
-            None => pending().await,
-        }
+        self.ticks.tick().await;
     }
 
     /// Appends the next bytes from `reader` to `buffer`. Fails if the connection is closed, or

@@ -133,11 +133,7 @@ impl TransportContext {
 
     /// Sets `was_dialed` if a member has dialed `connection`.
     pub(super) fn record_if_dialed(&self, connection: &PeerConnection) {
-        // An older release also opens such a connection to a process at another member's address.
-        if connection.role == Role::Receiving
-            && connection.has_requests()
-            && self.is_member(connection.hello.from)
-        {
+        if connection.role == Role::Receiving && self.is_member(connection.hello.from) {
             self.was_dialed.store(true, Relaxed);
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tenure_net::Url;
 use tenure_net::tls::Stream;
-use tenure_peer::{Frame, FrameDecoder, Lane, decode_frame, encode_frame, first_version};
+use tenure_peer::{Frame, FrameDecoder, Lane, decode_frame, encode_frame};
 use tenure_raft::{Message, NodeId};
 use tenure_replica::PeerMessage;
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf, split};
@@ -76,6 +76,7 @@ impl Sender {
                         // This is etcd's wording, because scripts wait for this line.
                         tracing::info!(
                             %peer,
+                            protocol = established.connection.version,
                             "established TCP streaming connection with remote peer"
                         );
                     }
@@ -193,7 +194,6 @@ impl Sender {
                         if let Some(outlet) = &mut outlet {
                             outlet.take_ready(&mut out);
                         }
-                        messages.retain(|message| first_version(message) <= connection.version);
                         write_messages(&mut writer, &mut messages, &mut out, &self.link).await?;
                     }
                     taken = take_relay_frames(&mut outlet, &mut out), if outlet.is_some() => {

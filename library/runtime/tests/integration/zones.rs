@@ -59,13 +59,10 @@ async fn a_follower_saves_a_round_trip_by_default() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn early_commit_obeys_its_setting_and_its_feature_level() {
-    let settings: [fn(Options) -> Options; 2] =
-        [|it| it.early_commit(EarlyCommit::Off), |it| it.early_commit_level(2)];
-    for configure in settings {
-        let (_cluster, members) = start(&[ONE_WAY_MS / 2; 3], configure).await;
-        assert_eq!(crossings(&members[0]).await, [4, 4]);
-    }
+async fn early_commit_can_be_disabled() {
+    let (_cluster, members) =
+        start(&[ONE_WAY_MS / 2; 3], |it| it.early_commit(EarlyCommit::Off)).await;
+    assert_eq!(crossings(&members[0]).await, [4, 4]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -128,6 +128,7 @@ async fn metrics(State(handle): State<Handle>) -> Response {
                 disk_headroom_bytes,
                 status,
                 auth_revision,
+                feature_level: service.member().feature_level(),
                 backup: service.member().metrics().archive.clone(),
                 unix_time: service.host().unix_time(),
                 writes,

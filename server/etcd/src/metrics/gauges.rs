@@ -24,6 +24,7 @@ pub(crate) struct ScrapeInput {
     pub(crate) disk_headroom_bytes: Option<u64>,
     pub(crate) status: tenure_kv::Status,
     pub(crate) auth_revision: u64,
+    pub(crate) feature_level: u8,
     pub(crate) backup: ArchiveMetrics,
     pub(crate) unix_time: Duration,
     /// The bytes of writes in flight, and their limit.
@@ -42,6 +43,7 @@ struct Gauges(Registry);
 pub(super) fn collect(moment: &ScrapeInput, watches: &WatchGauges, local_ranges: u64) -> Registry {
     let mut gauges = Gauges::default();
     gauges.identity(&moment.status);
+    gauges.one("tenure_feature_level", moment.feature_level, "The cluster's feature level");
     gauges.consensus(&moment.status);
     gauges.placement(&moment.status.replica);
     gauges.space(moment);

@@ -4,10 +4,8 @@
 //! their names and URLs.
 
 use tenure_api::ApiError;
-use tenure_api::error::REASON;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::priority::{Priorities, SET_PRIORITY};
-use tenure_kv::READ_REPLICA_LEVEL;
 use tenure_net::Url;
 use tenure_raft::{Configuration, Learner, NodeId};
 use tenure_replica::{MemberChange, MemberInfo};
@@ -16,10 +14,6 @@ use tonic::{Request, Response, Status};
 
 use crate::convert::{response, to_status};
 use crate::handle::Handle;
-
-/// The feature level that has introduced election priorities. A leader of an older release would
-/// drop a member's priority when it changes the member's other attributes.
-const PRIORITY_LEVEL: u8 = 5;
 
 /// Returns all members of a configuration as protobuf messages, ordered by id.
 fn list(configuration: &Configuration) -> Vec<pb::Member> {
@@ -87,22 +81,6 @@ fn is_for_replicas<T>(request: &Request<T>) -> bool {
     request.metadata().get(READ_REPLICA).is_some_and(|value| value == "true")
 }
 
-/// Fails unless all members support read replicas. The cluster's feature level never decreases, so
-/// the result holds for every later leader.
-async fn check_replica_support(handle: &Handle) -> Result<(), Status> {
-    let level = handle.service.member().read_replica(tenure_kv::Replica::feature_level).await;
-    if level.map_err(|failure| to_status(failure.into()))? >= READ_REPLICA_LEVEL {
-        return Ok(());
-    }
-    Err(not_capable("upgrade all members before you add a read replica"))
-}
-
-fn not_capable(reason: &'static str) -> Status {
-    let mut status = Status::from(ApiError::NotCapable);
-    status.metadata_mut().insert(REASON, MetadataValue::from_static(reason));
-    status
-}
-
 /// Validates peer URLs, and returns them sorted, as etcd does. The list must not be empty.
 fn peer_urls(texts: &[String]) -> Result<Vec<String>, ApiError> {
     let urls = texts.iter().map(|text| text.parse::<Url>()).collect::<Result<Vec<_>, _>>();
@@ -144,11 +122,6 @@ async fn set_priority(
     let priority = priority.parse().map_err(|_| {
         Status::invalid_argument(format!("{SET_PRIORITY} must be a number from 0 to {}", u32::MAX))
     })?;
-    // A member that has just started may not know the cluster's level before this read.
-    handle.read().await?;
-    if handle.service.member().feature_level() < PRIORITY_LEVEL {
-        return Err(not_capable("upgrade all members before you set a priority"));
-    }
     let (header, members) = make(handle, MemberChange::SetPriority { id, priority }, false).await?;
     let message = pb::MemberUpdateResponse { header: Some(header), members };
     Ok(with_priorities(message, &handle.status().await?.replica.configuration))
@@ -192,10 +165,7 @@ impl ClusterService {
         let learner = match (is_learner, is_for_replicas(&request)) {
             (false, false) => Learner::Joins { votes: votes.unwrap_or(1) },
             (true, false) => Learner::Waits,
-            (true, true) => {
-                check_replica_support(&self.handle).await?;
-                Learner::Stays
-            }
+            (true, true) => Learner::Stays,
             (false, true) => {
                 return Err(Status::invalid_argument(format!("{READ_REPLICA} needs isLearner")));
             }

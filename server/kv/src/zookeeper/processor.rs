@@ -16,7 +16,6 @@ pub use self::renewal::Renewal;
 use super::reads::ReadContext;
 use super::request::{Output, QUEUED_BYTES, Read, Request, Response};
 use super::watches::Watches;
-use crate::command::QUOTA_LEVEL;
 
 /// Number of znodes that are prefetched at a time. This many fit into the CPU's L1 cache.
 const READ_AHEAD: usize = 128;
@@ -144,18 +143,13 @@ impl<T> Processor<T> {
             ready: BTreeSet::new(),
             event_bytes: 0,
             linearizable_reads,
-            quota_mode: QuotaMode::Unsupported,
+            quota_mode: QuotaMode::Counted,
         }
     }
 
-    /// Sets whether the following writes are checked against quotas. Until this is called with a
-    /// `cluster_level` at which all members know quotas, they can be neither set nor enforced.
-    pub fn configure_quotas(&mut self, cluster_level: u8, enforce: bool) {
-        self.quota_mode = match (cluster_level >= QUOTA_LEVEL, enforce) {
-            (false, _) => QuotaMode::Unsupported,
-            (true, false) => QuotaMode::Counted,
-            (true, true) => QuotaMode::Enforced,
-        };
+    /// Sets whether the following writes are checked against quotas. By default they are not.
+    pub fn enforce_quotas(&mut self, enforce: bool) {
+        self.quota_mode = if enforce { QuotaMode::Enforced } else { QuotaMode::Counted };
     }
 
     /// The tree from which local reads are served.

@@ -3,44 +3,28 @@
 
 use tenure_kv::{Kv, KvReplica};
 use tenure_replica::{FeatureLevel, Halt, Incompatible, Options, Reply, StateMachine};
-use tenure_store::Command;
-use tenure_store::znodes::{Batch, QuotaMode, TreeCommand};
 
 use crate::harness::{Cluster, Disks};
 
-/// Options that make a member behave like an older release, which does not support the newest
-/// commands.
-fn older() -> Options {
-    Options { feature_level: FeatureLevel(3), ..Options::default() }
-}
+const OWN_LEVEL: FeatureLevel = FeatureLevel(Kv::FEATURE_LEVEL);
+const NEXT_LEVEL: FeatureLevel = FeatureLevel(Kv::FEATURE_LEVEL + 1);
 
-/// A command that older releases do not support, because it needs feature level 4.
-fn newest() -> Command {
-    Command::Znodes(TreeCommand::Batch(Batch {
-        connection: 1,
-        session: 1,
-        generation: 1,
-        time_ms: 0,
-        identities: Vec::new(),
-        quota_mode: QuotaMode::Counted,
-        writes: Vec::new(),
-    }))
+fn next_release() -> Options {
+    Options { imitates_next_release: true, ..Options::default() }
 }
 
 #[test]
 fn a_member_that_does_not_understand_its_own_log_does_not_start() {
-    let mut cluster = Cluster::new(Options::default());
+    let mut cluster = Cluster::new(next_release());
     let leader = cluster.await_leader();
-    let request = cluster.write(leader, &newest());
+    let request = cluster.put(leader, "key", "value");
     cluster.await_reply(leader, request);
     let disks = cluster.disks(leader).fork();
-    cluster.set_options(older());
+    cluster.set_options(Options::default());
     let refused =
         cluster.start_member(leader, disks).expect_err("its log is of a newer version").to_string();
-    let needed = FeatureLevel(Kv::FEATURE_LEVEL);
-    let has = older().feature_level;
     let why = format!(
-        "the cluster uses feature level {needed}, this member understands {has}: \
+        "the cluster uses feature level {NEXT_LEVEL}, this member understands {OWN_LEVEL}: \
          start it with a newer version"
     );
     assert!(refused.ends_with(&why), "{refused}");
@@ -48,9 +32,9 @@ fn a_member_that_does_not_understand_its_own_log_does_not_start() {
 
 #[test]
 fn a_member_that_is_older_than_the_cluster_stops() {
-    let mut cluster = Cluster::new(Options::default());
+    let mut cluster = Cluster::new(next_release());
     let follower = 3;
-    cluster.set_options(older());
+    cluster.set_options(Options::default());
     cluster.start_member(follower, Disks::default()).expect("its log is empty");
     cluster.cut_off(follower);
     let leader = cluster.await_leader();
@@ -59,14 +43,11 @@ fn a_member_that_is_older_than_the_cluster_stops() {
     let halt = cluster.replica(follower).halt();
     assert_eq!(
         halt,
-        Some(Halt::Incompatible(Incompatible::TooOld {
-            cluster: FeatureLevel(Kv::FEATURE_LEVEL),
-            own: older().feature_level
-        })),
+        Some(Halt::Incompatible(Incompatible::TooOld { cluster: NEXT_LEVEL, own: OWN_LEVEL })),
         "it understands everything else"
     );
     let applied = cluster.replica(follower).store().applied_index();
-    let request = cluster.write(leader, &newest());
+    let request = cluster.put(leader, "key", "value");
     let reply = cluster.await_reply(leader, request);
     assert!(matches!(reply, Reply::Write(Ok(_))), "{reply:?}");
     assert_eq!(cluster.replica(follower).store().applied_index(), applied, "it goes no further");

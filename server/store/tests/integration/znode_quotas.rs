@@ -235,13 +235,3 @@ fn a_multi_is_judged_by_its_net_effect() {
     assert_eq!(multi(vec![new("/a/2"), delete("/a/1")]), Ok(()));
     assert_eq!(multi(vec![delete("/ab/1"), new("/a/3")]), Err((1, Code::QuotaExceeded)));
 }
-
-#[test]
-fn a_batch_of_an_older_release_neither_sets_nor_enforces_a_quota() {
-    let mut store = store_with("countHardLimit=0");
-    let results = ["/zookeeper/quota/b", "/a/c"].map(|path| {
-        execute(&mut store, QuotaMode::Unsupported, Write::One(create(path, "", Kind::Persistent)))
-    });
-    assert_eq!(results, [Err((0, Code::Unimplemented)), Ok(())]);
-    assert_stats(store.tree());
-}

@@ -426,8 +426,6 @@ impl Connection {
             }
             state.processor.push(id, (decoded.tag, now), decoded.request, decoded.bytes);
         }
-        let level = self.server.service.member().feature_level();
-        state.processor.configure_quotas(level, self.server.options.enforce_quota);
         let command = state.processor.poll(id, now, time_ms);
         let is_sent = self.outputs.is_empty() && self.unfinished.is_none() && self.out.is_empty();
         let taken = if is_sent { state.processor.take_output(id) } else { Vec::new() };

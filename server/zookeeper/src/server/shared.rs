@@ -136,7 +136,8 @@ impl State {
 
 impl Server {
     pub(super) fn new(service: Service, options: Options, port: u16) -> Server {
-        let processor = Processor::new(Tree::default(), options.linearizable_reads);
+        let mut processor = Processor::new(Tree::default(), options.linearizable_reads);
+        processor.enforce_quotas(options.enforce_quota);
         let (peers, last_id, statistics, refusals, excesses) = Default::default();
         let state = Mutex::new(State { processor, peers, last_id, statistics, refusals, excesses });
         Server { service, options: Arc::new(options), port, started: Instant::now(), state }

@@ -19,7 +19,7 @@ use crate::grpc::connect;
 use crate::http::get;
 use crate::metrics::Scrape;
 use crate::ports::free_ports;
-use crate::unknown_peers::{headers, introduce, node};
+use crate::unknown_peers::{headers, introduce, keep_alive, node};
 
 const OVER_LIMIT: &str = "tenure_client_connections_over_limit_total";
 
@@ -180,7 +180,7 @@ async fn besiege(port: u16, header: ResponseHeader, number: u64) {
         if let Ok(mut stream) =
             introduce(port, &header, node(1_000_000 + number), Lane::Urgent).await
         {
-            let _ = stream.read(&mut [0]).await;
+            keep_alive(&mut stream).await;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

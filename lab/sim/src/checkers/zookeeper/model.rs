@@ -276,8 +276,6 @@ impl Draft {
                 }
                 require(!self.znodes.contains_key(&path), Code::NodeExists)?;
                 require(parent.stat.ephemeral_owner == 0, Code::NoChildrenForEphemerals)?;
-                let supports_quotas = self.quota_mode != QuotaMode::Unsupported;
-                require(supports_quotas || parent_of(&path) != QUOTA_PATH, Code::Unimplemented)?;
                 let stat = Stat {
                     czxid: zxid,
                     mzxid: zxid,

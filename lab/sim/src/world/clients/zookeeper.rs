@@ -186,10 +186,12 @@ fn on_frame(world: &mut World, member: usize, connection: u64, frame: Frame) {
         return transmit(world, connection, Packet::Reset);
     };
     let port = front_end.zookeeper.get_or_insert_with(|| {
-        let processor = Processor::new(
+        let mut processor = Processor::new(
             replica.store().tree().clone(),
             world.workload.plan.has_linearizable_znode_reads(),
         );
+        // The members' flags differ, and their states must not.
+        processor.enforce_quotas(member % 3 != 1);
         let (notices, proposals, renewal, ready) = Default::default();
         ZooKeeperPort { processor, notices, proposals, renewal, ready }
     });
@@ -244,8 +246,6 @@ pub(crate) fn serve_zookeeper(world: &mut World, member: usize) -> bool {
         std::mem::take(notices).iter().filter_map(Notice::get),
         replica.store().tree().clone(),
     );
-    // The members' flags differ, and their states must not.
-    processor.configure_quotas(replica.feature_level(), member % 3 != 1);
     let mut connections = processor.take_ready();
     connections.extend(ready.drain(..));
     let mut has_proposed = false;

@@ -12,7 +12,7 @@ mod tunnel;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use tenure_peer::{RELAY_VERSION, RelayFrame, encode_relay_frame};
+use tenure_peer::{RelayFrame, encode_relay_frame};
 use tenure_raft::NodeId;
 use tokio::sync::{mpsc, watch};
 
@@ -35,14 +35,14 @@ pub(crate) struct Mesh {
 
 impl Mesh {
     /// Creates a mesh, and the queue of the tunnels that peers open, whose number the mesh limits.
-    /// If it is not enabled, it has no links, like a member of an older release.
+    /// If it is not enabled, it has no links.
     pub(crate) fn new(own_id: NodeId, is_enabled: bool) -> (Mesh, mpsc::UnboundedReceiver<Tunnel>) {
         let (opened, tunnels) = mpsc::unbounded_channel();
         (Mesh { router: SharedRouter::new(own_id), is_enabled, opened }, tunnels)
     }
 
     fn includes(&self, connection: &PeerConnection) -> bool {
-        self.is_enabled && connection.version >= RELAY_VERSION && !connection.is_relayed()
+        self.is_enabled && !connection.is_relayed()
     }
 
     /// Adds the connection on which this member sends to a peer, if it can carry relay frames.

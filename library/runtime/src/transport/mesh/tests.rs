@@ -41,7 +41,7 @@ pub(crate) fn connection(own: u64, peer: u64, process: u64) -> Arc<PeerConnectio
         pin: None,
         is_removed: false,
     };
-    Connections::default().insert(hello, VERSIONS, Lane::Bulk, Role::Receiving)
+    Connections::new(VERSIONS).insert(hello, VERSIONS, Lane::Bulk, Role::Receiving)
 }
 
 fn packet(from: u64, to: u64, body: PacketBody) -> RelayFrame {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_net::tls::{Tls, TlsProtocol, TlsSettings};
-use tenure_peer::{LinkState, Members, RelayFrame};
+use tenure_peer::{LinkState, Members, RelayFrame, VERSIONS};
 use tenure_replica::LaneBounds;
 use tenure_replica::identity::InitialState;
 use tokio::io::{DuplexStream, duplex};
@@ -45,7 +45,7 @@ fn transport() -> Arc<TransportContext> {
         leadership: watch::channel(Leadership::default()).1,
         tls: Tls::for_urls(&TlsSettings::default(), &TlsProtocol::default(), &[]).unwrap(),
         listen_urls: Vec::new(),
-        connections: Connections::default(),
+        connections: Connections::new(VERSIONS),
         urgent_mesh: Mesh::new(id(1), true).0,
         bulk_mesh: Mesh::new(id(1), true).0,
         was_dialed: false.into(),

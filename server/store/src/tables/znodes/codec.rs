@@ -6,7 +6,7 @@
 //!         | 3                                                        expire
 //!         | 4 mzxid data time_ms
 //!         | 5 count session…                                         renew
-//!         | 6 and 7, like 2                    a batch whose quotas are counted, or enforced
+//!         | 6, like 2                                                a batch that enforces quotas
 //! write   = op | 16 count op… | 17 (barrier) | 18 (close) | 19 last_zxid | 20 count record…
 //!         | 21 timeout_ms | 22 count (session timeout_ms)…
 //! op      = 1 path data acl kind is_sequential:1 | 2 path version | 3 path data version
@@ -50,9 +50,8 @@ impl TreeCommand {
                 writes,
             }) => {
                 out.push(match quota_mode {
-                    QuotaMode::Unsupported => 2,
-                    QuotaMode::Counted => 6,
-                    QuotaMode::Enforced => 7,
+                    QuotaMode::Counted => 2,
+                    QuotaMode::Enforced => 6,
                 });
                 put_numbers([*connection as i64, *session, *generation, *time_ms], out);
                 put_list(identities, out, |Identity { scheme, id }, out| {
@@ -90,12 +89,8 @@ impl TreeCommand {
                     password,
                 })
             }
-            tag @ (2 | 6 | 7) => {
-                let quota_mode = match tag {
-                    2 => QuotaMode::Unsupported,
-                    6 => QuotaMode::Counted,
-                    _ => QuotaMode::Enforced,
-                };
+            tag @ (2 | 6) => {
+                let quota_mode = if tag == 2 { QuotaMode::Counted } else { QuotaMode::Enforced };
                 let [connection, session, generation, time_ms] = take_numbers(reader)?;
                 let identities = take_list(reader, |reader| {
                     Ok(Identity { scheme: Scheme::decode(reader)?, id: reader.bytes()? })

@@ -28,12 +28,9 @@ const MAX_LIMITS_BYTES: usize = 1 << 10;
 const MAX_DEPTH: usize = 64;
 
 /// The treatment of quotas in a batch. The proposing member chooses it, so that all members apply
-/// the batch alike, whatever their flags and releases.
+/// the batch alike, whatever their flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum QuotaMode {
-    /// The behaviour of the releases without quotas: no limit is checked, and creating a child of
-    /// `/zookeeper/quota` fails.
-    Unsupported,
     /// Quotas can be set, but no limit is checked. This is ZooKeeper's default.
     Counted,
     /// Hard limits reject writes, and soft limits are reported, as with `enforceQuota=true`.

@@ -50,7 +50,7 @@ impl Tree {
             access: Access::default(),
             max_bytes: applying.space_bytes.map(|bytes| bytes.saturating_add(self.size_bytes())),
             is_corrupt,
-            quota_mode: QuotaMode::Unsupported,
+            quota_mode: QuotaMode::Counted,
             is_in_multi: false,
             effects: Vec::new(),
             tree: self,

@@ -199,8 +199,7 @@ impl Execution<'_> {
     /// Whether a write at `path` also needs its permission on `/zookeeper`. This keeps the open ACL
     /// of `/zookeeper/quota` from letting anybody into a tree that is otherwise protected.
     fn is_guarded_by_system_acl(&self, path: &[u8]) -> bool {
-        self.quota_mode != QuotaMode::Unsupported
-            && matches!(path.strip_prefix(QUOTA_PATH), Some([] | [b'/', ..]))
+        matches!(path.strip_prefix(QUOTA_PATH), Some([] | [b'/', ..]))
             && self.tree.get(QUOTA_PATH).is_some_and(|node| node.encoded_acl().is_empty())
     }
 
@@ -222,9 +221,7 @@ impl Execution<'_> {
         require(is_valid_path(&path), Code::BadArguments)?;
         require(self.tree.get(&path).is_none(), Code::NodeExists)?;
         require(!matches!(parent.kind(), Kind::Ephemeral(_)), Code::NoChildrenForEphemerals)?;
-        let supports_quotas = self.quota_mode != QuotaMode::Unsupported;
-        require(supports_quotas || parent.path() != QUOTA_PATH, Code::Unimplemented)?;
-        require(!supports_quotas || !quota::is_too_deep(&path), Code::BadArguments)?;
+        require(!quota::is_too_deep(&path), Code::BadArguments)?;
         self.check_quota(&path, Usage::of(data))?;
 
         let zxid = self.tree.zxid;
