@@ -27,7 +27,7 @@ use crate::event_loop::requests::Request;
 use crate::member::Member;
 use crate::options::Options;
 
-const PREFIX: &[u8; 12] = b"TENUREBK\x01\0\0\0";
+const PREFIX: &[u8; 12] = b"TENUREBK\x02\0\0\0";
 
 /// The metadata of a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -317,7 +317,7 @@ impl Frames {
         let mut prefix = [0; PREFIX.len()];
         input.read_exact(&mut prefix).await.map_err(explain)?;
         if prefix != *PREFIX {
-            return Err(invalid("it is not a backup, or has a newer format"));
+            return Err(invalid("it is not a backup, or is from a newer or a development build"));
         }
         BackupInfo::decode(&self.read(input).await?).ok_or_else(|| invalid("it is damaged"))
     }

@@ -55,7 +55,10 @@ async fn verify_branch(
             Ok(recovered) => read_values(&recovered),
             Err(
                 error @ (ArchiveError::Object {
-                    why: ObjectError::Bucket(_) | ObjectError::NewerFormat,
+                    why:
+                        ObjectError::Bucket(_)
+                        | ObjectError::NewerFormat
+                        | ObjectError::DevelopmentFormat,
                     ..
                 }
                 | ArchiveError::Start(StartError::File { .. })),

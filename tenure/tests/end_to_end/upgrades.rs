@@ -120,6 +120,19 @@ async fn the_data_directory_of_a_development_build_is_refused_and_unchanged() {
     assert_refused(files.path(), &lines).await;
 }
 
+#[tokio::test]
+async fn the_backup_of_a_development_build_is_refused_and_unchanged() {
+    let files = unpack(&development_build());
+    let root = files.path().display();
+    let backup = format!("--backup-url=file://{root}/bucket --backup-key-file={root}/key");
+    let lines = [
+        format!("backup verify {backup} --record"),
+        format!("backup restore {backup} --to=latest --data-dir={root}/restored"),
+        format!("backup restore {backup} --to=25 --output={root}/restored.db"),
+    ];
+    assert_refused(files.path(), &lines).await;
+}
+
 /// Starts a member on `data_dir`, and asserts that it has the state that `tests/upgrade/freeze`
 /// recorded in the directory `files`.
 async fn assert_recorded_state(files: &Path, data_dir: &str) {

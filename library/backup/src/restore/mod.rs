@@ -120,11 +120,14 @@ impl Plan {
     /// without it. `reached` is the last state that was replayed successfully.
     fn failure(&self, object: Object, why: ObjectError, reached: Option<Moment>) -> ArchiveError {
         let index = if let Object::Log(log) = object { log.last } else { self.base().index + 1 };
-        // If the key or the bucket is at fault, the next base may fail in the same way, so it is
-        // not suggested.
+        // If the key, the format or the bucket is at fault, the next base may fail in the same way,
+        // so it is not suggested.
         let is_local = !matches!(
             why,
-            ObjectError::Bucket(_) | ObjectError::WrongKey(_) | ObjectError::NotEncrypted
+            ObjectError::Bucket(_)
+                | ObjectError::WrongKey(_)
+                | ObjectError::NotEncrypted
+                | ObjectError::DevelopmentFormat
         );
         let after = self.range.bases().find(|base| is_local && base.point.index >= index);
         let name = Name(self.range.directory, object).to_string();
