@@ -21,7 +21,9 @@ pub(crate) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
         bump_revision: arguments.bump_revision,
         mark_compacted: arguments.mark_compacted,
     };
-    write(&config, file, options).await
+    tenure_server::restore(&config, file, options).await.map_err(|error| error.to_string())?;
+    print_next_step(&config);
+    Ok(())
 }
 
 /// Returns the configuration that `serve` would have with the same flags.
@@ -44,13 +46,7 @@ pub(crate) fn config(arguments: &MemberArguments) -> Result<Config, String> {
     config.map_err(|error| error.to_string())
 }
 
-/// Creates the data directory of `config` from `snapshot`, and prints how to start the member.
-pub(crate) async fn write(
-    config: &Config,
-    snapshot: File,
-    options: RestoreOptions,
-) -> Result<(), String> {
-    tenure_server::restore(config, snapshot, options).await.map_err(|error| error.to_string())?;
+/// Prints how to start a member that has been restored.
+pub(crate) fn print_next_step(config: &Config) {
     println!("restored into {}: start the member with that --data-dir", config.data_dir.display());
-    Ok(())
 }

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tenure_runtime::unstable::Manifest;
 
 use crate::bucket::{self, Activity, Bucket, within};
 use crate::encryption::Encryption;
 use crate::error::ObjectError;
-use crate::format::{Log, Manifest};
+use crate::format::Log;
 use crate::names::{BaseName, Directory, LogName, Name, Object};
 use crate::point::SettingError;
 
@@ -105,7 +106,8 @@ impl Archive {
         directory: Directory,
         base: BaseName,
     ) -> Result<Manifest, ObjectError> {
-        Manifest::decode(&base, self.get(Name(directory, Object::Base(base))).await?.0)
+        Manifest::decode(&self.get(Name(directory, Object::Base(base))).await?.0)
+            .filter(|manifest| manifest.snapshot.last_included.index.0 == base.index)
             .ok_or(ObjectError::Damaged)
     }
 }

@@ -1,21 +1,19 @@
-//! The encoding of the content of log objects and manifests. The parts of a base snapshot have no
-//! encoding of their own: they hold the bytes of a checkpoint, as it is sent to a follower.
+//! The encoding of the content of log objects. A base snapshot has the same content as a backup
+//! file of `tenure_runtime`: a manifest, and the bytes of a checkpoint.
 //!
 //! ```text
 //! log      = has_state_hash:1 state_hash:8 clock entry…        numbers are little endian
 //! clock    = term:8 cluster_time:8 time:8
 //! entry    = term:8 cluster_time:8 earliest:8 latest:8 kind:1 length:4 payload
-//! manifest = has_state_hash:1 state_hash:8 term:8 cluster_time:8 length:4 state_machine
-//!            configuration
 //! ```
 
 use bytes::{Buf, BufMut, Bytes};
-use tenure_raft::{ClusterTime, Entry, EntryId, Index, Snapshot, Term};
+use tenure_raft::{ClusterTime, Entry, Term};
 use tenure_replica::next_log_hash;
-use tenure_replica::record::{decode_configuration, encode_configuration, from_parts, to_parts};
+use tenure_replica::record::{from_parts, to_parts};
 
 use crate::clock::{ClockSample, Span};
-use crate::names::{BaseName, LogName};
+use crate::names::LogName;
 use crate::point::Timestamp;
 
 /// The content of a log object: an object in the bucket that holds consecutive Raft entries.
@@ -77,46 +75,6 @@ impl Log {
                 .push((from_parts(index, term.0, cluster_time.0, kind, payload).ok()?, span));
         }
         (input.is_empty() && log.hash_at(name, name.last) == name.log_hash).then_some(log)
-    }
-}
-
-/// The metadata of a snapshot in the bucket. It is stored in its own object, apart from the objects
-/// with the snapshot's data.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Manifest {
-    pub(crate) snapshot: Snapshot,
-    /// The hash of the state, if the state machine has one.
-    pub(crate) state_hash: Option<u64>,
-    /// The [name](tenure_runtime::StateMachine::name) of the state machine that wrote the snapshot.
-    pub(crate) state_machine: String,
-}
-
-impl Manifest {
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        put_state_hash(self.state_hash, &mut out);
-        out.put_u64_le(self.snapshot.last_included.term.0);
-        out.put_u64_le(self.snapshot.time.0);
-        out.put_u32_le(self.state_machine.len() as u32);
-        out.extend(self.state_machine.as_bytes());
-        out.extend(encode_configuration(&self.snapshot.configuration));
-        out
-    }
-
-    pub(crate) fn decode(name: &BaseName, mut input: Bytes) -> Option<Manifest> {
-        let has_state_hash = input.try_get_u8().ok()? == 1;
-        let state_hash = has_state_hash.then_some(input.try_get_u64_le().ok()?);
-        let term = Some(Term(input.try_get_u64_le().ok()?)).filter(|&term| term <= Term::LIMIT)?;
-        let time = Some(ClusterTime(input.try_get_u64_le().ok()?))
-            .filter(|&time| time <= ClusterTime::LIMIT)?;
-        let state_machine = String::from_utf8(take_bytes(&mut input)?.into()).ok()?;
-        let last_included = EntryId::new(Index(name.index), term);
-        let configuration = decode_configuration(&input).ok()?;
-        Some(Manifest {
-            snapshot: Snapshot { last_included, time, configuration },
-            state_hash,
-            state_machine,
-        })
     }
 }
 

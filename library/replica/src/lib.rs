@@ -65,11 +65,9 @@ pub use placement::types::{
     TransferReason,
 };
 pub use proposal::command::{CommandError, Conditions, ProposalId, command_bytes};
-pub use recovery::{
-    Recovery, RecoveryError, Start, Started, begin_with, prepare_log, recover, start,
-};
+pub use recovery::{Recovery, RecoveryError, Start, Started, prepare_log, recover, start};
 pub use replica::{Halt, Lag, Replica, ReplicaStatus, invariants};
 pub use request::{ChangeApplied, ChangeFailure, Failure, Reply, RequestId};
-pub use restore::{Replay, Restore};
+pub use restore::{FirstCheckpoint, Replay, Restore};
 pub use state::{Position, State};
 pub use tenure_disk::SharedFile;

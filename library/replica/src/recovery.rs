@@ -10,8 +10,7 @@
 
 use tenure_disk::Disk;
 use tenure_raft::{
-    Configuration, Entry, EntryId, HardState, Index, NodeId, Payload, Restored, Snapshot, Term,
-    Time,
+    Entry, EntryId, HardState, Index, NodeId, Payload, Restored, Snapshot, Term, Time,
 };
 use tenure_wal::{Position, Recovered, Wal, WalError};
 
@@ -21,7 +20,7 @@ use crate::checkpoint::job::{CheckpointDone, CheckpointJob};
 use crate::checkpoint::worker::CheckpointWorker;
 use crate::feature_level::{Incompatible, Release};
 use crate::first_term::first_term;
-use crate::identity::{InitialState, first_after};
+use crate::identity::InitialState;
 use crate::log::record::{entry_id, from_record, position};
 use crate::log::size::LogSize;
 use crate::log::worker::LogWorker;
@@ -186,36 +185,6 @@ pub fn prepare_log<D: Disk>(
             )))
         }
     }
-}
-
-/// Writes `machine` as the initial checkpoint of a new member, at index 1.
-///
-/// Call it before the first start, on every member of the new cluster, with the same arguments.
-/// `term` is the term of the cluster that the state comes from, or 0.
-///
-/// # Errors
-///
-/// Fails if the directory already has a checkpoint, the machine's own storage has applied later
-/// entries, or the checkpoint cannot be written.
-pub fn begin_with<M: StateMachine, D: Disk>(
-    checkpoint_disk: D,
-    machine: M,
-    term: Term,
-    configuration: Configuration,
-) -> Result<(), RecoveryError> {
-    let mut state = State::new(machine, Index(1));
-    if state.has_stored(Index(2)) {
-        return Err(RecoveryError::Mismatch(
-            "the state machine's storage has already applied entries".to_owned(),
-        ));
-    }
-    let (mut checkpoints, newest) = CheckpointWorker::open(checkpoint_disk, 0, &mut state)?;
-    if newest.is_some() {
-        return Err(RecoveryError::Mismatch("the member is already initialized".to_owned()));
-    }
-    let last_included = EntryId { index: Index(1), ..first_after(EntryId::new(Index(0), term)) };
-    let snapshot = Snapshot { last_included, configuration, ..Snapshot::default() };
-    take_checkpoint(&mut checkpoints, snapshot, state).map(drop)
 }
 
 /// Writes `state` as a durable checkpoint while no replica is running, and returns the state.

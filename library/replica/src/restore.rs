@@ -5,7 +5,7 @@
 //! cluster time continues from the backup's time, so that timers keep their remaining time.
 
 use tenure_disk::Disk;
-use tenure_raft::{Configuration, Entry, EntryId, Index, Payload, Snapshot};
+use tenure_raft::{Configuration, Entry, EntryId, Index, Payload, Snapshot, Term};
 
 use crate::checkpoint::worker::CheckpointWorker;
 use crate::feature_level::{FeatureLevel, Release};
@@ -15,7 +15,7 @@ use crate::recovery::{RecoveryError, check_understood, take_checkpoint};
 use crate::state::State;
 
 /// A restore in progress, which writes a backup's checkpoint into the checkpoint directory of a
-/// member that has never run. The member has no checkpoint until [`Replay::finish`] has returned.
+/// member that has never run. The member has no checkpoint until [`FirstCheckpoint::write`].
 pub struct Restore<M, D: Disk> {
     checkpoints: CheckpointWorker<D>,
     state: State<M>,
@@ -32,12 +32,7 @@ impl<M: StateMachine, D: Disk> Restore<M, D> {
     /// storage is not empty.
     pub fn begin(checkpoint_disk: D, machine: M) -> Result<Self, RecoveryError> {
         let mut state = State::new(machine, Index(0));
-        let (checkpoints, newest) = CheckpointWorker::open(checkpoint_disk, 0, &mut state)?;
-        if newest.is_some() || state.has_stored(Index(1)) {
-            return Err(RecoveryError::Mismatch(
-                "the data directory or the state machine's storage is not empty".to_owned(),
-            ));
-        }
+        let checkpoints = open_empty(checkpoint_disk, &mut state)?;
         Ok(Restore { checkpoints, state, offset: 0, level: FeatureLevel(M::FEATURE_LEVEL) })
     }
 
@@ -124,6 +119,13 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
         self.state.cluster.log_hash
     }
 
+    /// Whether the state contradicts a hash that the old cluster has recorded for it. An unknown
+    /// hash contradicts nothing.
+    pub fn differs_from(&self, state_hash: Option<u64>) -> bool {
+        let own_hash = self.state.position().and_then(|position| position.state_hash);
+        state_hash.zip(own_hash).is_some_and(|(theirs, own)| theirs != own)
+    }
+
     /// Applies the next entry of the backup's log.
     ///
     /// # Errors
@@ -163,23 +165,65 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
         Ok(self)
     }
 
-    /// Writes the state as the first checkpoint of a new cluster with the given configuration.
+    /// Ends the replay, and turns the state into that of a new cluster.
+    pub fn finish(self) -> FirstCheckpoint<M, D> {
+        let Replay { checkpoints, mut state, snapshot, .. } = self;
+        let last_included = first_after(snapshot.last_included);
+        (state.applied_index, state.cluster) =
+            (last_included.index, state.cluster.for_new_cluster());
+        FirstCheckpoint { checkpoints, state, snapshot: Snapshot { last_included, ..snapshot } }
+    }
+}
+
+/// The state with which a restored cluster begins, before it is written.
+#[must_use]
+pub struct FirstCheckpoint<M, D: Disk> {
+    checkpoints: CheckpointWorker<D>,
+    state: State<M>,
+    snapshot: Snapshot,
+}
+
+impl<M: StateMachine, D: Disk> FirstCheckpoint<M, D> {
+    /// Treats `machine` as the result of entry 1. `term` is the term of the cluster that the state
+    /// comes from, or 0.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be opened or already has a checkpoint, or if the machine's own
+    /// storage has applied later entries.
+    pub fn import(checkpoint_disk: D, machine: M, term: Term) -> Result<Self, RecoveryError> {
+        let mut state = State::new(machine, Index(1));
+        let checkpoints = open_empty(checkpoint_disk, &mut state)?;
+        let last_included =
+            EntryId { index: Index(1), ..first_after(EntryId::new(Index(0), term)) };
+        let snapshot = Snapshot { last_included, ..Snapshot::default() };
+        Ok(FirstCheckpoint { checkpoints, state, snapshot })
+    }
+
+    /// Writes the checkpoint durably, with the configuration of the new cluster.
     ///
     /// # Errors
     ///
     /// Fails if the checkpoint cannot be written.
-    pub fn finish(self, configuration: Configuration) -> Result<(), RecoveryError> {
-        let Replay { mut checkpoints, mut state, snapshot, .. } = self;
-        let last_included = first_after(snapshot.last_included);
-        (state.applied_index, state.cluster) =
-            (last_included.index, state.cluster.for_new_cluster());
-        take_checkpoint(
-            &mut checkpoints,
-            Snapshot { last_included, configuration, ..snapshot },
-            state,
-        )
-        .map(drop)
+    pub fn write(self, configuration: Configuration) -> Result<(), RecoveryError> {
+        let FirstCheckpoint { mut checkpoints, state, snapshot } = self;
+        take_checkpoint(&mut checkpoints, Snapshot { configuration, ..snapshot }, state).map(drop)
     }
+}
+
+/// Opens the checkpoint directory of a member that has never run.
+fn open_empty<M: StateMachine, D: Disk>(
+    disk: D,
+    state: &mut State<M>,
+) -> Result<CheckpointWorker<D>, RecoveryError> {
+    let next = state.applied_index.next();
+    let (checkpoints, newest) = CheckpointWorker::open(disk, 0, state)?;
+    if newest.is_some() || state.has_stored(next) {
+        return Err(RecoveryError::Mismatch(
+            "the data directory or the state machine's storage is not empty".to_owned(),
+        ));
+    }
+    Ok(checkpoints)
 }
 
 #[cfg(test)]

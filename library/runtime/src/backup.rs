@@ -1,26 +1,29 @@
-//! Backups: a member's checkpoint as one stream, from which a new cluster can be restored.
+//! Backups: a base snapshot as one stream, from which a new cluster can be restored.
 //!
 //! ```text
 //! backup = "TENUREBK" version:4 header-frame data-frame… empty-frame
 //! frame  = length:4 checksum:4 payload
-//! header = id:8 index:8 term:8 time:8 name-of-the-state-machine
+//! header = id:8 manifest
 //! ```
 //!
 //! Numbers are little endian. A frame's checksum is the CRC32C of all lengths and payloads up to
 //! and including its own. The data frames contain the checkpoint in the form in which it is sent to
 //! a follower without any state.
 
+pub(crate) mod manifest;
+
 use std::io;
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes};
-use tenure_raft::{ClusterTime, Entry, EntryId, Index, Snapshot, Term};
-use tenure_replica::identity::InitialState;
-use tenure_replica::{BackupProgress, Failure, Restore, StateMachine};
+use bytes::{Buf, Bytes};
+use tenure_disk::AnyDisk;
+use tenure_raft::{ClusterTime, Entry, EntryId, Index};
+use tenure_replica::{BackupProgress, Failure, FirstCheckpoint, Restore, StateMachine};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{MutexGuard, mpsc};
 
-use crate::bootstrap::open::prepare_restore;
+use self::manifest::Manifest;
+use crate::bootstrap::open::restore_member;
 use crate::error::StartError;
 use crate::event_loop::backups::{CHUNK_BYTES, CheckpointChunk, ChunkRequest, EntriesRequest};
 use crate::event_loop::requests::Request;
@@ -93,12 +96,11 @@ impl<M: StateMachine> Member<M> {
         let mut checkpoint = self.read_checkpoint().await?;
         let id = self.host().random();
         let mut frames = Frames::default();
-        let CheckpointChunk { snapshot, mut chunk, .. } = checkpoint.next().await?;
-        let EntryId { index, term } = snapshot.last_included;
-        let info =
-            BackupInfo { id, index, term: term.0, time: snapshot.time, state_machine: M::name() };
+        let CheckpointChunk { snapshot, position, mut chunk } = checkpoint.next().await?;
+        let state_hash = position.and_then(|position| position.state_hash);
+        let manifest = Manifest { snapshot, state_hash, state_machine: M::name() };
         out.write_all(PREFIX).await?;
-        frames.write(&mut out, &info.encode()).await?;
+        frames.write(&mut out, &[&id.to_le_bytes()[..], &manifest.encode()].concat()).await?;
         frames.write(&mut out, &chunk.data).await?;
         while !chunk.done {
             chunk = checkpoint.next().await?.chunk;
@@ -106,7 +108,7 @@ impl<M: StateMachine> Member<M> {
         }
         frames.write(&mut out, &[]).await?;
         out.flush().await?;
-        Ok(info)
+        Ok(BackupInfo::new(id, &manifest))
     }
 
     /// Returns a reader for a checkpoint that includes every command whose proposal completed
@@ -200,15 +202,9 @@ pub async fn restore<M: StateMachine>(
 ) -> Result<BackupInfo, StartError> {
     options.check()?;
     let mut frames = Frames::default();
-    let info = frames.read_header(&mut backup).await.map_err(StartError::Backup)?;
-    if info.state_machine != M::name() {
-        let why = format!(
-            "it is a backup of the state machine {:?}, not of {:?}",
-            info.state_machine,
-            M::name()
-        );
-        return Err(StartError::Backup(io::Error::other(why)));
-    }
+    let (id, manifest) = frames.read_header(&mut backup).await.map_err(StartError::Backup)?;
+    manifest.check_machine::<M>()?;
+    let info = BackupInfo::new(id, &manifest);
     let (chunks, received) = mpsc::channel(1);
     let read = async move {
         loop {
@@ -220,59 +216,41 @@ pub async fn restore<M: StateMachine>(
             }
         }
     };
-    let (read, written) = tokio::join!(
-        read,
-        options.host.off_thread(write(options.clone(), machine, info.clone(), received))
-    );
+    let own = options.clone();
+    let write = async move {
+        restore_member(&own, id, |disk| load(disk, machine, manifest, received)).await
+    };
+    let (read, written) = tokio::join!(read, options.host.off_thread(write));
     read.map_err(StartError::Backup).and(written).map(|()| info)
 }
 
-/// Writes the restored data directory from the backup's data frames. An empty chunk marks the end
-/// of the backup.
-async fn write<M: StateMachine>(
-    options: Options,
+/// Loads the state from the backup's data frames. An empty chunk marks the end of the backup.
+async fn load<M: StateMachine>(
+    checkpoint_disk: AnyDisk,
     machine: M,
-    info: BackupInfo,
+    manifest: Manifest,
     mut chunks: mpsc::Receiver<Bytes>,
-) -> Result<(), StartError> {
-    let (checkpoint_disk, founders) =
-        prepare_restore::<M>(&options, InitialState::Restored(info.id)).await?;
+) -> Result<FirstCheckpoint<M, AnyDisk>, StartError> {
     let mut restore = Restore::begin(checkpoint_disk, machine)?;
-    while let Some(chunk) = chunks.recv().await {
-        if chunk.is_empty() {
-            let last_included = EntryId::new(info.index, Term(info.term));
-            let snapshot = Snapshot { last_included, time: info.time, ..Snapshot::default() };
-            return Ok(restore.load(snapshot)?.finish(founders)?);
+    loop {
+        match chunks.recv().await {
+            Some(chunk) if chunk.is_empty() => break,
+            Some(chunk) => restore.push(&chunk)?,
+            None => return Err(StartError::Backup(invalid("it is incomplete"))),
         }
-        restore.push(&chunk)?;
     }
-    Err(StartError::RestoreIncomplete { data_dir: options.data_dir })
+    let replay = restore.load(manifest.snapshot)?;
+    if replay.differs_from(manifest.state_hash) {
+        return Err(StartError::Backup(invalid("the loaded state differs from the saved state")));
+    }
+    Ok(replay.finish())
 }
 
 impl BackupInfo {
-    fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        for number in [self.id, self.index.0, self.term, self.time.0] {
-            out.put_u64_le(number);
-        }
-        out.extend(self.state_machine.as_bytes());
-        out
-    }
-
-    fn decode(mut input: &[u8]) -> Option<BackupInfo> {
-        let id = input.try_get_u64_le().ok()?;
-        // The new cluster continues from these values, so they must leave room for growth.
-        let mut number = || input.try_get_u64_le().ok().filter(|&number| number < 1 << 62);
-        let index = Index(number()?);
-        let term = number()?;
-        let time = ClusterTime(number()?);
-        Some(BackupInfo {
-            id,
-            index,
-            term,
-            time,
-            state_machine: String::from_utf8(input.to_vec()).ok()?,
-        })
+    fn new(id: u64, Manifest { snapshot, state_machine, .. }: &Manifest) -> BackupInfo {
+        let EntryId { index, term } = snapshot.last_included;
+        let state_machine = state_machine.clone();
+        BackupInfo { id, index, term: term.0, time: snapshot.time, state_machine }
     }
 }
 
@@ -313,13 +291,18 @@ impl Frames {
     async fn read_header(
         &mut self,
         input: &mut (impl AsyncRead + Unpin),
-    ) -> io::Result<BackupInfo> {
+    ) -> io::Result<(u64, Manifest)> {
         let mut prefix = [0; PREFIX.len()];
         input.read_exact(&mut prefix).await.map_err(explain)?;
         if prefix != *PREFIX {
             return Err(invalid("it is not a backup, or is from a newer or a development build"));
         }
-        BackupInfo::decode(&self.read(input).await?).ok_or_else(|| invalid("it is damaged"))
+        let mut header = self.read(input).await?;
+        header
+            .try_get_u64_le()
+            .ok()
+            .zip(Manifest::decode(&header))
+            .ok_or_else(|| invalid("it is damaged"))
     }
 }
 

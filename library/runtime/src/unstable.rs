@@ -4,8 +4,9 @@
 pub use tenure_replica::{ClusterEvent, MemberChange, Notice, Replica};
 
 pub use crate::backup::CheckpointReader;
+pub use crate::backup::manifest::Manifest;
 pub use crate::bootstrap::inherit;
-pub use crate::bootstrap::open::{check_format, prepare_restore, restore_state};
+pub use crate::bootstrap::open::{check_format, restore_member};
 pub use crate::event_loop::backups::CheckpointChunk;
 pub use crate::host::{ThreadWork, first_panic};
 pub use crate::observer::{Dropper, Observer};

@@ -6,6 +6,7 @@
 #![warn(missing_docs)]
 
 mod command;
+mod import;
 pub mod lock;
 mod machine;
 mod renewals;
@@ -14,6 +15,7 @@ mod view;
 pub mod zookeeper;
 
 pub use command::Proposal;
+pub use import::Import;
 pub use machine::{Compacted, Kv, Written};
 pub use renewals::{KeptAlive, RenewalBatch, Renewals};
 pub use values::{Salvaged, UnreadableValue, ValueCache, ValueOptions, ValueStatus};

@@ -2,7 +2,7 @@
 //! backup.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Seek, Write};
+use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
 use tempfile::TempDir;
@@ -13,7 +13,9 @@ use tenure_replica::{Replay, Restore};
 use tenure_runtime::StartError;
 use tenure_store::{Cursor, Snapshot};
 
-use crate::config::imitates_next_release;
+use crate::config::{Config, imitates_next_release};
+use crate::error::ServeError;
+use crate::restore::{Keep, restore_replayed};
 
 /// While a backup is replayed, large values are moved from memory to files whenever they add up to
 /// this many bytes.
@@ -80,16 +82,27 @@ impl Recovered {
         self.replay.state().machine().store().snapshot()
     }
 
-    /// Writes the state to the empty `file` as an etcd snapshot, and rewinds the file.
+    /// Creates the data directory of a new member with this state.
+    ///
+    /// # Errors
+    ///
+    /// Fails for the same reasons as [`restore_replayed`].
+    pub async fn restore(self, config: &Config, keep: Keep) -> Result<(), ServeError> {
+        let state = self.state();
+        let term = self.replay.last().term;
+        // This frees memory. The temporary directory stays until its values are copied.
+        drop(self.replay);
+        restore_replayed(config, state, term, keep).await
+    }
+
+    /// Writes the state to the empty `file` as an etcd snapshot.
     ///
     /// # Errors
     ///
     /// Fails if a value cannot be read, or if the file cannot be written.
     pub fn write_snapshot(&self, file: &mut File) -> io::Result<()> {
-        let mut out = BufWriter::with_capacity(1 << 20, &mut *file);
+        let mut out = BufWriter::with_capacity(1 << 20, file);
         tenure_etcd::write_snapshot(&self.state(), self.replay.last().term.0, &mut out)?;
-        out.flush()?;
-        drop(out);
-        file.rewind()
+        out.flush()
     }
 }

@@ -13,6 +13,7 @@ mod flag_names;
 mod listeners;
 mod memory;
 mod offline;
+mod restore;
 mod salvage;
 mod serve;
 
@@ -23,8 +24,9 @@ pub use flag_names::FLAG_NAMES;
 pub use listeners::ListenError;
 pub use memory::available_memory_bytes;
 pub use offline::{initialize, read_log_end};
+pub use restore::{Keep, check_restorable, restore, restore_replayed};
 pub use salvage::salvage;
-pub use serve::{OnStart, check_restorable, restore, serve, serve_with};
+pub use serve::{OnStart, serve, serve_with};
 pub use tenure_etcd::{API_VERSION, OnLogLevel, RestoreError, RestoreOptions, VERSION};
 pub use tenure_kv::Salvaged;
 pub use tenure_net::tls::{TlsError, TlsProtocol, TlsSettings};

@@ -1,18 +1,16 @@
 //! Starts a member, runs it, and stops it cleanly.
 
-use std::fs::File;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_etcd::{OnLogLevel, RestoreOptions, Scope, VERSION};
+use tenure_etcd::{OnLogLevel, Scope, VERSION};
 use tenure_kv::{Kv, ValueOptions};
 use tenure_migrate::{EtcdLock, Layout, Migration, Settings};
 use tenure_net::tls::{Tls, TlsSettings};
 use tenure_net::{Listener, Url};
 use tenure_runtime::unstable::{Recovered, check_format, first_panic};
-use tenure_runtime::{StartError, Term};
 use tenure_service::admission::fd_budget::FdBudget;
 use tenure_service::{Jwt, OnPhase, Phase, Running};
 use tenure_zookeeper::{Address, ClientAuth};
@@ -357,49 +355,6 @@ async fn stop(
     );
     clients.shutdown().await;
     Ok(end.map(|()| then)?)
-}
-
-/// Creates the data directory of a new member from a snapshot file.
-///
-/// `config` determines the cluster that the member belongs to. All members of that cluster must be
-/// restored from the same file, with the same options.
-///
-/// # Errors
-///
-/// The future fails if [`check_restorable`] does, if the snapshot cannot be read, or if the data
-/// directory cannot be written.
-pub fn restore(
-    config: &Config,
-    file: File,
-    options: RestoreOptions,
-) -> Pin<Box<dyn Future<Output = Result<(), ServeError>> + '_>> {
-    // Boxed for the same reason as `serve`.
-    Box::pin(async move {
-        check_restorable(config)?;
-        let (machine, term) = tenure_etcd::read_snapshot(file, options)?;
-        tenure_runtime::unstable::restore_state(&config.member_options(), machine, Term(term))
-            .await?;
-        if config.host.is_simulated() { Ok(()) } else { Ok(config.layout().keep_etcd_out()?) }
-    })
-}
-
-/// Checks that a snapshot can be restored with these settings.
-///
-/// # Errors
-///
-/// Fails if the settings do not describe a new member, or if its directories are in use.
-pub fn check_restorable(config: &Config) -> Result<(), ServeError> {
-    if !config.host.is_simulated() {
-        if !config.layout().is_empty() {
-            return Err(StartError::NotEmpty { data_dir: config.data_dir.clone() }.into());
-        }
-        if let Some(wal_dir) = config.wal_dir.clone()
-            && config.layout().belongs_to_etcd()
-        {
-            return Err(StartError::NotEmpty { data_dir: wal_dir }.into());
-        }
-    }
-    Ok(config.check_bootstrap()?)
 }
 
 async fn all(tasks: &mut JoinSet<()>) {

@@ -1,7 +1,6 @@
 //! `tenure backup restore`: point-in-time restore.
 //!
-//! A restore to a data directory goes through a temporary snapshot file, so it has the same effect
-//! on clients as `tenure snapshot restore`.
+//! A restore to a data directory has the same effect on clients as `tenure snapshot restore`.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -12,7 +11,7 @@ use tenure_api::pb::mvccpb::KeyValue;
 use tenure_backup::Target;
 use tenure_ctl::options::Options;
 use tenure_ctl::{KeyRestore, MemberArguments};
-use tenure_server::{Recovered, RestoreOptions};
+use tenure_server::{Keep, Recovered};
 use tenure_store::{RangeRequest, Snapshot};
 
 use super::progress::Progress;
@@ -104,31 +103,29 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
         let prefix = prefix.into_vec();
         return key_restore.run(&connection, &prefix, &mut pairs(&state, &prefix)).await;
     }
-    let cannot_write = |error: std::io::Error| format!("cannot write the snapshot: {error}");
-    let directory = output.as_deref().map_or(work_dir, nearest_directory);
-    let mut file = tempfile::NamedTempFile::with_prefix_in("tenure-snapshot-", &directory)
-        .map_err(cannot_write)?;
-    recovered.write_snapshot(file.as_file_mut()).map_err(cannot_write)?;
-    drop((state, recovered));
+    drop(state);
     if let Some(output) = output {
-        file.as_file().sync_all().map_err(cannot_write)?;
-        file.persist_noclobber(&output).map_err(|error| cannot_write(error.error))?;
-        std::fs::File::open(directory)
-            .and_then(|directory| directory.sync_all())
-            .map_err(cannot_write)?;
+        save(&recovered, &output).map_err(|error| format!("cannot write the snapshot: {error}"))?;
         return print(&format!(
             "saved {}: restore it with `tenure snapshot restore`\n",
             output.display()
         ));
     }
     let config = config.expect("there is one destination");
-    let options = RestoreOptions {
-        keep_revisions: member.keep_revisions,
-        keep_leases: member.keep_leases,
-        ..RestoreOptions::default()
-    };
-    crate::restore::write(&config, file.into_file(), options).await?;
+    let keep = Keep { revisions: member.keep_revisions, leases: member.keep_leases };
+    recovered.restore(&config, keep).await.map_err(|error| error.to_string())?;
+    crate::restore::print_next_step(&config);
     print(&format!("restore the other members with --to {}\n", moment.point))
+}
+
+/// Creates the snapshot file `output`, atomically and durably.
+fn save(recovered: &Recovered, output: &Path) -> std::io::Result<()> {
+    let directory = nearest_directory(output);
+    let mut file = tempfile::NamedTempFile::with_prefix_in("tenure-snapshot-", &directory)?;
+    recovered.write_snapshot(file.as_file_mut())?;
+    file.as_file().sync_all()?;
+    file.persist_noclobber(output)?;
+    std::fs::File::open(directory)?.sync_all()
 }
 
 /// Returns `path` if it is a directory, or else its closest existing ancestor. Temporary files are

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use tenure_kv::Kv;
 use tenure_runtime::unstable::inherit::read_stopped;
-use tenure_runtime::{Host, Options};
-use tenure_server::RestoreOptions;
+use tenure_runtime::{Host, Options, Term};
+use tenure_server::{Config, Keep, RestoreOptions, ServeError, restore_replayed};
 use tenure_store::Snapshot;
 use tenure_workload::Client;
 use tokio::task::JoinSet;
@@ -232,16 +232,26 @@ impl Recovery {
     }
 
     async fn restore(&self, servers: &[Rc<Server>], backup: &File, history: &'static str) {
+        let create = async |config: &Config| {
+            let mut file = backup.try_clone().expect("a descriptor");
+            file.rewind().expect("a file");
+            tenure_server::restore(config, file, RestoreOptions::default()).await
+        };
+        self.restore_with(servers, create, history).await;
+    }
+
+    async fn restore_with(
+        &self,
+        servers: &[Rc<Server>],
+        create: impl AsyncFn(&Config) -> Result<(), ServeError>,
+        history: &'static str,
+    ) {
         for server in servers {
             wipe(from_ref(server)).await;
             tracing::info!("operator: restores {history} to {}", server.name());
             server.join_existing.set(false);
             server.force_new_cluster.set(false);
-            let mut file = backup.try_clone().expect("a descriptor");
-            file.rewind().expect("a file");
-            tenure_server::restore(&server.config(), file, RestoreOptions::default())
-                .await
-                .expect("an empty directory");
+            create(&server.config()).await.expect("an empty directory");
             server.is_healthy.set(true);
             // A member that is restored after the others have started catches up with them, so it
             // has no floor of its own.
@@ -467,7 +477,11 @@ impl Recovery {
         };
         // The operator checks the backup before wiping anything.
         if let Some(restored) = restored {
-            self.restore(servers, &snapshot_file(&restored.state, restored.term), ORIGINAL).await;
+            let create = async |config: &Config| {
+                let state = restored.state.clone();
+                restore_replayed(config, state, Term(restored.term), Keep::default()).await
+            };
+            self.restore_with(servers, create, ORIGINAL).await;
             self.expect(servers, None);
         }
         despite_faults(&self.cluster, start(&self.cluster, servers)).await;

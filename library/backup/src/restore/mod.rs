@@ -9,15 +9,14 @@ mod locate;
 use futures_util::stream::{self, Stream, StreamExt};
 use tenure_disk::Disk;
 use tenure_raft::Entry;
-use tenure_replica::identity::InitialState;
-use tenure_replica::{Position, Replay, Restore};
-use tenure_runtime::unstable::prepare_restore;
+use tenure_replica::{Replay, Restore};
+use tenure_runtime::unstable::{Manifest, restore_member};
 use tenure_runtime::{Options, StartError, StateMachine};
 
 use crate::archive::Archive;
 use crate::catalog::{Catalog, Range};
 use crate::error::{ArchiveError, ObjectError};
-use crate::format::{Log, Manifest};
+use crate::format::Log;
 use crate::names::{BaseName, LogName, Name, Object};
 use crate::point::{Moment, Point, Target, Timeline, Timestamp};
 
@@ -174,13 +173,11 @@ impl Archive {
             let id = point.timeline.0
                 ^ u64::from(point.hash.unwrap_or(0))
                 ^ point.index.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-            let (disk, founders) = prepare_restore::<M>(&own, InitialState::Restored(id)).await?;
-            archive
-                .replay(&plan, Restore::begin(disk, machine)?, &mut ())
-                .await?
-                .0
-                .finish(founders)?;
-            Ok(point)
+            let load = |disk| async move {
+                let restore = Restore::begin(disk, machine)?;
+                archive.replay(&plan, restore, &mut ()).await.map(|(replay, _)| replay.finish())
+            };
+            restore_member(&own, id, load).await.map(|()| point)
         };
         options.host.off_thread(restore).await
     }
@@ -221,7 +218,7 @@ impl Archive {
         let total = base.parts as usize + log.len();
         let mut replayer =
             Replayer { replay: restore.load(manifest.snapshot)?, time: base.time, plan };
-        if replayer.differs_from(manifest.state_hash) {
+        if replayer.replay.differs_from(manifest.state_hash) {
             return Err(plan.failure(Object::Base(base), ObjectError::Diverged, None));
         }
         observer.on_loaded(replayer.replay.state().machine());
@@ -308,14 +305,7 @@ impl Archive {
             .get_manifest(directory, base)
             .await
             .map_err(|why| plan.failure(Object::Base(base), why, None))?;
-        if manifest.state_machine != M::name() {
-            let why = format!(
-                "it is a backup of the state machine {:?}, not of {:?}",
-                manifest.state_machine,
-                M::name()
-            );
-            return Err(StartError::Backup(std::io::Error::other(why)).into());
-        }
+        manifest.check_machine::<M>()?;
         let mut parts = self
             .download((0..base.parts).map(|number| Name(directory, base.part(number))).collect());
         for number in 0..base.parts {
@@ -377,12 +367,6 @@ impl<M: StateMachine, D: Disk> Replayer<'_, M, D> {
         }
     }
 
-    fn differs_from(&self, state_hash: Option<u64>) -> bool {
-        let own_hash =
-            self.replay.state().position().and_then(|Position { state_hash, .. }| state_hash);
-        state_hash.zip(own_hash).is_some_and(|(theirs, own)| theirs != own)
-    }
-
     fn is_done(&self) -> bool {
         match self.plan.target {
             Target::Cursor { first, .. } => self.replay.cursor() >= first,
@@ -414,7 +398,7 @@ impl<M: StateMachine, D: Disk> Replayer<'_, M, D> {
             self.time = span.latest;
             observer.on_applied(&entry, self.time, self.replay.state().machine());
         }
-        if self.differs_from(log.state_hash) {
+        if self.replay.differs_from(log.state_hash) {
             return Err(failure(ObjectError::Diverged));
         }
         Ok(())

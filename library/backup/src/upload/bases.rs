@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use tenure_runtime::unstable::CheckpointChunk;
+use tenure_runtime::unstable::Manifest;
 use tenure_runtime::{BackupError, StateMachine};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -17,7 +18,6 @@ use super::writer::Writer;
 use crate::bucket::within;
 use crate::catalog::{Branch, HashCache};
 use crate::error::ObjectError;
-use crate::format::Manifest;
 use crate::listing::Listing;
 use crate::names::{BaseId, BaseName, LogName, Name, Object};
 

@@ -4,11 +4,11 @@
 use tenure_disk::{AnyDisk, clear_leftovers, keep_space};
 use tenure_net::Url;
 use tenure_net::tls::Tls;
-use tenure_raft::{Configuration, Index, NodeId, Term, Time};
+use tenure_raft::{Configuration, Index, NodeId, Time};
 use tenure_replica::identity::{BootstrapFlags, InitialState, owner_named_by};
 use tenure_replica::{
-    CheckpointWorker, IdentityError, MemberInfo, MemberRecord, RecoveryError, Start, Started,
-    State, StateMachine, begin_with, opaque_paths, prepare_log, recover,
+    CheckpointWorker, FirstCheckpoint, IdentityError, MemberInfo, MemberRecord, RecoveryError,
+    Start, Started, State, StateMachine, opaque_paths, prepare_log, recover,
 };
 
 use crate::bootstrap::directories::Directories;
@@ -116,36 +116,33 @@ fn was_refused(record: &MemberRecord) -> bool {
     record.fault.is_some()
 }
 
-/// Like [`restore`](crate::restore), but for a state that was read from another format. The new
-/// cluster treats the state as the result of entry 1. `term` is the term of the cluster that the
-/// state comes from. Members reject each other unless they were restored with the same `term` and
-/// the same [state hash](StateMachine::state_hash).
+/// Creates the data directory of a member of a restored cluster. Every restore ends here.
+///
+/// `load` gets the empty checkpoint directory, and builds the state. `hash` identifies that state:
+/// members reject each other unless they were restored with the same value.
 ///
 /// # Errors
 ///
-/// Fails if the data directory already has a member's data or cannot be written, or if the options
-/// do not describe a valid initial cluster.
-pub async fn restore_state<M: StateMachine>(
+/// Fails if `load` does, if the data directory already has a member's data or cannot be written, or
+/// if the options do not describe a valid initial cluster. A partly restored member does not start,
+/// but the restore can be repeated.
+pub async fn restore_member<M, E, F>(
     options: &Options,
-    machine: M,
-    term: Term,
-) -> Result<(), StartError> {
-    if options.host.exists(&Directories::new(options).member) == Some(true) {
-        return Err(StartError::NotEmpty { data_dir: options.data_dir.clone() });
-    }
-    let initial_state = InitialState::Restored(machine.state_hash().unwrap_or_default() ^ term.0);
-    let (checkpoint_disk, founders) = prepare_restore::<M>(options, initial_state).await?;
-    Ok(begin_with(checkpoint_disk, machine, term, founders)?)
+    hash: u64,
+    load: impl FnOnce(AnyDisk) -> F,
+) -> Result<(), E>
+where
+    M: StateMachine,
+    E: From<StartError>,
+    F: Future<Output = Result<FirstCheckpoint<M, AnyDisk>, E>>,
+{
+    let (disk, founders) = prepare_restore::<M>(options, InitialState::Restored(hash)).await?;
+    Ok(load(disk).await?.write(founders).map_err(StartError::from)?)
 }
 
 /// Creates the data directory of a restored member, except for its checkpoint. Returns the
 /// checkpoint directory, and the configuration of the new cluster.
-///
-/// # Errors
-///
-/// Fails if the data directory already has a member's data or cannot be written, or if the options
-/// do not describe a valid initial cluster.
-pub async fn prepare_restore<M: StateMachine>(
+async fn prepare_restore<M: StateMachine>(
     options: &Options,
     initial_state: InitialState,
 ) -> Result<(AnyDisk, Configuration), StartError> {

@@ -1,10 +1,13 @@
 //! Tests of backups, and of the clusters that are restored from them.
 
+use std::io;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tenure_runtime::testing::Cluster;
-use tenure_runtime::{Context, Member, StartError, StateMachine, restore};
+use tenure_runtime::{
+    Context, Member, SnapshotReader, SnapshotWriter, StartError, StateMachine, restore,
+};
 use tokio::io::AsyncReadExt;
 use tokio::time::{sleep, timeout};
 
@@ -24,6 +27,31 @@ impl StateMachine for Texts {
     }
 
     tenure_runtime::serde_snapshots!();
+}
+
+/// A state machine with a bug: its snapshots omit the sum.
+#[derive(Default)]
+struct Forgetful(u64);
+
+impl StateMachine for Forgetful {
+    type Command = u64;
+    type Output = ();
+
+    fn apply(&mut self, _: &mut Context, amount: &u64) {
+        self.0 += amount;
+    }
+
+    fn save(&self, _: &mut SnapshotWriter<'_>) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn load(&mut self, _: &mut SnapshotReader<'_>) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn state_hash(&self) -> Option<u64> {
+        Some(self.0)
+    }
 }
 
 async fn backup_of<M: StateMachine>(member: &Member<M>) -> Vec<u8> {
@@ -86,6 +114,18 @@ async fn a_member_from_another_backup_serves_nothing() {
     sleep(Duration::from_secs(30)).await;
     assert!(members[2].read(|counter| counter.0).await.is_err());
     assert_eq!(propose(&members[1], 1).await, 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_state_must_have_the_hash_of_the_saved_state() {
+    let old = Cluster::new(1, 1).start(0, Forgetful::default()).await.unwrap();
+    // State hashes are recorded only once the first leader has begun the history.
+    sleep(Duration::from_secs(1)).await;
+    propose(&old, 5).await;
+    let backup = backup_of(&old).await;
+    let cluster = Cluster::new(2, 1);
+    let error = restore(&cluster.options(0), Forgetful::default(), &backup[..]).await.unwrap_err();
+    assert!(error.to_string().contains("differs from the saved state"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,6 @@
 //! The file may be larger than memory. Large values stay in the file until the member's first
 //! checkpoint copies them.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -16,20 +15,16 @@ use tenure_api::pb::authpb::{self, permission::Type};
 use tenure_api::pb::etcdserverpb::{AlarmMember, AlarmType};
 use tenure_api::pb::mvccpb::KeyValue;
 use tenure_bolt::{BoltError, read, read_with_offsets};
-use tenure_kv::Kv;
-use tenure_store::checkpoint::{CheckpointError, Imported, import};
+use tenure_kv::{Import, Kv};
+use tenure_store::checkpoint::{CheckpointError, Imported};
 use tenure_store::znodes::Tree;
 use tenure_store::{
-    Alarm, AlarmKind, Event, EventKind, LARGE_VALUE_BYTES, Permission, Revision, StoredValue,
-    Value, ValueFile, ValueRef, is_movable,
+    Alarm, AlarmKind, Event, EventKind, Permission, Revision, StoredValue, Value, ValueFile,
+    ValueRef,
 };
 
 use crate::backup::save::{Lease, Role, User, ZNODES_BUCKET};
 
-/// The number of key-value records after which a restore starts to save memory. Up to this number,
-/// only large values are left in the snapshot file instead of being loaded. Beyond it, so are the
-/// medium-sized values of keys without a lease.
-const SMALL_STATE_RECORDS: usize = 20_000;
 /// Maximum revision after `--bump-revision`: half of the largest revision that a checkpoint may
 /// have.
 const MAX_BUMPED_REVISION: i64 = 1 << 61;
@@ -145,9 +140,6 @@ pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<(Kv, u64), R
     })?;
     let term = term.ok_or(RestoreError::Record { bucket: "meta" })?;
     let jump_revision = !options.keep_revisions;
-    // The revision jump compacts the history anyway, so the history is not imported.
-    let options =
-        RestoreOptions { mark_compacted: options.mark_compacted || jump_revision, ..options };
     Ok((load(file, options, Imported { tree, jump_revision, ..Imported::default() })?, term))
 }
 
@@ -194,7 +186,7 @@ fn load(file: File, options: RestoreOptions, rest: Imported) -> Result<Kv, Resto
     let mut pairs = Vec::new();
     let mut is_valid = true;
     read_with_offsets(&file, "key", |key, pair, offset| {
-        match record(&key, pair.clone(), records.len() < SMALL_STATE_RECORDS) {
+        match record(&key, pair.clone(), records.len()) {
             Some((revision, event)) => {
                 pairs.extend(matches!(event.kv.value, Value::Stored(_)).then_some((
                     revision,
@@ -217,13 +209,10 @@ fn load(file: File, options: RestoreOptions, rest: Imported) -> Result<Kv, Resto
     if options.mark_compacted {
         compact_revision = now;
     }
-    let records = compacted(records, compact_revision);
-    let mut store = import(now, compact_revision, records, leases_and_users(&file, rest)?)
-        .map_err(RestoreError::Keys)?;
-    if !options.keep_leases {
-        store.fence_leases();
-    }
-    Ok(Kv::restored(store, Arc::new(LargeValues { file, pairs })))
+    let rest = leases_and_users(&file, rest)?;
+    let values = Arc::new(LargeValues { file, pairs });
+    let import = Import { revision: now, compact_revision, records, values, rest };
+    import.into_machine(options.keep_leases).map_err(RestoreError::Keys)
 }
 
 /// Verifies the checksum that follows the database.
@@ -259,7 +248,7 @@ fn revision(key: &[u8]) -> Option<(Revision, bool)> {
     Some((revision, mark == b"t"))
 }
 
-fn record(key: &[u8], value: Bytes, is_small_state: bool) -> Option<(Revision, Event)> {
+fn record(key: &[u8], value: Bytes, position: usize) -> Option<(Revision, Event)> {
     let (revision, is_deletion) = revision(key)?;
     let KeyValue { key, create_revision, version, value, lease, .. } =
         KeyValue::decode(value).ok()?;
@@ -271,33 +260,13 @@ fn record(key: &[u8], value: Bytes, is_small_state: bool) -> Option<(Revision, E
         if key.is_empty() { (mod_revision, 1) } else { (create_revision, version) };
     // The key and the value are copied: as slices they would keep their whole page in memory.
     let key = Bytes::copy_from_slice(&key);
-    let value = if value.len() < LARGE_VALUE_BYTES
-        && (is_small_state || !is_movable(value.len(), lease != 0))
-    {
-        value.to_vec().into()
-    } else {
+    let value = if Import::leaves_in_source(position, value.len(), lease != 0) {
         Value::Stored(StoredValue { reference: ValueRef::new(revision, &value), file: None })
+    } else {
+        value.to_vec().into()
     };
     let kv = tenure_store::KeyValue { key, create_revision, mod_revision, version, value, lease };
     Some((revision, Event { kind, kv }))
-}
-
-/// Removes the records that a compaction at `compact_revision` deletes. etcd may not have finished
-/// its last compaction when the snapshot was taken.
-fn compacted(mut records: Vec<(Revision, Event)>, compact_revision: i64) -> Vec<(Revision, Event)> {
-    let mut newest = BTreeMap::new();
-    for (revision, event) in
-        records.iter().take_while(|(revision, _)| revision.main <= compact_revision)
-    {
-        newest.insert(event.kv.key.clone(), *revision);
-    }
-    let is_left = |(revision, event): &(Revision, Event)| {
-        let is_newest = || newest.get(&event.kv.key) == Some(revision);
-        let is_seen = event.kind == EventKind::Put || revision.main == compact_revision;
-        revision.main > compact_revision || is_newest() && is_seen
-    };
-    records.retain(is_left);
-    records
 }
 
 /// Reads the leases, roles, users and authentication settings into `imported`.

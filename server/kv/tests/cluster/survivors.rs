@@ -4,7 +4,7 @@
 use tenure_disk::MemoryDisk;
 use tenure_kv::{Kv, KvReplica, Written};
 use tenure_raft::{Configuration, Learner, Message, Term};
-use tenure_replica::{MemberChange, Options, PeerMessage, RecoveryError, Reply, begin_with};
+use tenure_replica::{FirstCheckpoint, MemberChange, Options, PeerMessage, RecoveryError, Reply};
 use tenure_store::Store;
 
 use crate::crashes::{crash, crashes};
@@ -161,6 +161,7 @@ fn restore_fails_if_the_state_does_not_fit_on_disk() {
     disk.set_capacity_bytes(Some(10));
     let mut store = Store::new();
     store.apply_nothing(1);
-    let result = begin_with(disk, Kv::new(store), Term(0), Configuration::from_voters([id(1)]));
+    let checkpoint = FirstCheckpoint::import(disk, Kv::new(store), Term(0)).expect("it is empty");
+    let result = checkpoint.write(Configuration::from_voters([id(1)]));
     assert!(matches!(result, Err(RecoveryError::DiskFull { .. })), "{result:?}");
 }

@@ -1,8 +1,10 @@
 //! A restored state equals the saved one, even if current requests could not have produced it.
 
+use tenure_store::checkpoint::import;
+use tenure_store::znodes::{Connect, TreeCommand};
 use tenure_store::{
-    Access, Caller, Command, LeaseCommand, Proof, PutRequest, RangeRequest, Rejection,
-    SessionCommand, Store, UserCommand,
+    Access, Caller, Command, DeleteRangeRequest, LARGE_VALUE_BYTES, LeaseCommand, Proof,
+    PutRequest, RangeRequest, Rejection, SessionCommand, Store, UserCommand,
 };
 
 use super::*;
@@ -19,7 +21,21 @@ fn saved(store: &Store) -> File {
     file
 }
 
+/// Asserts that a direct import, as from the continuous backup, gives the same state as a file.
+fn assert_imported_alike(store: &Store) {
+    for (keep_revisions, keep_leases) in
+        [(false, false), (false, true), (true, false), (true, true)]
+    {
+        let options = RestoreOptions { keep_revisions, keep_leases, ..RestoreOptions::default() };
+        let (from_file, _) = read_snapshot(saved(store), options).expect("it is restored");
+        let import = Import::from_state(&store.snapshot(), keep_revisions).expect("valid znodes");
+        let direct = import.into_machine(keep_leases).expect("it is imported");
+        assert_eq!(direct.store().state_hash(), from_file.store().state_hash(), "{options:?}");
+    }
+}
+
 fn saved_and_restored(store: &Store) -> Store {
+    assert_imported_alike(store);
     let options = RestoreOptions { keep_revisions: true, ..RestoreOptions::default() };
     read_snapshot(saved(store), options).expect("it is restored").0.store().clone()
 }
@@ -30,6 +46,34 @@ fn apply(store: &mut Store, command: &Command) -> Result<(), Rejection> {
 
 fn with(rest: Imported) -> Store {
     import(1, -1, [], rest).expect("a store")
+}
+
+#[test]
+fn a_direct_import_equals_a_restore_from_a_file() {
+    let put = |len, lease| {
+        let value = vec![7; len].into();
+        Command::put(PutRequest { key: "k".into(), value, lease, ..PutRequest::default() })
+    };
+    let connect =
+        Connect { connection: 1, last_zxid: 0, timeout_ms: 9_000, session: 0, password: [1; 16] };
+    let mut store = Store::new();
+    for command in [
+        Command::compact(0),
+        Command::Leases(LeaseCommand::Grant { id: 7, ttl_s: 900 }),
+        put(1, 0),
+        Command::delete_range(DeleteRangeRequest {
+            key: "k".into(),
+            ..DeleteRangeRequest::default()
+        }),
+        Command::compact(3),
+        put(LARGE_VALUE_BYTES, 7),
+        Command::Znodes(TreeCommand::Connect(connect)),
+    ] {
+        apply(&mut store, &command).expect("a valid command");
+        assert_imported_alike(&store);
+    }
+    store.fence_leases();
+    assert_imported_alike(&store);
 }
 
 #[test]
@@ -166,7 +210,7 @@ fn a_permission_of_an_unknown_type_allows_nothing() {
 fn etcd_revision_bump_marker_is_preserved_but_not_listed() {
     let change = |main: i64, pair: KeyValue| {
         let key = [&main.to_be_bytes()[..], b"_", &[0; 8]].concat();
-        record(&key, pair.encode_to_vec().into(), true).expect("a record")
+        record(&key, pair.encode_to_vec().into(), 0).expect("a record")
     };
     let pair = |main: i64| {
         let key = main.to_string().into();

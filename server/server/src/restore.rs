@@ -1,0 +1,95 @@
+//! Creates the data directory of a restored member, from a snapshot file or from a replayed state.
+
+use std::fs::File;
+use std::pin::Pin;
+
+use tenure_etcd::{RestoreError, RestoreOptions};
+use tenure_kv::{Import, Kv};
+use tenure_replica::FirstCheckpoint;
+use tenure_runtime::unstable::restore_member;
+use tenure_runtime::{StartError, Term};
+use tenure_store::Snapshot;
+
+use crate::config::Config;
+use crate::error::ServeError;
+
+/// The parts of a replayed state that a restore keeps as they are. By default there are none.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Keep {
+    /// Whether the revisions and the history are kept: see [`RestoreOptions::keep_revisions`].
+    pub revisions: bool,
+    /// Whether leases stay renewable: see [`RestoreOptions::keep_leases`].
+    pub leases: bool,
+}
+
+/// Creates the data directory of a new member from a snapshot file.
+///
+/// `config` determines the cluster that the member belongs to. All members of that cluster must be
+/// restored from the same file, with the same options.
+///
+/// # Errors
+///
+/// The future fails if [`check_restorable`] does, if the snapshot cannot be read, or if the data
+/// directory cannot be written.
+pub fn restore(
+    config: &Config,
+    file: File,
+    options: RestoreOptions,
+) -> Pin<Box<dyn Future<Output = Result<(), ServeError>> + '_>> {
+    // Boxed for the same reason as `serve`.
+    Box::pin(async move {
+        check_restorable(config)?;
+        let (machine, term) = tenure_etcd::read_snapshot(file, options)?;
+        create_member(config, machine, Term(term)).await
+    })
+}
+
+/// Like [`restore`], from a state of the continuous backup, whose last entry has the term `term`.
+///
+/// # Errors
+///
+/// The future fails if [`check_restorable`] does, if a value cannot be read, or if the data
+/// directory cannot be written.
+pub fn restore_replayed(
+    config: &Config,
+    state: Snapshot,
+    term: Term,
+    keep: Keep,
+) -> Pin<Box<dyn Future<Output = Result<(), ServeError>> + '_>> {
+    Box::pin(async move {
+        check_restorable(config)?;
+        let import = Import::from_state(&state, keep.revisions).map_err(RestoreError::Keys)?;
+        // The old index is freed first, so that the two are never in memory together.
+        drop(state);
+        let machine = import.into_machine(keep.leases).map_err(RestoreError::Keys)?;
+        create_member(config, machine, term).await
+    })
+}
+
+/// Checks that a snapshot can be restored with these settings.
+///
+/// # Errors
+///
+/// Fails if the settings do not describe a new member, or if its directories are in use.
+pub fn check_restorable(config: &Config) -> Result<(), ServeError> {
+    if !config.host.is_simulated() {
+        if !config.layout().is_empty() {
+            return Err(StartError::NotEmpty { data_dir: config.data_dir.clone() }.into());
+        }
+        if let Some(wal_dir) = config.wal_dir.clone()
+            && config.layout().belongs_to_etcd()
+        {
+            return Err(StartError::NotEmpty { data_dir: wal_dir }.into());
+        }
+    }
+    Ok(config.check_bootstrap()?)
+}
+
+async fn create_member(config: &Config, machine: Kv, term: Term) -> Result<(), ServeError> {
+    let hash = machine.store().state_hash().0 ^ term.0;
+    let load = |disk| async move {
+        FirstCheckpoint::import(disk, machine, term).map_err(StartError::from)
+    };
+    restore_member(&config.member_options(), hash, load).await?;
+    if config.host.is_simulated() { Ok(()) } else { Ok(config.layout().keep_etcd_out()?) }
+}
