@@ -285,9 +285,10 @@ impl Settings {
             replica.raft.max_out_of_order_bytes = 0;
         }
         replica.request_timeout_us = 5_000 * MILLISECOND_US;
-        // Disables the exchange of state hashes and of durable log indexes, which would only
-        // distract from consensus.
+        // Disables the exchange of state hashes, log hashes and durable log indexes, which would
+        // only distract from consensus.
         (replica.acknowledged_us, replica.compare_entries) = (NEVER, 0);
+        replica.detect_forks = false;
         replica.checkpoint_entries = if self.checkpoint == 0 { NEVER } else { self.checkpoint };
         replica.catch_up_entries = 0;
         plan.cluster.other_catch_up_entries = replica.catch_up_entries;

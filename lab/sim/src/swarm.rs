@@ -499,6 +499,7 @@ fn replica_options(
         // See `quota`.
         quota_bytes: None,
         acknowledged_us: SECOND_US,
+        detect_forks: true,
         compare_entries: 64,
         catch_up_entries: random.pick(&[0, 5, 100]),
         catch_up_bytes: random.pick(&[0, 2_000, 64 << 20]),

@@ -109,6 +109,9 @@ pub struct Options {
     /// The interval at which a leader broadcasts the last durable log index of each member, and a
     /// follower reports its log hash.
     pub acknowledged_us: u64,
+    /// Whether the member stores its commit index, and matches its log against each leader's. Both
+    /// protect it from peers that were rolled back. Turn this off only to demonstrate plain Raft.
+    pub detect_forks: bool,
     /// The number of entries between two comparisons of the members' state hashes; 0 disables the
     /// comparison.
     pub compare_entries: u64,
@@ -193,6 +196,7 @@ impl Default for Options {
             space_retry_us: 1_000_000,
             quota_bytes: None,
             acknowledged_us: 1_000_000,
+            detect_forks: true,
             compare_entries: 1_024,
             catch_up_entries: 5_000,
             catch_up_bytes: 64 << 20,

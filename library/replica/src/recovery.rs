@@ -5,8 +5,8 @@
 //!    log is open.
 //! 3. If the log does not contain the checkpoint's last entry, the checkpoint came from another
 //!    member, and a crash prevented the reset of the log. Recovery then resets the log.
-//! 4. Raft receives the entries after the checkpoint, which are applied again once they are known
-//!    to be committed. Older entries, which are kept for followers, stay on disk.
+//! 4. Raft receives the entries after the checkpoint, and applies them again up to the stored
+//!    commit index. Older entries, which are kept for followers, stay on disk.
 
 use tenure_disk::Disk;
 use tenure_raft::{
@@ -343,7 +343,8 @@ pub fn recover<M: StateMachine, D: Disk>(
             last_index.0
         )));
     }
-    let restored = Restored { hard_state, snapshot, log_start, unread, entries };
+    let commit_index = Index(wal.commit_index());
+    let restored = Restored { hard_state, snapshot, log_start, unread, entries, commit_index };
     Ok(Recovery { restored, log_size, wal, checkpoints, torn_tail: recovered.torn_tail })
 }
 

@@ -140,7 +140,7 @@ impl<M: StateMachine> Replica<M> {
         let identity = record.identity;
         let is_inherited = record.initial_state == InitialState::Inherited;
         let levels = Levels::new::<M>(options.feature_level);
-        let storage = Storage::new(&state, log_size, levels.schema());
+        let storage = Storage::new(&state, log_size, restored.commit_index, levels.schema());
         let applier = Applier::new(&restored, Peers::is_new_member(&restored));
         let peers = Peers::new(record, &restored, seed, &options, now);
         let mut node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
@@ -375,10 +375,10 @@ impl<M: StateMachine> Replica<M> {
         self.shared.options.max_unsaved_bytes = bytes.max(1);
     }
 
-    /// Queues a job that saves the `MemberRecord` if it has changed, after adding the latest log
-    /// index that each peer is known to have acknowledged. Call it when the member is about to
-    /// stop.
-    pub fn save_record(&mut self) {
+    /// Queues the jobs that store the commit index, and the latest log index that each peer is
+    /// known to have acknowledged. Call it when the member is about to stop.
+    pub fn save_progress(&mut self) {
+        self.storage.store_commit_index(&mut self.shared);
         self.peers.save_record(&mut self.shared);
     }
 }

@@ -11,14 +11,14 @@ use bytes::{Buf, Bytes};
 use crate::types::{HardState, Position, Record};
 
 /// The version of the on-disk format that this release reads and writes.
-pub const FORMAT_VERSION: u32 = 2;
+pub const FORMAT_VERSION: u32 = 3;
 /// The maximum encoded size of a batch, including all headers, in bytes.
 pub const MAX_BATCH_BYTES: u64 = 64 << 20;
 
 /// The size of a segment header. The header fills a whole block, so that no sector (of up to 4096
 /// bytes) contains both the header and records.
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 4096;
-pub(crate) const BATCH_HEADER_BYTES: usize = 88;
+pub(crate) const BATCH_HEADER_BYTES: usize = 96;
 pub(crate) const ENTRY_HEADER_BYTES: usize = 24;
 /// The alignment of records within a segment, so that a search for records need not try every byte
 /// offset.
@@ -179,6 +179,8 @@ pub(crate) struct BatchHeader {
     /// The hard state after this record.
     pub(crate) hard_state: Option<HardState>,
     pub(crate) position: Position,
+    /// The highest index that was known to be committed when this record was written.
+    pub(crate) commit_index: u64,
     pub(crate) entry_count: u32,
     /// The length of the whole record in bytes, including the header and padding.
     pub(crate) length: u32,
@@ -198,6 +200,7 @@ impl BatchHeader {
         put_hard_state(bytes, self.hard_state);
         bytes.extend_from_slice(&self.position.index.to_le_bytes());
         bytes.extend_from_slice(&self.position.term.to_le_bytes());
+        bytes.extend_from_slice(&self.commit_index.to_le_bytes());
         bytes.extend_from_slice(&self.entry_count.to_le_bytes());
         let checksum = seed.checksum(&bytes[start..]);
         bytes.extend_from_slice(&checksum.to_le_bytes());
@@ -246,7 +249,8 @@ impl BatchHeader {
                 u64_at(bytes, 56),
             ),
             position: Position { index: u64_at(bytes, 64), term: u64_at(bytes, 72) },
-            entry_count: u32_at(bytes, 80),
+            commit_index: u64_at(bytes, 80),
+            entry_count: u32_at(bytes, 88),
         };
         Some((header, checksum))
     }

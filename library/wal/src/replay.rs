@@ -15,6 +15,7 @@ use crate::types::{HardState, Position, Record};
 pub(crate) struct Replay {
     pub(crate) index: LogIndex,
     pub(crate) hard_state: Option<HardState>,
+    pub(crate) commit_index: u64,
     /// The index after which entries are kept in `entries`. Earlier entries are only verified.
     keep_after: u64,
     entries: Vec<Record>,
@@ -46,6 +47,7 @@ impl Replay {
         Self {
             index: LogIndex::new(header.last),
             hard_state: header.hard_state,
+            commit_index: 0,
             keep_after,
             entries: Vec::new(),
             epoch: header.epoch,
@@ -109,6 +111,7 @@ impl Replay {
         self.check_terms(header, &entries).map_err(Rejected::Impossible)?;
         self.change_log(header, entries).map_err(Rejected::Impossible)?;
         self.hard_state = header.hard_state;
+        self.commit_index = header.commit_index.min(self.index.last().index);
         self.epoch = header.epoch;
         self.chain = checksum;
         self.synced_offset = self.synced_offset.max(header.synced_offset);
@@ -280,6 +283,7 @@ mod tests {
             epoch: replay.epoch + u64::from(kind == BatchKind::Open),
             synced_offset: 4096,
             hard_state: replay.hard_state,
+            commit_index: 0,
             position,
             entry_count: 0,
             length: 0,

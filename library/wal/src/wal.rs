@@ -24,6 +24,7 @@ pub struct Wal<D: Disk> {
     segments: Segments<D>,
     index: LogIndex,
     hard_state: Option<HardState>,
+    commit_index: u64,
     salt: u64,
     seed: Seed,
     /// A counter that is incremented each time the log is opened. Every record contains it, so that
@@ -68,6 +69,7 @@ impl<D: ForkedDisk> Wal<D> {
             segments: self.segments.fork_onto(disk),
             index: self.index.clone(),
             hard_state,
+            commit_index: self.commit_index,
             salt,
             seed,
             epoch,
@@ -151,6 +153,21 @@ impl<D: Disk> Wal<D> {
         let previous =
             entries.first().map_or(self.index.last(), |first| self.position_before(first.index));
         self.write_record(BatchKind::Append, previous, hard_state, entries)
+    }
+
+    /// Raises the commit index to `index`, or to the last entry if that is lower. Nothing is
+    /// written: the next record carries the commit index, so storing it needs no sync of its own.
+    pub fn advance_commit_index(&mut self, index: u64) {
+        self.commit_index = self.commit_index.max(index.min(self.index.last().index));
+    }
+
+    /// Appends a record without entries, which carries the commit index of an idle log.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`append`](Self::append).
+    pub fn append_empty(&mut self) -> Result<(), WalError> {
+        self.guarded(|wal| wal.write_record(BatchKind::Append, wal.last(), wal.hard_state, &[]))
     }
 
     fn position_before(&self, first_index: u64) -> Position {
@@ -341,14 +358,17 @@ impl<D: Disk> Wal<D> {
     /// Fails if a disk operation fails, or an earlier failure has poisoned the log.
     pub fn close(mut self) -> Result<(), WalError> {
         self.sync()?;
-        let last = self.index.last();
-        let hard_state = self.hard_state;
-        match self.guarded(|wal| wal.write_record(BatchKind::Append, last, hard_state, &[])) {
+        match self.append_empty() {
             Ok(()) => self.sync(),
             // Everything is durable; the record would only prove it.
             Err(WalError::NoSpace { .. }) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+
+    /// The highest index that is [known to be committed](Self::advance_commit_index), or 0.
+    pub fn commit_index(&self) -> u64 {
+        self.commit_index
     }
 
     /// The position of the last entry, or [`start`](Self::start) if the log is empty.

@@ -2,4 +2,5 @@
 
 pub(crate) mod inflight_writes;
 pub(crate) mod outbox;
+pub(crate) mod restored;
 pub(crate) mod write;

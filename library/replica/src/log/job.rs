@@ -11,9 +11,13 @@ pub enum LogJob {
         hard_state: Option<HardState>,
         /// The entries to append, with consecutive indexes.
         entries: Vec<Entry>,
+        /// An index that is committed and already durable, to be stored with this write.
+        commit_index: Index,
         /// The token to report when the write is durable.
         token: WriteToken,
     },
+    /// Store the commit index, because no write has done so. A full disk skips this job.
+    StoreCommitIndex(Index),
     /// Read entries for a follower that is far behind.
     Read {
         /// The follower that needs the entries.
@@ -45,6 +49,8 @@ pub enum LogJob {
 pub enum LogDone {
     /// The write with this token, and all earlier writes, are durable.
     Written(WriteToken),
+    /// The commit index was stored, unless the disk is full.
+    CommitIndexStored,
     /// Entries have been read for a follower.
     Read {
         /// The follower that needs the entries.

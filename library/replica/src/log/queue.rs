@@ -1,7 +1,7 @@
 //! Group commit without a timer: while one write to the log runs, further writes are collected, and
 //! the next write contains all of them.
 
-use tenure_raft::{Entry, Envelope, Write, WriteToken};
+use tenure_raft::{Entry, Envelope, Index, Write, WriteToken};
 
 use crate::log::job::LogJob;
 
@@ -33,7 +33,7 @@ impl LogQueue {
 
     /// Merges the queued writes, up to about `max_bytes`, into one job. Returns `None` if a write
     /// is in flight, or none is queued.
-    pub(crate) fn next_write(&mut self, max_bytes: usize) -> Option<LogJob> {
+    pub(crate) fn next_write(&mut self, max_bytes: usize, commit_index: Index) -> Option<LogJob> {
         if self.running.is_some() || self.gathering.is_empty() {
             return None;
         }
@@ -50,7 +50,7 @@ impl LogQueue {
         let Write { hard_state, entries, token, then_send } =
             self.gathering.drain(..count).reduce(Write::merge)?;
         self.running = Some((token, then_send));
-        Some(LogJob::Write { hard_state, entries, token })
+        Some(LogJob::Write { hard_state, entries, commit_index, token })
     }
 
     /// Completes the write in flight, which is now durable. Returns the messages that waited for

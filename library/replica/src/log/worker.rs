@@ -118,7 +118,8 @@ impl<D: Disk> LogWorker<D> {
     fn try_begin(&mut self, job: LogJob) -> Result<Result<StartedJob, LogJob>, WalError> {
         let begun = |done, needs_sync| Ok(Ok(StartedJob { done, needs_sync }));
         match job {
-            LogJob::Write { hard_state, entries, token } => {
+            LogJob::Write { hard_state, entries, commit_index, token } => {
+                self.wal.advance_commit_index(commit_index.0);
                 let written = hard_state.map(|state| tenure_wal::HardState {
                     current_term: state.current_term.0,
                     voted_for: state.voted_for.map(|id| id.0),
@@ -130,9 +131,17 @@ impl<D: Disk> LogWorker<D> {
                     // chunk was written.
                     let hard_state = if appended.is_nothing { hard_state } else { None };
                     let entries = entries[appended.entries..].to_vec();
-                    return Ok(Err(LogJob::Write { hard_state, entries, token }));
+                    return Ok(Err(LogJob::Write { hard_state, entries, commit_index, token }));
                 }
                 begun(LogDone::Written(token), needs_sync)
+            }
+            LogJob::StoreCommitIndex(index) => {
+                self.wal.advance_commit_index(index.0);
+                match self.wal.append_empty() {
+                    Ok(()) => begun(LogDone::CommitIndexStored, true),
+                    Err(WalError::NoSpace { .. }) => begun(LogDone::CommitIndexStored, false),
+                    Err(error) => Err(error),
+                }
             }
             LogJob::Read { to, first, last, max_bytes } => {
                 let entries = self.read(first.0, last.0, max_bytes)?;
@@ -308,7 +317,9 @@ mod tests {
         );
         let hard_state = Some(HardState { current_term: Term(1), voted_for: None });
         let token = WriteToken { attempt: 1, last: entries[4].id };
-        let done = worker.run(LogJob::Write { hard_state, entries, token }).unwrap();
+        let done = worker
+            .run(LogJob::Write { hard_state, entries, commit_index: Index(0), token })
+            .unwrap();
         assert_eq!(done, Some(LogDone::Written(token)));
         drop(worker);
         let (_, recovered) = open();
@@ -329,7 +340,7 @@ mod tests {
         let hard_state =
             (attempt == 1).then_some(HardState { current_term: Term(1), voted_for: None });
         let token = WriteToken { attempt, last: entries.last().expect("there is one").id };
-        LogJob::Write { hard_state, entries, token }
+        LogJob::Write { hard_state, entries, commit_index: Index(0), token }
     }
 
     #[test]

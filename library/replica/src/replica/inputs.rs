@@ -270,7 +270,7 @@ impl<M: StateMachine> Replica<M> {
                 self.storage.on_log_read(&mut self.shared, to);
                 self.shared.node.on_entries_loaded(self.shared.now, to, entries);
             }
-            LogDone::Compacted => {}
+            LogDone::Compacted | LogDone::CommitIndexStored => {}
             LogDone::GaveUpSpares => self.storage.on_spares_deleted(),
             LogDone::Space { is_lacking } => self.storage.on_log_space(is_lacking),
             LogDone::Reset { start } => {

@@ -138,8 +138,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Whether the state certainly contains everything that this member exposed to clients before
-    /// this start. The commit index is not stored, so a member that starts without a quorum has
-    /// only the state of its last checkpoint.
+    /// this start. After a crash, the stored commit index can be behind the applied entries, so
+    /// the member may need a leader to catch up.
     pub fn has_caught_up(&self) -> bool {
         self.applier.has_caught_up() && !self.takeover.is_unusable()
     }

@@ -7,6 +7,7 @@
 
 mod checkpoints;
 mod chunk_reads;
+mod commit_index;
 mod replica_reads;
 mod retention;
 
@@ -16,6 +17,7 @@ use tenure_raft::{
 
 use self::checkpoints::Checkpoints;
 use self::chunk_reads::ChunkReads;
+use self::commit_index::CommitIndex;
 use self::replica_reads::ReplicaReads;
 use self::retention::Retention;
 use super::shared::Shared;
@@ -36,6 +38,7 @@ use crate::state::{Slot, State};
 #[derive(Clone, Debug)]
 pub(super) struct Storage<M> {
     log: LogQueue,
+    commit_index: CommitIndex,
     replica_reads: ReplicaReads,
     retention: Retention,
     checkpoints: Checkpoints<M>,
@@ -70,9 +73,15 @@ pub(super) struct Installed<M> {
 impl<M: StateMachine> Storage<M> {
     /// Creates the storage of a member whose newest checkpoint contains `state`. `schema` is that
     /// of this release.
-    pub(super) fn new(state: &State<M>, log_size: LogSize, schema: &Schema) -> Self {
+    pub(super) fn new(
+        state: &State<M>,
+        log_size: LogSize,
+        commit_index: Index,
+        schema: &Schema,
+    ) -> Self {
         Storage {
             log: LogQueue::default(),
+            commit_index: CommitIndex::new(commit_index),
             replica_reads: ReplicaReads::default(),
             retention: Retention::new(log_size),
             checkpoints: Checkpoints::new(state, schema),
@@ -102,7 +111,10 @@ impl<M: StateMachine> Storage<M> {
     }
 
     pub(super) fn next_deadline(&self, options: &Options) -> Time {
-        self.space.next_deadline(options).min(self.checkpoints.next_deadline())
+        self.space
+            .next_deadline(options)
+            .min(self.checkpoints.next_deadline())
+            .min(self.commit_index.due_at())
     }
 
     /// Records an applied entry, with the size of the state before and after it.
@@ -127,6 +139,19 @@ impl<M: StateMachine> Storage<M> {
         self.log.complete(token)
     }
 
+    /// Has Raft's commit index stored soon, as far as the log is durable.
+    pub(super) fn advance_commit_index(&mut self, shared: &Shared<M>) {
+        if shared.options.detect_forks {
+            let log = shared.node.log();
+            self.commit_index.advance(shared.now, log.commit_index().min(log.persisted_index()));
+        }
+    }
+
+    pub(super) fn store_commit_index(&mut self, shared: &mut Shared<M>) {
+        self.commit_index.on_submitted();
+        shared.push(Job::Log(LogJob::StoreCommitIndex(self.commit_index.index())));
+    }
+
     /// Runs `job`, which reads entries for the follower `to`. A read replica waits for its turn.
     pub(super) fn read_log(&mut self, shared: &mut Shared<M>, to: NodeId, job: LogJob) {
         if shared.node.configuration().is_read_replica(to) {
@@ -146,9 +171,14 @@ impl<M: StateMachine> Storage<M> {
     /// for a received snapshot. If the log already has that snapshot's last entry, it is only
     /// compacted, and the snapshot is returned as installed.
     pub(super) fn give_log_work(&mut self, shared: &mut Shared<M>) -> Option<Installed<M>> {
-        if let Some(write) = self.log.next_write(shared.options.max_write_bytes) {
+        let max_bytes = shared.options.max_write_bytes;
+        if let Some(write) = self.log.next_write(max_bytes, self.commit_index.index()) {
+            self.commit_index.on_submitted();
             shared.push(Job::Log(write));
             return None;
+        }
+        if self.commit_index.due_at() <= shared.now {
+            self.store_commit_index(shared);
         }
         // The log is reset after all writes have finished: no earlier write may follow the reset.
         if self.log.is_idle() && matches!(self.install, Some(Install::WaitsForLog { .. })) {

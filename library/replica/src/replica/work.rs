@@ -86,6 +86,7 @@ impl<M: StateMachine> Replica<M> {
         }
         self.maintain_record();
         self.storage.release_held_log(&mut self.shared, &self.slot);
+        self.storage.advance_commit_index(&self.shared);
         if let Some(installed) = self.storage.give_log_work(&mut self.shared) {
             self.finish_install(installed);
         }

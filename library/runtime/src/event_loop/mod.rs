@@ -30,7 +30,7 @@ use tenure_replica::identity::IdentityFault;
 use tenure_replica::invariants::{self, Summary};
 use tenure_replica::takeover::{self, Settlement};
 use tenure_replica::{
-    ChangeApplied, ChangeFailure, Halt, Job, LogDone, Notice, OptionNames, Replica, Reply,
+    ChangeApplied, ChangeFailure, Halt, Job, LogDone, LogJob, Notice, OptionNames, Replica, Reply,
     RequestId, StateMachine,
 };
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
@@ -154,7 +154,7 @@ pub(crate) async fn run<M: StateMachine>(
         for input in batch.inputs.drain(..) {
             match input {
                 Input::Stop => {
-                    this.save_record();
+                    this.save_progress();
                     return Ok(());
                 }
                 Input::Fatal(why) => return Err(why),
@@ -518,12 +518,12 @@ impl<M: StateMachine> EventLoop<M> {
         }
     }
 
-    /// Saves the member's metadata at shutdown, so that it has the latest known log positions of
-    /// the peers. The replica's other pending jobs are discarded.
-    fn save_record(&mut self) {
-        self.replica.save_record();
+    /// Saves the commit index and the latest known log positions of the peers, at shutdown. The
+    /// replica's other pending jobs are discarded.
+    fn save_progress(&mut self) {
+        self.replica.save_progress();
         while let Some(job) = self.replica.poll_job() {
-            if let Job::SaveRecord(_) = job {
+            if let Job::SaveRecord(_) | Job::Log(LogJob::StoreCommitIndex(_)) = job {
                 self.on_job(job);
             }
         }

@@ -35,7 +35,7 @@ impl<W: Workload> Cluster<W> {
         let Some(job) = workers.log.pick(&mut workers.log_jobs) else { return };
         let is_overtaking = workers.log.is_waiting();
         let takes_us = match &job {
-            LogJob::Write { .. } | LogJob::Reset { .. } => {
+            LogJob::Write { .. } | LogJob::StoreCommitIndex(_) | LogJob::Reset { .. } => {
                 sync_us(&self.plan.disks, &mut self.random) + it.faults.extra_sync_us
             }
             LogJob::Read { .. } | LogJob::Compact { .. } | LogJob::GiveUpSpares => {

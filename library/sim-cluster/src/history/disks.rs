@@ -176,7 +176,7 @@ impl Disks {
             }
             LogJob::Compact { through } => Some(Change::Compact { through: *through }),
             LogJob::Reset { start } => Some(Change::Reset { start: *start }),
-            LogJob::Read { .. } | LogJob::GiveUpSpares => None,
+            LogJob::Read { .. } | LogJob::StoreCommitIndex(_) | LogJob::GiveUpSpares => None,
         });
     }
 

@@ -193,7 +193,7 @@ struct ShownLogJob<'a>(&'a LogJob);
 impl fmt::Display for ShownLogJob<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            LogJob::Write { hard_state, entries, token } => {
+            LogJob::Write { hard_state, entries, token, .. } => {
                 write!(f, "write {token}")?;
                 if let Some(hard_state) = hard_state {
                     write!(f, " {hard_state}")?;
@@ -206,6 +206,7 @@ impl fmt::Display for ShownLogJob<'_> {
             LogJob::Read { to, first, last, .. } => write!(f, "read {first}..={last} for {to}"),
             LogJob::Compact { through } => write!(f, "compact through {through}"),
             LogJob::Reset { start } => write!(f, "reset to {start}"),
+            LogJob::StoreCommitIndex(index) => write!(f, "store commit {index}"),
             LogJob::GiveUpSpares => write!(f, "give up spares"),
         }
     }

@@ -62,6 +62,7 @@ impl<D: Disk> Wal<D> {
         };
         let mut wal = Self {
             segments,
+            commit_index: replay.commit_index,
             hard_state: replay.hard_state,
             salt,
             seed: Seed::new(salt),

@@ -56,6 +56,10 @@ impl<D: Disk> Wal<D> {
         } else if self.tail.offset < segment_bytes / 2 {
             self.tail.began_at = self.tail.began_at.or(now);
         }
+        if matches!(kind, BatchKind::Append | BatchKind::Reset) {
+            // The commit index must not cover the entries that replace others.
+            self.commit_index = self.commit_index.min(position.index);
+        }
         let epoch = self.epoch + u64::from(kind == BatchKind::Open);
         let (location, checksum) =
             self.write_at_tail(kind, epoch, position, hard_state, entries)?;
@@ -93,6 +97,7 @@ impl<D: Disk> Wal<D> {
             synced_offset,
             hard_state,
             position,
+            commit_index: self.commit_index,
             // The buffer fills in these three.
             entry_count: 0,
             length: 0,

@@ -78,14 +78,14 @@ fn any_flipped_byte_of_a_closed_log_is_noticed() {
                 // earlier records were synced, or that another segment follows, which is present.
                 Ok(found) => {
                     assert_eq!(found, state, "byte {offset} of {name}");
-                    assert!(offset >= written - 88, "byte {offset} of {name}");
+                    assert!(offset >= written - 96, "byte {offset} of {name}");
                     harmless += 1;
                 }
             }
         }
     }
     assert!(
-        harmless <= 88 * names.len(),
+        harmless <= 96 * names.len(),
         "only the bytes of the last records may change unnoticed: {harmless}"
     );
 }
@@ -169,7 +169,7 @@ fn damage_is_reported_with_file_offset_and_what_to_do_and_changes_nothing() {
 fn damage_found_while_reading_is_reported() {
     let (disk, state) = small_log();
     let (wal, _) = Wal::open(disk.clone(), SMALL).expect("the log is sound");
-    disk.flip(&segment(1), HEADER_BYTES + 88 + 88 + 20, 1);
+    disk.flip(&segment(1), HEADER_BYTES + 96 + 96 + 20, 1);
     let error = wal.read(1, 1, 1000).expect_err("the entry is damaged");
     assert!(matches!(error, WalError::Corrupt { .. }));
     assert!(wal.read(state.last().index, state.last().index, 0).is_ok(), "the others are not");
@@ -181,7 +181,7 @@ fn misdirected_write_is_not_accepted() {
     let name = segment(3);
     let written = written_bytes(&disk, &name).next_multiple_of(8);
     // Simulate a misdirected write: put a copy of the last record after the original.
-    let last = disk.content(&name).expect("there")[written - 88..written].to_vec();
+    let last = disk.content(&name).expect("there")[written - 96..written].to_vec();
     let mut file = disk.open(&name).expect("there");
     file.write_at(written as u64, &last).expect("nothing fails");
     file.sync().expect("nothing fails");
@@ -237,9 +237,9 @@ fn newer_format_version_is_rejected() {
     content[8] += 1;
     update_header_checksum(&mut content);
     disk.place(&segment(1), &content);
-    let error = open(&disk).expect_err("nobody knows version 3");
+    let error = open(&disk).expect_err("nobody knows version 4");
     assert!(
-        matches!(error, WalError::UnsupportedVersion { found: 3, supported: 2, .. }),
+        matches!(error, WalError::UnsupportedVersion { found: 4, supported: 3, .. }),
         "{error}"
     );
     assert!(
@@ -281,13 +281,13 @@ fn records_of(options: Options, data: &[u8]) -> Vec<u8> {
 fn a_value_cannot_pose_as_a_record() {
     // An attacker who knows the format and the salt can embed a forged record in a value, at an
     // aligned offset. The forged record claims that everything before it had been synced.
-    let data_offset = 2 * 88 + 24;
+    let data_offset = 2 * 96 + 24;
     let forge = |options| {
         let padded = records_of(options, &[0; 400]);
         // The last record of such a log comes after 400 bytes of data. That record is the forgery,
         // to be embedded at the same offset in a longer value.
         let end = (data_offset + 400_usize).next_multiple_of(8);
-        (end, padded[end..end + 88].to_vec())
+        (end, padded[end..end + 96].to_vec())
     };
     let guess = Options { salt: 7, ..SMALL };
     for (forger, is_believed) in [(SMALL, true), (guess, false)] {
@@ -295,7 +295,7 @@ fn a_value_cannot_pose_as_a_record() {
         let disk = MemoryDisk::new();
         let (mut wal, _) = Wal::open(disk.clone(), SMALL).expect("nothing fails");
         let mut data = vec![0; 800];
-        data[end - data_offset..end - data_offset + 88].copy_from_slice(&forged);
+        data[end - data_offset..end - data_offset + 96].copy_from_slice(&forged);
         wal.append(Some(hard_state(1, 0)), &[record(1, 1, data)]).expect("nothing fails");
         // The write is torn: its first sector is never written.
         let mut first_sector = true;
@@ -339,7 +339,7 @@ fn truncated_records_never_reappear() {
 fn stale_record_after_a_truncated_tail_is_not_recovered() {
     let disk = MemoryDisk::new();
     let (mut wal, _) = Wal::open(disk.clone(), SMALL).expect("nothing fails");
-    wal.append(Some(hard_state(1, 0)), &[record(1, 1, vec![1; 1088])]).expect("nothing fails");
+    wal.append(Some(hard_state(1, 0)), &[record(1, 1, vec![1; 1096])]).expect("nothing fails");
     wal.append(None, &[record(2, 1, vec![2; 100])]).expect("nothing fails");
     // The first record loses its first sector; the second record survives.
     let mut sector = 0;
@@ -349,7 +349,7 @@ fn stale_record_after_a_truncated_tail_is_not_recovered() {
     });
     let (mut wal, recovered) = Wal::open(disk.clone(), SMALL).expect("a torn tail");
     assert_eq!(recovered.entries.len(), 0);
-    // Opening has written 88 bytes, so this record ends exactly where the stale second record
+    // Opening has written 96 bytes, so this record ends exactly where the stale second record
     // begins.
     let entry = record(1, 1, vec![1; 1000]);
     wal.append(Some(hard_state(1, 0)), std::slice::from_ref(&entry)).expect("nothing fails");
@@ -378,7 +378,7 @@ fn record_from_a_diverged_copy_of_the_log_is_detected() {
     let other = write(&disk.fork(), 2);
     // The first append follows the records of the two opens. Only the chain checksum in the record
     // after it shows that it was replaced.
-    let first_record = HEADER_BYTES + 2 * 88..HEADER_BYTES + 2 * 88 + 416;
+    let first_record = HEADER_BYTES + 2 * 96..HEADER_BYTES + 2 * 96 + 424;
     let mut mixed = one.clone();
     mixed[first_record.clone()].copy_from_slice(&other[first_record]);
     assert!(mixed != one && mixed != other);
@@ -411,7 +411,7 @@ fn segment_from_a_diverged_copy_of_the_log_is_detected() {
 fn scribble(which: usize, offset: usize, noise: &[u8]) -> Result<(), TestCaseError> {
     let (disk, state) = small_log();
     let name = &segments(&disk)[which];
-    let last_record = written_bytes(&disk, name).next_multiple_of(8) - 88;
+    let last_record = written_bytes(&disk, name).next_multiple_of(8) - 96;
     let mut content = disk.content(name).expect("there");
     let end = content.len().min(offset + noise.len());
     content[offset..end].copy_from_slice(&noise[..end - offset]);

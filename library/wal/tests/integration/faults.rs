@@ -322,7 +322,7 @@ fn batch_size_limit_is_inclusive() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
     pair.apply(&Op::HardState).expect("nothing fails");
-    let largest = MAX_BATCH_BYTES as usize - 88 - 24;
+    let largest = MAX_BATCH_BYTES as usize - 96 - 24;
     let error =
         pair.wal.append(None, &[record(1, 1, vec![7; largest + 1])]).expect_err("too large");
     assert!(

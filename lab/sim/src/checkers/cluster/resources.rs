@@ -70,6 +70,7 @@ impl Queued {
                 LogJob::Write { .. }
                 | LogJob::Read { .. }
                 | LogJob::Reset { .. }
+                | LogJob::StoreCommitIndex(_)
                 | LogJob::GiveUpSpares => {
                     queued.log_jobs += 1;
                 }

@@ -303,6 +303,7 @@ mod tests {
     fn follower() -> Node {
         let configuration = Configuration::from_voters([1, 2, 3].map(member));
         let restored = Restored {
+            commit_index: Index(0),
             hard_state: HardState { current_term: Term(3), voted_for: None },
             snapshot: Snapshot { configuration, ..Snapshot::default() },
             log_start: EntryId::ZERO,
@@ -417,7 +418,10 @@ mod tests {
         let mut disks = Disks::default();
         let hard_state = Some(HardState { current_term: Term(4), voted_for: Some(member(2)) });
         let token = WriteToken { attempt: 1, last: EntryId::ZERO };
-        disks.begin(member(1), &LogJob::Write { hard_state, entries: Vec::new(), token });
+        disks.begin(
+            member(1),
+            &LogJob::Write { hard_state, entries: Vec::new(), commit_index: Index(0), token },
+        );
         disks.finish(member(1));
         check_known(&node, &disks).unwrap();
         step(

@@ -88,7 +88,8 @@ mod tests {
         let entries = entries(ids);
         let hard_state = Some(in_term(term));
         let token = WriteToken { attempt: 1, last: EntryId::ZERO };
-        disks.begin(member(), &LogJob::Write { hard_state, entries, token });
+        disks
+            .begin(member(), &LogJob::Write { hard_state, entries, commit_index: Index(0), token });
     }
 
     fn found(term: u64, ids: &[EntryId]) -> Recovered {

@@ -88,7 +88,12 @@ mod tests {
             let hard_state = Some(HardState { current_term: Term(1), voted_for: None });
             disks.begin(
                 id(number),
-                &LogJob::Write { hard_state, entries: vec![entry.clone()], token },
+                &LogJob::Write {
+                    hard_state,
+                    entries: vec![entry.clone()],
+                    commit_index: Index(0),
+                    token,
+                },
             );
             assert!(
                 check(&disks, &configuration, entry.id, id(1)).is_err(),

@@ -133,7 +133,12 @@ mod tests {
             .map(|&id| Entry { id, time: ClusterTime(0), payload: Payload::Empty })
             .collect();
         let hard_state = Some(HardState { current_term: Term(term), voted_for: None });
-        LogJob::Write { hard_state, entries, token: WriteToken { attempt: 1, last: EntryId::ZERO } }
+        LogJob::Write {
+            hard_state,
+            entries,
+            commit_index: Index(0),
+            token: WriteToken { attempt: 1, last: EntryId::ZERO },
+        }
     }
 
     /// Whether the checker allows `job` on the log 1@1, 2@2, 3@2, 4@2 (index@term) in term 3, when
@@ -153,6 +158,7 @@ mod tests {
     #[test]
     fn installing_a_snapshot_that_the_log_already_covers_is_detected() {
         let restored = Restored {
+            commit_index: Index(0),
             hard_state: HardState { current_term: Term(3), voted_for: None },
             snapshot: Snapshot::default(),
             log_start: EntryId::ZERO,

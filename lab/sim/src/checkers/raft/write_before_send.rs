@@ -122,7 +122,10 @@ mod tests {
             payload: Payload::Empty,
         };
         let token = WriteToken { attempt: 1, last: entry.id };
-        disks.begin(id(1), &LogJob::Write { hard_state, entries: vec![entry], token });
+        disks.begin(
+            id(1),
+            &LogJob::Write { hard_state, entries: vec![entry], commit_index: Index(0), token },
+        );
         disks.finish(id(1));
         let envelope = Envelope { from: id(1), to: id(to), term: Term(term), message };
         check(disks.log_of(id(1)), &envelope, |_| Some(in_leaders_log)).is_ok()

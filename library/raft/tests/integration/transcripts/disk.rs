@@ -24,6 +24,7 @@ impl Disk {
     /// Returns the state from which a node starts on this disk.
     pub(crate) fn restored(&self) -> Restored {
         Restored {
+            commit_index: Index(0),
             hard_state: self.hard_state,
             snapshot: self.snapshot.clone(),
             log_start: self.log_start,

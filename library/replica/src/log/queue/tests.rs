@@ -38,7 +38,7 @@ fn ask(attempt: u64, term: Option<u64>, entries: Vec<Entry>, then_send: Vec<Enve
 }
 
 fn write(job: Option<LogJob>) -> (Option<HardState>, Vec<EntryId>, WriteToken) {
-    let Some(LogJob::Write { hard_state, entries, token }) = job else {
+    let Some(LogJob::Write { hard_state, entries, token, .. }) = job else {
         panic!("a write, not {job:?}")
     };
     (hard_state, entries.iter().map(|entry| entry.id).collect(), token)
@@ -53,14 +53,17 @@ fn entries_that_queue_behind_a_write_form_one_batch() {
     let mut queue = LogQueue::default();
     assert!(queue.is_idle());
     queue.push(ask(1, Some(1), vec![entry(1, 1)], vec![accepted(1, 1)]));
-    assert_eq!(write(queue.next_write(1 << 20)), (Some(hard_state(1)), ids(&[(1, 1)]), token(1)));
+    assert_eq!(
+        write(queue.next_write(1 << 20, Index(0))),
+        (Some(hard_state(1)), ids(&[(1, 1)]), token(1))
+    );
     for index in 2..5 {
         queue.push(ask(index, None, vec![entry(index, 1)], vec![accepted(1, index)]));
     }
-    assert_eq!(queue.next_write(1 << 20), None, "one write at a time");
+    assert_eq!(queue.next_write(1 << 20, Index(0)), None, "one write at a time");
     assert_eq!(queue.complete(token(1)), [accepted(1, 1)]);
     let gathered = ids(&[(2, 1), (3, 1), (4, 1)]);
-    assert_eq!(write(queue.next_write(1 << 20)), (None, gathered, token(4)));
+    assert_eq!(write(queue.next_write(1 << 20, Index(0))), (None, gathered, token(4)));
     assert_eq!(queue.complete(token(4)), [accepted(1, 2), accepted(1, 3), accepted(1, 4)]);
     assert!(queue.is_idle());
 }
@@ -72,7 +75,7 @@ fn later_write_replaces_conflicting_queued_data() {
     queue.push(ask(2, Some(2), vec![], vec![]));
     queue.push(ask(3, None, vec![entry(6, 2)], vec![accepted(2, 6)]));
     let merged = ids(&[(5, 1), (6, 2)]);
-    assert_eq!(write(queue.next_write(1 << 20)), (Some(hard_state(2)), merged, token(3)));
+    assert_eq!(write(queue.next_write(1 << 20, Index(0))), (Some(hard_state(2)), merged, token(3)));
     // 6@1 and 7@1 are not on the disk and never will be: they must not be acknowledged.
     assert_eq!(queue.complete(token(3)), [accepted(2, 6)]);
 }
@@ -84,11 +87,11 @@ fn write_respects_the_size_limit_but_takes_at_least_one_entry() {
         queue.push(ask(index, None, vec![entry(index, 1)], vec![]));
     }
     let entry_bytes = entry(1, 1).size_bytes();
-    assert_eq!(write(queue.next_write(2 * entry_bytes)).1.len(), 2);
+    assert_eq!(write(queue.next_write(2 * entry_bytes, Index(0))).1.len(), 2);
     queue.complete(token(2));
-    assert_eq!(write(queue.next_write(0)).1.len(), 1);
+    assert_eq!(write(queue.next_write(0, Index(0))).1.len(), 1);
     queue.complete(token(3));
-    assert_eq!(write(queue.next_write(usize::MAX)).1.len(), 2);
+    assert_eq!(write(queue.next_write(usize::MAX, Index(0))).1.len(), 2);
 }
 
 #[test]
@@ -96,6 +99,6 @@ fn write_respects_the_size_limit_but_takes_at_least_one_entry() {
 fn completing_a_write_that_is_not_running_panics() {
     let mut queue = LogQueue::default();
     queue.push(ask(1, Some(1), vec![], vec![]));
-    let _ = queue.next_write(1);
+    let _ = queue.next_write(1, Index(0));
     queue.complete(token(2));
 }
