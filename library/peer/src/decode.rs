@@ -2,6 +2,7 @@
 //! Raft core. Whether the content of a well-formed message is true is not checked.
 
 mod handshake;
+mod log_match;
 mod members;
 mod placement;
 mod relay;
@@ -16,7 +17,7 @@ use tenure_replica::record::{self, RecordError};
 use tenure_replica::takeover::{Digest, StateQuery, StateReport, TakeoverMessage};
 use tenure_replica::{
     Acknowledged, BackupProgress, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing,
-    ForwardProbe, ForwardRefusal, ForwardRefused, LogHash, PeerMessage, Repair, RequestId,
+    ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage, Repair, RequestId,
 };
 
 use self::handshake::{parse_handshake, parse_handshake_reply, parse_request, parse_response};
@@ -125,12 +126,8 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         pb::frame::Body::Acknowledged(acknowledged) => {
             Frame::Message(PeerMessage::Acknowledged(parse_acknowledged(acknowledged)?))
         }
-        pb::frame::Body::LogHash(pb::LogHash { term: number, applied, hash }) => {
-            Frame::Message(PeerMessage::LogHash(LogHash {
-                term: term(number)?,
-                applied: entry_id(applied)?,
-                hash,
-            }))
+        pb::frame::Body::LogMatch(message) => {
+            Frame::Message(PeerMessage::LogMatch(log_match::parse_log_match(message)?))
         }
         pb::frame::Body::StateHash(pb::StateHash { index, hash }) => {
             Frame::Message(PeerMessage::StateHash { index, hash })

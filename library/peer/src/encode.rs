@@ -1,6 +1,7 @@
 //! Encodes messages into frames. Entries, commands and chunks are copied once, into the frame.
 
 mod handshake;
+mod log_match;
 mod members;
 mod placement;
 mod relay;
@@ -13,7 +14,7 @@ use tenure_raft::{
 };
 use tenure_replica::takeover::{Digest, StateQuery, StateReport, TakeoverMessage};
 use tenure_replica::{
-    Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, LogHash,
+    Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused,
     PeerMessage, Repair, record,
 };
 
@@ -49,13 +50,7 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
             pb::frame::Body::DiskSpace(pb::DiskSpace { is_short: *is_short })
         }
         PeerMessage::Acknowledged(message) => pb::frame::Body::Acknowledged(acknowledged(message)),
-        PeerMessage::LogHash(LogHash { term, applied, hash }) => {
-            pb::frame::Body::LogHash(pb::LogHash {
-                term: term.0,
-                applied: entry_id(*applied),
-                hash: *hash,
-            })
-        }
+        PeerMessage::LogMatch(message) => pb::frame::Body::LogMatch(log_match::log_match(*message)),
         PeerMessage::StateHash { index, hash } => {
             pb::frame::Body::StateHash(pb::StateHash { index: *index, hash: *hash })
         }

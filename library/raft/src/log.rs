@@ -413,6 +413,11 @@ impl RaftLog {
             .sum()
     }
 
+    /// Iterates over the entries that have not been applied, committed or not.
+    pub fn unapplied(&self) -> impl Iterator<Item = &Entry> {
+        self.recent_from(self.last_applied.next())
+    }
+
     fn recent_from(&self, first: Index) -> impl Iterator<Item = &Entry> {
         let skip = match self.recent.front() {
             Some(entry) => first.0.saturating_sub(entry.id.index.0) as usize,

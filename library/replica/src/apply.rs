@@ -13,11 +13,11 @@ use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload};
 
 use crate::FeatureLevel;
-use crate::identity::HistoryId;
+use crate::identity::{HistoryId, LogDigest};
 use crate::machine::schema::Schema;
 use crate::machine::sessions::Seen;
 use crate::machine::{ClusterEvent, Context, Effects, SnapshotReader, StateMachine, StateReplaced};
-use crate::membership::cluster_state::{ClusterCommand, Inheritance};
+use crate::membership::cluster_state::{ClusterCommand, ClusterState, Inheritance};
 use crate::proposal::command::{self, Body, CommandError, Conditions, ProposalId};
 use crate::request::Failure;
 use crate::state::State;
@@ -93,8 +93,6 @@ pub(crate) struct Outcome<O> {
     pub(crate) state_bytes: (u64, u64),
     /// The state hash after the entry, if the members compare their states at this index.
     pub(crate) state_hash: Option<u64>,
-    /// The hash of the log up to and including the entry.
-    pub(crate) log_hash: Option<u64>,
     /// The proposal that the entry came from.
     pub(crate) proposal: Option<ProposalId>,
     /// The output, if a client of this member waits for it.
@@ -102,6 +100,25 @@ pub(crate) struct Outcome<O> {
     /// Whether the entry may have changed the configuration or the cluster's metadata
     /// (`ClusterState`).
     pub(crate) changes_cluster: bool,
+}
+
+/// Returns the digest that the log of `cluster` will have after the next `entries` are applied.
+pub(crate) fn digest_after<'a>(
+    cluster: &ClusterState,
+    entries: impl IntoIterator<Item = &'a Entry>,
+) -> Option<LogDigest> {
+    let mut digest = cluster.log.clone();
+    for entry in entries {
+        if let Some(digest) = &mut digest {
+            digest.push(entry);
+        } else if let Payload::Command(bytes) = &entry.payload
+            && let Some(ClusterCommand::RaiseLevel { history_id, .. }) =
+                command::decode_cluster_command(bytes)
+        {
+            digest = HistoryId::new(history_id).map(|id| LogDigest::new(id, entry.id));
+        }
+    }
+    digest
 }
 
 impl<M: StateMachine> State<M> {
@@ -186,7 +203,7 @@ impl<M: StateMachine> State<M> {
             state_hash: (is_compared && !self.has_stored(index.next()))
                 .then(|| self.machine.state_hash())
                 .flatten(),
-            log_hash: self.cluster.log_hash,
+
             proposal,
             output: if is_awaited { output } else { None },
             changes_cluster,
@@ -255,9 +272,7 @@ impl<M: StateMachine> State<M> {
         let is_new = !self.has_stored(context.index);
         let event = match command {
             Some(ClusterCommand::RaiseLevel { level, history_id, schema }) => {
-                if let (None, Some(id)) = (self.cluster.history_id, HistoryId::new(history_id)) {
-                    self.cluster.begin_history(id);
-                }
+                self.cluster.history_id = self.cluster.history_id.or(HistoryId::new(history_id));
                 if level > self.cluster.level {
                     if is_new && level <= M::FEATURE_LEVEL {
                         self.upgrade(context, level, &schema);

@@ -14,7 +14,7 @@ use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Snapshot, Term};
 
 use crate::first_term::first_term;
-use crate::identity::{HistoryId, InitialState};
+use crate::identity::{HistoryId, InitialState, LogDigest};
 use crate::machine::StateMachine;
 use crate::recovery::{Recovery, take_checkpoint};
 use crate::state::State;
@@ -106,7 +106,9 @@ impl<D: Disk> Recovery<D> {
         (M::CAPABILITIES.on_forced)(&mut state.machine, term);
         let random = start.record.incarnation().id;
         let history_id = state.cluster.history_id.unwrap_or(HistoryId::first(random));
-        state.cluster.begin_history(history_id.forced(random >> 40));
+        let history_id = history_id.forced(random >> 40);
+        state.cluster.history_id = Some(history_id);
+        state.cluster.log = Some(LogDigest::new(history_id, last_included));
         take_checkpoint(
             &mut self.checkpoints,
             Snapshot { last_included, time, configuration },

@@ -39,6 +39,7 @@ pub use checkpoint::fault::CheckpointFault;
 pub use checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome};
 pub use checkpoint::worker::CheckpointWorker;
 pub use feature_level::{FeatureLevel, Incompatible, opaque_paths};
+pub use identity::next_log_hash;
 pub use identity::{Identity, IdentityError, MemberRecord};
 pub use job::Job;
 pub use lane::{Lane, LaneBounds};
@@ -52,11 +53,10 @@ pub use machine::{
 #[cfg(feature = "serde")]
 pub use machine::{load_state, load_with_serde, save_state, save_with_serde};
 pub use membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};
-pub use membership::cluster_state::next_log_hash;
 pub use membership::info::MemberInfo;
 pub use message::{
     Acknowledged, BackupProgress, ChangeMembers, ExtendTimers, ExtendTimersReply, Forward,
-    ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, LogHash, MembersChanged,
+    ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, LogMatch, MembersChanged,
     PeerMessage, Repair,
 };
 pub use options::{EarlyCommit, OptionNames, Options};

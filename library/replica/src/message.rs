@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use tenure_raft::{ClusterTime, EntryId, Envelope, Index, Message, NodeId, Term};
 
+use crate::identity::{Containment, LogMark};
 use crate::membership::changes::{ChangeResponse, MemberChange};
 use crate::placement::types::PlacementMessage;
 use crate::request::RequestId;
@@ -38,9 +39,8 @@ pub enum PeerMessage {
     },
     /// The leader's periodic broadcast of the last durable log index of each member.
     Acknowledged(Acknowledged),
-    /// A follower's report to the leader of the entries that it has applied. The leader sends the
-    /// report back if it contradicts the leader's log.
-    LogHash(LogHash),
+    /// A follower's question whether the leader has its committed entries, or the response.
+    LogMatch(LogMatch),
     /// A follower's report to the leader of its state hash after an entry.
     StateHash {
         /// The index of the last entry that the state includes.
@@ -137,16 +137,23 @@ pub enum Repair {
     NeedsEntry(Index),
 }
 
-/// A follower's report of the entries that it has applied, which the leader checks against its own
-/// log.
+/// A message with which a follower matches its log against its leader's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LogHash {
-    /// The follower's term.
-    pub term: Term,
-    /// The last entry that the follower has applied.
-    pub applied: EntryId,
-    /// The hash of the follower's log up to and including `applied`.
-    pub hash: u64,
+pub enum LogMatch {
+    /// The follower's request.
+    Request {
+        /// The follower's term.
+        term: Term,
+        /// The mark of the entries that the follower knows to be committed.
+        committed: LogMark,
+    },
+    /// The leader's response.
+    Response {
+        /// The leader's term.
+        term: Term,
+        /// Whether the leader's log has those entries.
+        result: Containment,
+    },
 }
 
 /// The leader's periodic report to all members of how much of the log each member has acknowledged.
@@ -324,7 +331,7 @@ impl PeerMessage {
             | PeerMessage::Takeover(_)
             | PeerMessage::Placement(_)
             | PeerMessage::ExtendTimersReply(_)
-            | PeerMessage::LogHash(_)
+            | PeerMessage::LogMatch(_)
             | PeerMessage::StateHash { .. } => 0,
             PeerMessage::ExtendTimers(message) => message.command.len(),
             PeerMessage::Repair(Repair::Request(data) | Repair::Response(data)) => data.len(),
@@ -357,7 +364,7 @@ impl PeerMessage {
             | PeerMessage::ExtendTimers(_)
             | PeerMessage::Placement(_)
             | PeerMessage::ExtendTimersReply(_)
-            | PeerMessage::LogHash(_)
+            | PeerMessage::LogMatch(_)
             | PeerMessage::StateHash { .. } => false,
         }
     }

@@ -107,7 +107,7 @@ pub struct Options {
     /// rejected once the members with space no longer form a quorum.
     pub quota_bytes: Option<u64>,
     /// The interval at which a leader broadcasts the last durable log index of each member, and a
-    /// follower reports its log hash.
+    /// follower matches its log against the leader's again.
     pub acknowledged_us: u64,
     /// Whether the member stores its commit index, and matches its log against each leader's. Both
     /// protect it from peers that were rolled back. Turn this off only to demonstrate plain Raft.

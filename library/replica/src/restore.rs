@@ -116,7 +116,7 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
     /// The [hash of the log](crate::Position::log_hash) up to the last applied entry; `None` before
     /// the entry that sets the cluster's history id, where hashing begins.
     pub fn log_hash(&self) -> Option<u64> {
-        self.state.cluster.log_hash
+        self.state.cluster.log_hash()
     }
 
     /// Whether the state contradicts a hash that the old cluster has recorded for it. An unknown

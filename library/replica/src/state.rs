@@ -55,7 +55,7 @@ impl<M: StateMachine> State<M> {
         Some(Position {
             history_id: self.cluster.history_id?,
             index: self.applied_index,
-            log_hash: self.cluster.log_hash?,
+            log_hash: self.cluster.log_hash()?,
             cursor: (M::CAPABILITIES.cursor)(&self.machine),
             state_hash: is_compared.then(|| self.machine.state_hash()).flatten(),
         })

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use rustix::process::Signal;
 
@@ -159,4 +160,53 @@ async fn a_copy_of_another_members_data_is_refused_without_harm() {
         cluster.launch(position);
         cluster.healthy().await;
     }
+}
+
+/// Both followers are rolled back to snapshots of their running disks, and elect a leader before
+/// the intact member returns. Their later term must neither hide the rollback nor cost the write.
+#[tokio::test]
+async fn a_rolled_back_majority_stops_and_the_intact_member_keeps_its_writes() {
+    let mut cluster = Cluster::start_three().await;
+    let intact = cluster.leader().await;
+    let copied = [1, 2].map(|offset| (intact + offset) % 3);
+    for position in copied {
+        write(&cluster, intact, position).await;
+    }
+    for position in copied {
+        cluster.members[position].process().signal(Signal::STOP);
+    }
+    for position in copied {
+        let data_dir = &cluster.members[position].data_dir;
+        copy(data_dir, &data_dir.with_extension("older"));
+    }
+    for position in copied {
+        cluster.members[position].process().signal(Signal::CONT);
+    }
+    let client = cluster.members[intact].client();
+    eventually("a put", async || client.put("last", "write").await.ok()).await;
+    // The members store their commit index, and learn each other's progress, once a second.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    for position in copied {
+        cluster.members[position].kill();
+    }
+    assert!(cluster.members[intact].terminate().await.success());
+
+    for position in copied {
+        let data_dir = &cluster.members[position].data_dir;
+        fs::remove_dir_all(data_dir).expect("its data");
+        fs::rename(data_dir.with_extension("older"), data_dir).expect("the copy");
+        cluster.launch(position);
+    }
+    cluster.healthy().await;
+    cluster.launch(intact);
+    for position in copied {
+        cluster.members[position].ended().await;
+        assert!(cluster.members[position].log().contains(ROLLED_BACK));
+    }
+    cluster.members[intact].kill();
+    let mut command = cluster.command(intact);
+    command.arg("--force-new-cluster");
+    cluster.members[intact].launch(command);
+    let value = eventually("a read", async || client.get("last").await.ok()).await;
+    assert_eq!(value.as_deref(), Some("write"));
 }

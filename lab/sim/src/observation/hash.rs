@@ -6,7 +6,7 @@ use std::mem::discriminant;
 
 use tenure_kv::KvReplica;
 use tenure_raft::{AppendReply, Message, SnapshotReply};
-use tenure_replica::{LogJob, PeerMessage, PlacementMessage};
+use tenure_replica::{LogJob, LogMatch, PeerMessage, PlacementMessage};
 use tenure_sim_cluster::observation::kind_of;
 
 use super::{Activity, Fault, Observation};
@@ -197,7 +197,10 @@ pub(crate) fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
             PlacementMessage::Probe { id, .. } | PlacementMessage::Reply { id, .. },
         ) => [id.incarnation, id.sent_at.0, 0],
         PeerMessage::DiskSpace { is_short } => [u64::from(*is_short), 0, 0],
-        PeerMessage::LogHash(report) => [report.term.0, report.applied.index.0, report.hash],
+        PeerMessage::LogMatch(LogMatch::Request { term, committed }) => {
+            [term.0, committed.end.id.index.0, committed.end.hash]
+        }
+        PeerMessage::LogMatch(LogMatch::Response { term, result }) => [term.0, 0, *result as u64],
         PeerMessage::StateHash { index, hash } => [*index, *hash, 0],
         PeerMessage::ExtendTimers(message) => {
             [message.incarnation, message.number.0, message.command.len() as u64]

@@ -23,7 +23,7 @@ fn changing(seeds: Vec<u64>, marks: &[Mark], change: impl Fn(&mut Plan)) -> Vec<
 #[test]
 fn c1_a_change_is_joint_and_continues_under_another_leader() {
     let marks = [Mark::Joint, Mark::ElectedWhileJoint];
-    changing(seeds(&[1_011], 1_000..1_030), &marks, |plan| {
+    changing(seeds(&[1_024], 1_000..1_030), &marks, |plan| {
         plan.cluster.faults.targeted_ppm = 600_000;
     });
 }
@@ -68,7 +68,7 @@ fn c5_cluster_stays_available_during_membership_changes() {
 #[test]
 fn c5_any_member_reports_the_true_result_of_a_change() {
     let marks = [Mark::Joint, Mark::MembersChanged, Mark::QuorumKept];
-    changing(seeds(&[7_029], 7_000..7_050), &marks, |plan| {
+    changing(seeds(&[7_033], 7_000..7_050), &marks, |plan| {
         plan.cluster.faults.ask_any_member = true;
         plan.cluster.faults.disk_loss_us = None;
     });
@@ -79,5 +79,5 @@ fn q5_votes_and_quorums_can_be_changed_under_faults() {
     // One proposal in eight changes votes, and one in four changes quorums, so this many seeds
     // include both.
     let marks = [Mark::Joint, Mark::QuorumKept];
-    changing(seeds(&[6_010], 6_000..6_025), &marks, |plan| plan.cluster.members = 5);
+    changing(seeds(&[6_018], 6_000..6_025), &marks, |plan| plan.cluster.members = 5);
 }

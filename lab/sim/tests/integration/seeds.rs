@@ -32,7 +32,7 @@ fn f1_short_seeds_reach_all_common_situations_and_break_no_rule() {
     ];
     let mut marks = Coverage::default().missing();
     marks.retain(|mark| !rare.contains(mark));
-    replay(seeds(&[317, 444, 506, 510, 639, 650], 201..751), &marks, |seed| {
+    replay(seeds(&[647, 207, 571, 678, 327, 211, 540], 201..751), &marks, |seed| {
         shortened(Plan::from_seed(seed), 6)
     });
 }
@@ -77,7 +77,7 @@ fn a_member_with_damaged_values_is_repaired_or_sent_a_snapshot() {
         plan
     };
     let marks = [Mark::RepairServed, Mark::SnapshotRequested, Mark::SnapshotInstalled];
-    replay(seeds(&[23], 1..101), &marks, |seed| shortened(plan(seed), 30));
+    replay(seeds(&[1], 1..101), &marks, |seed| shortened(plan(seed), 30));
 }
 
 #[test]

@@ -60,6 +60,7 @@ fn parse_hello(hello: pb::Hello) -> Result<Hello, DecodeError> {
             directory_id: pin.directory_id,
             incarnation: pin.incarnation.map(incarnation),
             acknowledged,
+            committed: super::entry_id(pin.committed)?,
         })
     };
     Ok(Hello {

@@ -78,6 +78,7 @@ fn hello(hello: &Hello) -> pb::Hello {
         incarnation: pin.incarnation.map(incarnation),
         term: pin.acknowledged.term.0,
         index: pin.acknowledged.index.0,
+        committed: super::entry_id(pin.committed),
     };
     pb::Hello {
         cluster_id: hello.cluster_id,

@@ -55,7 +55,7 @@ pub mod frame {
         #[prost(message, tag = "19")]
         StateQuery(super::StateQuery),
         #[prost(message, tag = "20")]
-        LogHash(super::LogHash),
+        LogMatch(super::LogMatch),
         #[prost(message, tag = "21")]
         Keepalive(super::Keepalive),
         #[prost(message, tag = "22")]
@@ -149,6 +149,9 @@ pub struct Pin {
     pub term: u64,
     #[prost(uint64, tag = "4")]
     pub index: u64,
+    /// The last committed entry that the peer has acknowledged.
+    #[prost(message, optional, tag = "5")]
+    pub committed: ::core::option::Option<EntryId>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HandshakeReply {
@@ -631,15 +634,26 @@ pub struct ForwardMissing {
     #[prost(fixed64, repeated, tag = "3")]
     pub attempts: ::prost::alloc::vec::Vec<u64>,
 }
-/// A hash of the entries that a follower has applied, sent to the leader. The leader sends it back
-/// if its own log contradicts the hash.
+/// A follower's question whether the leader has its committed entries, or the leader's response.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct LogHash {
+pub struct LogMatch {
     #[prost(uint64, tag = "1")]
     pub term: u64,
+    /// In a request: the follower's last committed entry, and the last one that it has sampled.
     #[prost(message, optional, tag = "2")]
-    pub applied: ::core::option::Option<EntryId>,
-    #[prost(fixed64, tag = "3")]
+    pub end: ::core::option::Option<LogSample>,
+    #[prost(message, optional, tag = "3")]
+    pub sample: ::core::option::Option<LogSample>,
+    /// 0: a request. 1: the leader has the entries. 2: it lacks some. 3: it cannot tell.
+    #[prost(uint32, tag = "4")]
+    pub result: u32,
+}
+/// An entry, and the hash of the log up to that entry.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogSample {
+    #[prost(message, optional, tag = "1")]
+    pub id: ::core::option::Option<EntryId>,
+    #[prost(fixed64, tag = "2")]
     pub hash: u64,
 }
 /// The hash of the sender's state after the entry at `index`, sent to the leader for comparison.

@@ -7,11 +7,11 @@ use tenure_raft::{
     AppendReply, ClusterTime, Configuration, Entry, EntryId, Envelope, Index, Learner, LogSlice,
     Message, Payload, ReadId, Round, Snapshot, SnapshotChunk, SnapshotReply, Term, Time, Voters,
 };
-use tenure_replica::identity::{Incarnation, Pin};
+use tenure_replica::identity::{Containment, Incarnation, LogMark, LogSample, Pin};
 use tenure_replica::takeover::{Digest, StateQuery, StateReport, TakeoverMessage};
 use tenure_replica::{
     Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, ExtendTimers, ExtendTimersReply,
-    Forward, ForwardRefusal, ForwardRefused, LatencyReport, LogHash, MemberChange, MemberInfo,
+    Forward, ForwardRefusal, ForwardRefused, LatencyReport, LogMatch, MemberChange, MemberInfo,
     MembersChanged, PlacementMessage, ProbeId, Repair, RequestId, TransferNotice, TransferReason,
 };
 
@@ -192,10 +192,16 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
             });
     let state_hash = (any::<u64>(), any::<u64>())
         .prop_map(|(index, hash)| PeerMessage::StateHash { index, hash });
-    let log_hash = (any_term(), any::<u64>()).prop_map(|(term, hash)| {
-        PeerMessage::LogHash(LogHash { term, applied: EntryId::new(Index(7), Term(2)), hash })
+    let log_match = (any_term(), any::<u64>()).prop_map(|(term, hash)| {
+        let end = LogSample { id: EntryId::new(Index(7), Term(2)), hash };
+        let committed = LogMark { end, sample: LogSample { hash: !hash, ..end } };
+        let results = [Containment::Contained, Containment::Missing, Containment::Unknown];
+        PeerMessage::LogMatch(match results.get(hash as usize % 4) {
+            Some(&result) => LogMatch::Response { term, result },
+            None => LogMatch::Request { term, committed },
+        })
     });
-    let state_hash = prop_oneof![state_hash, log_hash];
+    let state_hash = prop_oneof![state_hash, log_match];
     let state_report =
         (any_node(), any::<[u64; 3]>()).prop_map(|(origin, [hash, data_hash, rank])| {
             PeerMessage::Takeover(TakeoverMessage::StateReport(Some(StateReport {
@@ -373,6 +379,7 @@ fn any_hello() -> impl Strategy<Value = Hello> {
             directory_id,
             incarnation,
             acknowledged: EntryId { term, index },
+            committed: EntryId { term, index: Index(index.0 / 2) },
         });
     (
         any::<(u64, u64, bool)>(),

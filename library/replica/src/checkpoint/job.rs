@@ -134,12 +134,6 @@ pub enum CheckpointDone {
         /// replica then takes another checkpoint to replace the file.
         unreadable: Option<String>,
     },
-    /// The received checkpoint was not installed, because it comes from a log that lacks entries
-    /// which this member has applied.
-    OtherLog {
-        /// The last entry of the received checkpoint.
-        last_included: EntryId,
-    },
     /// A received chunk has been stored.
     Stored {
         /// The last entry of the checkpoint that the chunk belongs to.

@@ -10,6 +10,7 @@
 //! an [`IdentityFault`] of its own stores the fault in its record, and never starts again.
 
 mod claim;
+mod log_digest;
 mod record;
 mod verdict;
 
@@ -18,6 +19,7 @@ use std::num::NonZeroU64;
 use tenure_raft::{EntryId, Index, NodeId, Term};
 
 pub use self::claim::{GrantedClaim, Witness};
+pub use self::log_digest::{Containment, LogDigest, LogMark, LogSample, next_log_hash};
 pub use self::record::{BootstrapFlags, IdentityError, MemberRecord};
 pub use self::verdict::{IdentityFault, Mismatch, OwnData, Verdict, judge, owner_named_by};
 
@@ -160,6 +162,9 @@ pub struct Pin {
     /// The latest term in which the peer is known to have acknowledged entries, and the last index
     /// that it acknowledged in that term.
     pub acknowledged: EntryId,
+    /// The last entry that was known to be committed in a term in which the peer acknowledged it.
+    /// No later leader truncates that entry, so the peer has it unless it was rolled back.
+    pub committed: EntryId,
 }
 
 /// The handshake message that each end of a new connection sends. It describes the sender, and the

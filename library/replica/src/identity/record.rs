@@ -8,7 +8,8 @@
 //!           history:8 forced:1 fault state_machine token cluster peer_urls founders contact… pin…
 //! fault   = 0 | kind:1 peer:8 [text text]
 //! contact = id:8 info
-//! pin     = id:8 directory:8 incarnation:8 incarnation_id:8 term:8 index:8
+//! pin     = id:8 directory:8 incarnation:8 incarnation_id:8 acknowledged committed
+//! acknowledged = committed = term:8 index:8
 //! ```
 
 use std::collections::BTreeMap;
@@ -262,7 +263,7 @@ impl MemberRecord {
             put_bytes(&mut out, &info.encode());
         }
         out.put_u32_le(self.pins.len() as u32);
-        for (id, &Pin { directory_id, incarnation, acknowledged }) in &self.pins {
+        for (id, &Pin { directory_id, incarnation, acknowledged, committed }) in &self.pins {
             let (number, incarnation_id) = incarnation.map_or((0, 0), |it| (it.number, it.id));
             put_numbers(
                 &mut out,
@@ -273,6 +274,8 @@ impl MemberRecord {
                     incarnation_id,
                     acknowledged.term.0,
                     acknowledged.index.0,
+                    committed.term.0,
+                    committed.index.0,
                 ],
             );
         }
@@ -299,6 +302,7 @@ fn put_fault(out: &mut Vec<u8>, fault: Option<&IdentityFault>) {
         Some(IdentityFault::OtherInitialState(by)) => (5, by),
         Some(IdentityFault::OtherStateMachine { by, .. }) => (6, by),
         Some(IdentityFault::OtherLog(by)) => (7, by),
+        Some(IdentityFault::Outdated(by)) => (8, by),
     };
     out.put_u8(kind);
     out.put_u64_le(by.as_u64());
@@ -347,6 +351,7 @@ impl<'a> Reader<'a> {
             5 => IdentityFault::OtherInitialState(by),
             6 => IdentityFault::OtherStateMachine { by, cluster: self.text()?, own: self.text()? },
             7 => IdentityFault::OtherLog(by),
+            8 => IdentityFault::Outdated(by),
             _ => return None,
         })
     }
@@ -357,7 +362,8 @@ impl<'a> Reader<'a> {
         let incarnation = Some(Incarnation { number: self.number()?, id: self.number()? })
             .filter(|it| it.number > 0);
         let acknowledged = EntryId { term: Term(self.number()?), index: Index(self.number()?) };
-        Some((id, Pin { directory_id, incarnation, acknowledged }))
+        let committed = EntryId { term: Term(self.number()?), index: Index(self.number()?) };
+        Some((id, Pin { directory_id, incarnation, acknowledged, committed }))
     }
 }
 

@@ -12,11 +12,14 @@ use crate::{MemberInfo, OptionNames};
 
 /// The facts about a member's own data that [`judge`] needs in addition to the member's [`Hello`].
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct OwnData<'a> {
     /// The random ids of the member's latest starts, ending with the current start.
     pub incarnation_ids: &'a [u64],
     /// The member's current term, and the last durable index of its log.
     pub durable: EntryId,
+    /// Whether the member's log lacks the entry that the peer names in [`Pin::committed`].
+    pub lacks_committed: bool,
     /// Whether the member has taken no part in Raft yet, so that it has no votes or entries to
     /// lose.
     pub is_new: bool,
@@ -114,8 +117,11 @@ pub enum IdentityFault {
     /// The data directory is an older copy: it lacks a start of this member that a peer has seen,
     /// or entries that this member had acknowledged.
     RolledBack(NodeId),
-    /// The member has applied entries that the leader does not have.
+    /// The member has committed entries that the leader does not have.
     OtherLog(NodeId),
+    /// The member has missed so many terms that the leader cannot tell whether it has the member's
+    /// committed entries.
+    Outdated(NodeId),
     /// The member was removed from the cluster.
     Removed(NodeId),
     /// The member's data was wiped, and it has bootstrapped a second cluster with other members.
@@ -165,6 +171,12 @@ impl IdentityFault {
                  it with {force_new_cluster}. {otherwise_replace}",
                 by.as_u64()
             ),
+            Self::Outdated(by) => format!(
+                "this member has missed hundreds of elections, so its leader, member {:x}, cannot \
+                 verify that it has this member's writes. If the other members were ever rolled \
+                 back to older copies of their data, keep this data directory. {otherwise_replace}",
+                by.as_u64()
+            ),
             Self::Removed(by) => format!(
                 "the member has been permanently removed from the cluster, as member {:x} reports. \
                  To add it again, empty its data directory, and start it with {join_existing}. If \
@@ -200,7 +212,11 @@ impl IdentityFault {
     pub fn leaves_data(&self) -> bool {
         matches!(
             self,
-            Self::RolledBack(_) | Self::OtherLog(_) | Self::Removed(_) | Self::SecondCluster(_)
+            Self::RolledBack(_)
+                | Self::OtherLog(_)
+                | Self::Outdated(_)
+                | Self::Removed(_)
+                | Self::SecondCluster(_)
         )
     }
 }
@@ -343,7 +359,9 @@ impl OwnData<'_> {
             })
         };
         // Entries that were acknowledged to a leader are truncated only in a later term.
-        !pin.incarnation.is_none_or(has_had) || self.durable < pin.acknowledged
+        !pin.incarnation.is_none_or(has_had)
+            || self.durable < pin.acknowledged
+            || self.lacks_committed
     }
 }
 

@@ -2,13 +2,13 @@
 //! and the commands that change it.
 //!
 //! ```text
-//! state   = level:1 flags:1 [number:8 term:8 index:8] history:8 [log:8] [lineage]
+//! state   = level:1 flags:1 [number:8 term:8 index:8] history:8 [digest]
 //!           removed diverged [schema]
 //! removed = diverged = count:2 id:8…            numbers are little endian
 //! flags   =  1                                  no quorum agrees on a state
 //!            2                                  unsettled; the number is the origin
 //!            4                                  unconfirmed; the number is the data hash
-//!            8, 16, 32                          schema, log hash, lineage are present
+//!            8, 16                              schema, log digest are present
 //! command = 1 level:1 history:8 [schema]        raise the feature level
 //!         | 2 id:8                              a member has diverged
 //!         | 3                                   no quorum agrees on a state
@@ -22,8 +22,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut};
 use tenure_raft::{Entry, EntryId, Index, NodeId, Term};
 
-use super::lineage::Lineage;
-use crate::identity::HistoryId;
+use crate::identity::{HistoryId, LogDigest};
 use crate::machine::StateMachine;
 use crate::machine::schema::{Schema, Shape};
 
@@ -44,9 +43,8 @@ pub(crate) struct ClusterState {
     /// The random id that distinguishes clusters with the same initial members and cluster id;
     /// `None` until the first leader has set it.
     pub(crate) history_id: Option<HistoryId>,
-    /// A hash of the entries that were applied since `history_id` was set; `None` until then.
-    pub(crate) log_hash: Option<u64>,
-    lineage: Lineage,
+    /// A digest of the entries that were applied since `history_id` was set; `None` until then.
+    pub(crate) log: Option<LogDigest>,
     /// Whether the members' states were found to differ, with no quorum for any of them.
     pub(crate) disagrees: bool,
     pub(crate) inheritance: Inheritance,
@@ -77,8 +75,7 @@ const DISAGREES: u8 = 1;
 const UNSETTLED: u8 = 2;
 const UNCONFIRMED: u8 = 4;
 const HAS_SCHEMA: u8 = 8;
-const HAS_LOG_HASH: u8 = 16;
-const HAS_LINEAGE: u8 = 32;
+const HAS_LOG_DIGEST: u8 = 16;
 
 /// A command that changes the cluster state. Leaders propose these commands themselves, not for
 /// clients.
@@ -121,22 +118,16 @@ impl ClusterState {
         ClusterState { level: self.level, schema: self.schema, ..ClusterState::default() }
     }
 
-    pub(crate) fn begin_history(&mut self, id: HistoryId) {
-        (self.history_id, self.log_hash) = (Some(id), Some(id.0.get()));
-        self.lineage = Lineage::default();
-    }
-
+    /// Adds an entry to the digest of the log, after the entry has been executed.
     pub(crate) fn hash_entry(&mut self, entry: &Entry) {
-        let Some(before) = self.log_hash else { return };
-        let hash = next_log_hash(before, entry);
-        self.log_hash = Some(hash);
-        self.lineage.on_applied(entry.id, before, hash);
+        match &mut self.log {
+            Some(log) => log.push(entry),
+            None => self.log = self.history_id.map(|id| LogDigest::new(id, entry.id)),
+        }
     }
 
-    /// Whether the two states come from diverging logs of the same cluster: this state, at the
-    /// index `applied`, includes entries that the log of `other` does not have.
-    pub(crate) fn has_forked_from(&self, applied: Index, other: &ClusterState) -> bool {
-        self.history_id == other.history_id && self.lineage.contradicts(applied, &other.lineage)
+    pub(crate) fn log_hash(&self) -> Option<u64> {
+        self.log.as_ref().map(LogDigest::hash)
     }
 
     pub(crate) fn removed(&self) -> &[NodeId] {
@@ -178,14 +169,12 @@ impl ClusterState {
             Inheritance::Settled => (0, None),
         };
         let flags = if self.schema.is_empty() { flags } else { flags | HAS_SCHEMA };
-        let flags = if self.log_hash.is_none() { flags } else { flags | HAS_LOG_HASH };
-        let flags = if self.lineage.is_empty() { flags } else { flags | HAS_LINEAGE };
+        let flags = if self.log.is_none() { flags } else { flags | HAS_LOG_DIGEST };
         out.extend([self.level, flags | u8::from(self.disagrees)]);
         out.extend(numbers.into_iter().flatten().flat_map(u64::to_le_bytes));
         out.put_u64_le(HistoryId::bits(self.history_id));
-        out.extend(self.log_hash.into_iter().flat_map(u64::to_le_bytes));
-        if !self.lineage.is_empty() {
-            self.lineage.encode(out);
+        if let Some(log) = &self.log {
+            log.encode(out);
         }
         for ids in [&self.removed[..], &self.diverged] {
             out.put_u16_le(ids.len() as u16);
@@ -206,7 +195,7 @@ impl ClusterState {
             let term = Term(input.try_get_u64_le().ok()?);
             Some((number, EntryId::new(Index(input.try_get_u64_le().ok()?), term)))
         };
-        let inheritance = match flags & !(DISAGREES | HAS_SCHEMA | HAS_LOG_HASH | HAS_LINEAGE) {
+        let inheritance = match flags & !(DISAGREES | HAS_SCHEMA | HAS_LOG_DIGEST) {
             0 => Inheritance::Settled,
             UNSETTLED => numbers().and_then(|(id, last)| {
                 Some(Inheritance::Unsettled { origin: NodeId::new(id)?, last })
@@ -218,10 +207,7 @@ impl ClusterState {
         };
         let disagrees = flags & DISAGREES != 0;
         let history_id = HistoryId::new(input.try_get_u64_le().ok()?);
-        let log_hash =
-            if flags & HAS_LOG_HASH == 0 { None } else { Some(input.try_get_u64_le().ok()?) };
-        let lineage =
-            if flags & HAS_LINEAGE == 0 { Lineage::default() } else { Lineage::decode(input)? };
+        let log = if flags & HAS_LOG_DIGEST == 0 { None } else { Some(LogDigest::decode(input)?) };
         let mut ids = || -> Option<Vec<NodeId>> {
             let count =
                 input.try_get_u16_le().ok().filter(|&count| usize::from(count) <= MAX_IDS)?;
@@ -230,8 +216,7 @@ impl ClusterState {
         Some(ClusterState {
             level,
             history_id,
-            log_hash,
-            lineage,
+            log,
             disagrees,
             inheritance,
             removed: Arc::new(ids()?),
@@ -243,20 +228,6 @@ impl ClusterState {
             },
         })
     }
-}
-
-/// Returns the [hash of the log](crate::Position::log_hash) after `entry`, given the hash before
-/// it.
-///
-/// The hash covers the entry's term, timestamp and size. Hashing the payload would slow down every
-/// write, and is not needed, because two leaders do not stamp their entries with the same
-/// microseconds.
-pub fn next_log_hash(hash: u64, entry: &Entry) -> u64 {
-    // Each step is a bijection, so hashes that differ stay different.
-    let mix = |hash: u64, number: u64| {
-        (hash ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29)
-    };
-    [entry.id.term.0, entry.time.0, entry.size_bytes() as u64].into_iter().fold(hash, mix)
 }
 
 /// Appends `id` unless the list contains it. Evicts the oldest id if the list is full.
@@ -346,7 +317,7 @@ mod tests {
         let mut state = ClusterState {
             level: 3,
             history_id: HistoryId::new(5),
-            log_hash: Some(4),
+            log: HistoryId::new(5).map(|id| LogDigest::new(id, EntryId::ZERO)),
             disagrees: true,
             schema: Schema { has_sessions: true, ..Schema::default() },
             ..ClusterState::default()

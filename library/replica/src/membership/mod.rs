@@ -4,5 +4,4 @@
 pub(crate) mod changes;
 pub(crate) mod cluster_state;
 pub(crate) mod info;
-mod lineage;
 pub(crate) mod requests;

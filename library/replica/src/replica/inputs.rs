@@ -1,13 +1,13 @@
 //! The inputs that come from the replica's surroundings: the time, the peers, and the results of
 //! the workers. Each input is routed to the components that it concerns.
 
-use tenure_raft::{NodeId, Time};
+use tenure_raft::{Envelope, Index, Message, NodeId, Time};
 
 use super::shared::Shared;
 use super::{Halt, Replica};
 use crate::apply::{ApplyDone, ApplyError};
 use crate::checkpoint::job::{CheckpointDone, CheckpointOutcome};
-use crate::identity::{GrantedClaim, Hello, IdentityFault, Verdict};
+use crate::identity::{GrantedClaim, Hello, Verdict};
 use crate::log::job::LogDone;
 use crate::machine::StateMachine;
 use crate::message::{Acknowledged, PeerMessage, TakeoverMessage};
@@ -53,7 +53,7 @@ impl<M: StateMachine> Replica<M> {
             self.next_apply_deadline(),
             self.applier.resume_at(),
             self.storage.next_deadline(options),
-            self.integrity.next_deadline(&self.shared, &self.slot),
+            self.integrity.next_deadline(node),
             self.membership.next_deadline(node, options),
             self.peers.next_deadline(&self.shared),
             self.placement.next_deadline(&self.shared),
@@ -84,6 +84,11 @@ impl<M: StateMachine> Replica<M> {
         let verdict = self.peers.on_hello(&self.shared, self.slot.cluster(), peer);
         if self.history_id() != history_id {
             self.membership.advance_version();
+        }
+        if verdict == Verdict::Accept
+            && self.pinned_incarnation(peer.from) != Some(peer.incarnation)
+        {
+            self.integrity.on_peer_restarted(peer.from);
         }
         if let Verdict::Stop(fault) = &verdict {
             self.halt_permanently(fault.clone());
@@ -117,13 +122,7 @@ impl<M: StateMachine> Replica<M> {
             self.peers.on_message(self.shared.now, from);
         }
         match message {
-            PeerMessage::Raft(envelope) => {
-                if envelope.from == from {
-                    self.takeover.on_raft_message(&envelope.message);
-                    self.placement.on_raft_message(&self.shared, &envelope);
-                    self.shared.node.step(self.shared.now, envelope);
-                }
-            }
+            PeerMessage::Raft(envelope) => self.step_raft(from, envelope),
             PeerMessage::Forward(forward) => {
                 let level = self.levels.allowed_level(self.slot.cluster());
                 self.requests.on_forward(
@@ -153,11 +152,12 @@ impl<M: StateMachine> Replica<M> {
                 self.storage.on_space_report(&self.shared, from, is_short);
             }
             PeerMessage::Acknowledged(acknowledged) => self.on_acknowledged(from, acknowledged),
-            PeerMessage::LogHash(report) => {
-                let checked =
-                    self.integrity.on_log_report(&mut self.shared, &self.slot, from, report);
-                if let Err(fault) = checked {
-                    self.halt_permanently(fault);
+            PeerMessage::LogMatch(message) => {
+                let cluster = self.slot.cluster();
+                let checked = self.integrity.on_log_match(&mut self.shared, cluster, from, message);
+                match checked {
+                    Ok(()) => self.step_held_message(),
+                    Err(fault) => self.halt_permanently(fault),
                 }
             }
             PeerMessage::StateHash { index, hash } => {
@@ -184,6 +184,33 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
+    fn step_raft(&mut self, from: NodeId, envelope: Envelope) {
+        if envelope.from != from {
+            return;
+        }
+        self.takeover.on_raft_message(&envelope.message);
+        self.placement.on_raft_message(&self.shared, &envelope);
+        let changes_log = matches!(
+            envelope.message,
+            Message::AppendEntries { .. } | Message::InstallSnapshot { .. }
+        ) && envelope.term >= self.shared.node.current_term();
+        if !changes_log || self.integrity.has_matched(&self.shared, envelope.term, from) {
+            return self.shared.node.step(self.shared.now, envelope);
+        }
+        // Raft only learns who leads, from a notice that commits nothing.
+        let message = Message::CommitNotice { commit_index: Index(0) };
+        self.shared.node.step(self.shared.now, Envelope { message, ..envelope });
+        self.integrity.match_log(&mut self.shared, self.slot.cluster());
+        self.integrity.hold_until_matched(envelope);
+        self.step_held_message();
+    }
+
+    fn step_held_message(&mut self) {
+        if let Some(envelope) = self.integrity.release_if_matched() {
+            self.shared.node.step(self.shared.now, envelope);
+        }
+    }
+
     /// Handles the leader's report of each member's last durable index, and of the backup's
     /// progress.
     fn on_acknowledged(&mut self, from: NodeId, acknowledged: Acknowledged) {
@@ -196,7 +223,10 @@ impl<M: StateMachine> Replica<M> {
         if archived.index.0 > 0 {
             self.on_archived(*archived);
         }
-        if let Some(halt) = self.peers.on_acknowledged(&mut self.shared, from, &members) {
+        // The indexes of another log say nothing about this one.
+        if self.integrity.has_matched(&self.shared, term, from)
+            && let Some(halt) = self.peers.on_acknowledged(&mut self.shared, from, &members)
+        {
             self.halt = Some(halt);
         }
     }
@@ -209,7 +239,6 @@ impl<M: StateMachine> Replica<M> {
         self.placement.on_unreachable(peer);
         if self.shared.node.leader_id() == Some(peer) {
             self.requests.on_leader_unreachable();
-            self.integrity.on_leader_unreachable();
         }
     }
 
@@ -220,7 +249,6 @@ impl<M: StateMachine> Replica<M> {
         // A follower that was cut off has forgotten its leader by now.
         if self.shared.node.leader_id().is_none_or(|leader| leader == peer) {
             self.requests.on_leader_unreachable();
-            self.integrity.on_leader_unreachable();
         } else {
             // A leader resends its entries. Other roles ignore a peer that does not lead.
             self.shared.node.on_unreachable(self.shared.now, peer);
@@ -235,7 +263,6 @@ impl<M: StateMachine> Replica<M> {
                 self.requests.on_forward_not_sent(&self.shared, &forward);
             }
             PeerMessage::Raft(envelope) => self.shared.node.on_not_sent(self.shared.now, &envelope),
-            PeerMessage::LogHash(_) => self.integrity.on_leader_unreachable(),
             // These messages need no action: requests are retried, and reports are repeated.
             PeerMessage::ForwardRefused(_)
             | PeerMessage::ForwardProbe(_)
@@ -244,6 +271,7 @@ impl<M: StateMachine> Replica<M> {
             | PeerMessage::MembersChanged(_)
             | PeerMessage::DiskSpace { .. }
             | PeerMessage::Acknowledged(_)
+            | PeerMessage::LogMatch(_)
             | PeerMessage::Repair(_)
             | PeerMessage::Takeover(_)
             | PeerMessage::ExtendTimers(_)
@@ -323,14 +351,6 @@ impl<M: StateMachine> Replica<M> {
             CheckpointDone::Damaged { last_included }
             | CheckpointDone::CannotFollow { last_included } => {
                 self.storage.abort_install(&mut self.shared, last_included);
-            }
-            CheckpointDone::OtherLog { last_included } => {
-                self.storage.abort_install(&mut self.shared, last_included);
-                // The fault must name a leader. If there is none, the next leader sends a snapshot
-                // again.
-                if let Some(leader) = self.shared.node.leader_id() {
-                    self.halt_permanently(IdentityFault::OtherLog(leader));
-                }
             }
             CheckpointDone::NotKept { last_included, .. } => {
                 self.storage.on_snapshot_not_kept(&mut self.shared, last_included);

@@ -4,14 +4,14 @@
 //! - The scrub verifies the checksums of the newest checkpoint's files.
 //! - [`repair`] requests damaged data from the peers, and serves their requests.
 //! - [`consistency_check`] compares the members' states.
-//! - [`log_check`] compares the entries that the members have applied.
+//! - [`log_check`] matches a follower's log against its leader's.
 
 mod consistency_check;
 mod log_check;
 mod repair;
 
 use bytes::Bytes;
-use tenure_raft::{Index, Node, NodeId, Time};
+use tenure_raft::{Envelope, Index, Node, NodeId, Term, Time};
 
 use self::consistency_check::ConsistencyCheck;
 use self::log_check::LogCheck;
@@ -23,7 +23,7 @@ use crate::identity::IdentityFault;
 use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterState;
-use crate::message::LogHash;
+use crate::message::LogMatch;
 use crate::state::Slot;
 
 /// The maximum delay after the start before the checksums of the checkpoint's files are first
@@ -56,18 +56,12 @@ impl Integrity {
             scrub_at,
             repairs: Repairs::default(),
             consistency_check: ConsistencyCheck::default(),
-            log_check: LogCheck::new(now),
+            log_check: LogCheck::new(),
         }
     }
 
-    pub(super) fn next_deadline<M: StateMachine>(
-        &self,
-        shared: &Shared<M>,
-        slot: &Slot<M>,
-    ) -> Time {
-        self.scrub_at
-            .min(self.repairs.next_deadline())
-            .min(self.log_check.next_deadline(shared, slot))
+    pub(super) fn next_deadline(&self, node: &Node) -> Time {
+        self.scrub_at.min(self.repairs.next_deadline()).min(self.log_check.next_deadline(node))
     }
 
     // ---- The scrub ------------------------------------------------------------------------------
@@ -165,35 +159,50 @@ impl Integrity {
 
     // ---- Comparing logs -------------------------------------------------------------------------
 
-    /// Records the hash of this member's log up to the entry at `index`, which it has applied.
-    pub(super) fn note_log_hash(&mut self, index: Index, hash: u64) {
-        self.log_check.on_applied(index, hash);
+    /// Whether this member's log has yet to be matched against its latest leader's.
+    pub(super) fn is_log_unmatched(&self) -> bool {
+        self.log_check.is_pending()
     }
 
-    /// Sends this member's log hash to the leader when that is due. As the leader, checks the
-    /// followers' hashes that had arrived before their entries were applied here. After an error
-    /// the member must stop permanently.
-    pub(super) fn check_log<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        slot: &Slot<M>,
-    ) -> Result<(), IdentityFault> {
-        self.log_check.check_log(shared, slot)
+    pub(super) fn hold_until_matched(&mut self, envelope: Envelope) {
+        self.log_check.hold(envelope);
     }
 
-    /// Handles a peer's message with a log hash. After an error the member must stop permanently.
-    pub(super) fn on_log_report<M: StateMachine>(
+    /// Returns the held message of the leader, once the logs are matched.
+    pub(super) fn release_if_matched(&mut self) -> Option<Envelope> {
+        self.log_check.release()
+    }
+
+    /// Whether this member's log was matched against that of `leader`, in `term`.
+    pub(super) fn has_matched<M: StateMachine>(
+        &self,
+        shared: &Shared<M>,
+        term: Term,
+        leader: NodeId,
+    ) -> bool {
+        !shared.options.detect_forks || self.log_check.has_matched(term, leader)
+    }
+
+    pub(super) fn match_log<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
-        slot: &Slot<M>,
+        cluster: &ClusterState,
+    ) {
+        self.log_check.request_if_due(shared, cluster);
+    }
+
+    /// Handles a message that matches two logs. After an error the member must stop permanently.
+    pub(super) fn on_log_match<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        cluster: &ClusterState,
         from: NodeId,
-        report: LogHash,
+        message: LogMatch,
     ) -> Result<(), IdentityFault> {
-        self.log_check.on_log_hash(shared, slot, from, report)
+        self.log_check.on_message(shared, cluster, from, message)
     }
 
-    /// Records that the last log hash may not have reached the leader.
-    pub(super) fn on_leader_unreachable(&mut self) {
-        self.log_check.on_leader_unreachable();
+    pub(super) fn on_peer_restarted(&mut self, peer: NodeId) {
+        self.log_check.on_restarted(peer);
     }
 }

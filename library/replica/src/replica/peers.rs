@@ -123,6 +123,9 @@ impl Peers {
         let data = OwnData {
             incarnation_ids: &self.record().incarnation_ids,
             durable: shared.durable(),
+            lacks_committed: peer
+                .pin
+                .is_some_and(|pin| lacks(&shared.node, cluster, pin.committed)),
             is_new: is_new(&shared.node),
             is_founder: !self.record().founders.is_empty(),
             is_leaving: has_committed_own_removal(shared, cluster),
@@ -167,7 +170,17 @@ impl Peers {
         let acknowledged = seen
             .map_or(EntryId::ZERO, |pin| pin.acknowledged)
             .max(self.acknowledged_by(node, peer));
-        Some(Pin { directory_id, incarnation: seen.and_then(|pin| pin.incarnation), acknowledged })
+        let mut committed = seen.map_or(EntryId::ZERO, |pin| pin.committed);
+        // An entry that was committed only in a later term may have been truncated in between
+        // (paper figure 8).
+        let index = acknowledged.index.min(node.log().commit_index());
+        if acknowledged.term == node.current_term()
+            && let Some(term) = node.log().term_at(index)
+        {
+            committed = committed.max(EntryId { term, index });
+        }
+        let incarnation = seen.and_then(|pin| pin.incarnation);
+        Some(Pin { directory_id, incarnation, acknowledged, committed })
     }
 
     /// Copies the last log index that each peer has acknowledged into the `MemberRecord`. Those
@@ -348,6 +361,13 @@ impl Peers {
     pub(super) fn suspicions(&self) -> u64 {
         self.suspicions
     }
+}
+
+/// Whether the log certainly lacks `entry`, also if that part of the log was compacted.
+fn lacks(node: &Node, cluster: &ClusterState, entry: EntryId) -> bool {
+    let term =
+        node.log().term_at(entry.index).or_else(|| cluster.log.as_ref()?.term_at(entry.index));
+    entry.index > node.log().last_index() || term.is_some_and(|term| term != entry.term)
 }
 
 fn has_committed_own_removal<M: StateMachine>(shared: &Shared<M>, cluster: &ClusterState) -> bool {

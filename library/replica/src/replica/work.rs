@@ -45,6 +45,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Processes the inputs received so far, and queues the resulting jobs.
     fn work(&mut self) {
+        self.integrity.match_log(&mut self.shared, self.slot.cluster());
         self.publish_if_needed();
         // This waits while the apply worker has a fork, which is about to replace the state.
         if !self.applier.is_running() {
@@ -81,9 +82,6 @@ impl<M: StateMachine> Replica<M> {
         self.membership.respond_to_done_changes(&mut self.shared, self.slot.cluster());
         self.storage.maintain_disk_space(&mut self.shared, &self.slot);
         self.peers.send_acknowledged(&mut self.shared, self.storage.archived());
-        if let Err(fault) = self.integrity.check_log(&mut self.shared, &self.slot) {
-            self.halt_permanently(fault);
-        }
         self.maintain_record();
         self.storage.release_held_log(&mut self.shared, &self.slot);
         self.storage.advance_commit_index(&self.shared);
@@ -231,9 +229,6 @@ impl<M: StateMachine> Replica<M> {
         {
             self.integrity.note_state_hash(&mut self.shared, self.slot.cluster(), id.index, hash);
         }
-        if let Some(hash) = outcome.log_hash {
-            self.integrity.note_log_hash(id.index, hash);
-        }
         self.storage.on_applied(id.index, outcome.entry_bytes as u64, outcome.state_bytes);
         if outcome.changes_cluster {
             self.membership.advance_version();
@@ -315,7 +310,7 @@ impl<M: StateMachine> Replica<M> {
     /// Responds to the reads whose read index is applied. If such a read was the first step of a
     /// membership change, lets that change begin instead.
     fn serve_reads(&mut self) {
-        if self.slot.state().is_none() || self.is_settling() {
+        if self.slot.state().is_none() || self.is_settling() || self.integrity.is_log_unmatched() {
             return;
         }
         let ready = self.requests.take_ready_reads(self.shared.node.log().last_applied());

@@ -291,7 +291,6 @@ fn log_failure(done: &CheckpointDone) {
         | CheckpointDone::Installed { .. }
         | CheckpointDone::Damaged { .. }
         | CheckpointDone::CannotFollow { .. }
-        | CheckpointDone::OtherLog { .. }
         | CheckpointDone::Scrubbed { damage: None, .. }
         | CheckpointDone::RepairServed { .. }
         | CheckpointDone::Reserved { .. } => {}

@@ -279,7 +279,7 @@ fn needs_report(message: &PeerMessage) -> bool {
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::Placement(_)
         | PeerMessage::ExtendTimersReply(_)
-        | PeerMessage::LogHash(_)
+        | PeerMessage::LogMatch(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => false,
     }

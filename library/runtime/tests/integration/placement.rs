@@ -77,11 +77,12 @@ async fn a_transfer_without_a_target_waits_while_it_would_cut_off_a_voter() {
         for ends in [[0, 2], [0, 3], [1, 3]] {
             let [from, to] = ends.map(|number| cluster.machine(number));
             cluster.simulation().set_link_fault(&from, &to, fault);
-            // One at a time, so that the leader keeps its quorum, and there is no election.
             sleep(Duration::from_secs(5)).await;
         }
     };
     set_faults(Some(LinkFault::Dropped)).await;
+    // There may have been an election, if a link has failed while it carried a relay.
+    elect(&members, 0).await;
     let middle = settled_leader(&members).await;
     assert!([1, 2].contains(&middle));
     members[middle].transfer_leadership(None).await.unwrap();

@@ -189,7 +189,7 @@ fn is_question(message: &PeerMessage) -> bool {
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::Placement(_)
         | PeerMessage::ExtendTimersReply(_)
-        | PeerMessage::LogHash(_)
+        | PeerMessage::LogMatch(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => false,
     }

@@ -262,7 +262,6 @@ fn handled_bytes<W: Workload>(done: &CheckpointDone, replica: &W::Replica) -> u6
         | CheckpointDone::Damaged { .. }
         | CheckpointDone::Unavailable { .. }
         | CheckpointDone::CannotFollow { .. }
-        | CheckpointDone::OtherLog { .. }
         | CheckpointDone::Scrubbed { .. }
         | CheckpointDone::RepairServed { .. }
         | CheckpointDone::Reserved { .. } => 0,

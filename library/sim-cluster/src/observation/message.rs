@@ -97,13 +97,7 @@ impl fmt::Display for ShownMessage<'_> {
                 )
             }
             PeerMessage::Placement(message) => write!(f, "{} → {} {message:?}", self.from, self.to),
-            PeerMessage::LogHash(report) => {
-                write!(
-                    f,
-                    "{} → {} log {:016x} up to {}",
-                    self.from, self.to, report.hash, report.applied
-                )
-            }
+            PeerMessage::LogMatch(message) => write!(f, "{} → {} {message:?}", self.from, self.to),
             PeerMessage::StateHash { index, hash } => {
                 write!(f, "{} → {} state {hash:016x} after entry {index}", self.from, self.to)
             }
@@ -139,7 +133,7 @@ pub fn kind_of(message: &PeerMessage) -> isize {
         PeerMessage::MembersChanged(_) => 6,
         PeerMessage::DiskSpace { .. } => 7,
         PeerMessage::Acknowledged(_) => 8,
-        PeerMessage::LogHash(_) => 9,
+        PeerMessage::LogMatch(_) => 9,
         PeerMessage::StateHash { .. } => 10,
         PeerMessage::Takeover(TakeoverMessage::StateReport(_)) => 11,
         PeerMessage::Takeover(TakeoverMessage::StateQuery(_)) => 12,

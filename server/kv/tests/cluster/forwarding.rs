@@ -35,7 +35,7 @@ fn capture(cluster: &mut Cluster, copies: usize) -> Captured {
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::Placement(_)
         | PeerMessage::ExtendTimersReply(_)
-        | PeerMessage::LogHash(_)
+        | PeerMessage::LogMatch(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => 1,
     });
@@ -95,7 +95,7 @@ fn a_duplicate_forward_is_not_rejected_if_the_original_is_in_a_log() {
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::Placement(_)
         | PeerMessage::ExtendTimersReply(_)
-        | PeerMessage::LogHash(_)
+        | PeerMessage::LogMatch(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => usize::from(from != old && to != old),
     });

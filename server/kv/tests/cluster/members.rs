@@ -348,7 +348,7 @@ fn a_lost_membership_request_is_retried() {
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::Placement(_)
         | PeerMessage::ExtendTimersReply(_)
-        | PeerMessage::LogHash(_)
+        | PeerMessage::LogMatch(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_)
         | PeerMessage::ForwardProbe(_)

@@ -187,7 +187,7 @@ fn replace_forwards(cluster: &mut Cluster, with: impl Fn(NodeId, u64, u64) -> By
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::Placement(_)
         | PeerMessage::ExtendTimersReply(_)
-        | PeerMessage::LogHash(_)
+        | PeerMessage::LogMatch(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => 1,
     });

@@ -168,9 +168,6 @@ impl<D: Disk> CheckpointWorker<D> {
             return Ok(CheckpointDone::Damaged { last_included });
         };
         let (since, cursor) = match SegmentReader::new(&file, len_bytes).verify() {
-            Ok((_, last)) if state.cluster.has_forked_from(state.applied_index, &last.cluster) => {
-                return Ok(CheckpointDone::OtherLog { last_included });
-            }
             Ok((since, last)) if last.applied_index == last_included.index => (since, last.cursor),
             Ok(_) | Err(PartError::Damaged(_)) => {
                 return Ok(CheckpointDone::Damaged { last_included });

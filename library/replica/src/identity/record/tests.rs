@@ -11,8 +11,12 @@ fn id(number: u64) -> NodeId {
 fn full_record() -> MemberRecord {
     let mut record = MemberRecord::new(7, id(1), 100, Configuration::from_voters([1, 2].map(id)));
     record.begin_incarnation(11);
-    let seen =
-        Pin { directory_id: 200, incarnation: None, acknowledged: EntryId::new(Index(9), Term(2)) };
+    let seen = Pin {
+        directory_id: 200,
+        incarnation: None,
+        acknowledged: EntryId::new(Index(9), Term(2)),
+        committed: EntryId::new(Index(8), Term(1)),
+    };
     MemberRecord {
         initial_state: InitialState::Restored(0),
         history_id: HistoryId::new(5),
@@ -41,6 +45,7 @@ fn a_saved_record_survives_a_power_loss() {
         IdentityFault::Wiped(by),
         IdentityFault::RolledBack(by),
         IdentityFault::OtherLog(by),
+        IdentityFault::Outdated(by),
         IdentityFault::Removed(by),
         IdentityFault::SecondCluster(by),
         IdentityFault::OtherInitialState(by),

@@ -9,6 +9,7 @@ const DURABLE: EntryId = EntryId { term: Term(3), index: Index(70) };
 const ESTABLISHED: OwnData<'_> = OwnData {
     incarnation_ids: &[11, 12, 13],
     durable: DURABLE,
+    lacks_committed: false,
     is_new: false,
     is_founder: true,
     is_leaving: false,
@@ -41,7 +42,12 @@ fn pair(own: Option<HistoryId>, peers: Option<HistoryId>) -> (Hello, Hello) {
 /// Returns a copy of `hello` whose sender has recorded another data directory for the receiver.
 fn accusing(hello: &Hello) -> Hello {
     Hello {
-        pin: Some(Pin { directory_id: 9, incarnation: None, acknowledged: EntryId::ZERO }),
+        pin: Some(Pin {
+            directory_id: 9,
+            incarnation: None,
+            acknowledged: EntryId::ZERO,
+            committed: EntryId::ZERO,
+        }),
         ..hello.clone()
     }
 }
@@ -74,7 +80,12 @@ fn rolled_back_directory_is_detected_regardless_of_its_incarnation_number() {
             &own,
             ESTABLISHED,
             &Hello {
-                pin: Some(Pin { directory_id: 100, incarnation, acknowledged }),
+                pin: Some(Pin {
+                    directory_id: 100,
+                    incarnation,
+                    acknowledged,
+                    committed: EntryId::ZERO,
+                }),
                 ..peer.clone()
             },
         )

@@ -1,163 +1,151 @@
-//! Checks that the entries which a follower has applied are the same as its leader's.
+//! Checks that a follower's leader has all entries that the follower knows to be committed.
 //!
-//! Raft guarantees that they are (State Machine Safety, paper §5.4.3), unless a member forgets its
-//! vote. A member that was rolled back can join a quorum before it meets a peer that would detect
-//! the rollback. There are then two logs, whose entries may even have the same indexes and terms,
-//! so that the consistency check of AppendEntries passes. Writes are lost either way, but the two
-//! sides must not continue as one cluster.
+//! Raft guarantees that (Leader Completeness, paper §5.4), unless members forget their votes or
+//! entries. Members that were rolled back can form a quorum before they meet a peer that would
+//! detect the rollback. There are then two logs, whose entries may even have the same indexes and
+//! terms. Writes are lost either way, but the two sides must not continue as one cluster.
 //!
-//! The state contains a hash of all applied entries. A follower reports this hash to its leader. If
-//! the report contradicts the leader's log, the leader sends it back, and the follower stops. The
-//! check never delays a write.
+//! A follower asks each new leader to look for its committed entries. Until the leader has found
+//! them, the follower accepts no entries and no snapshot, and serves no linearizable read. If the
+//! leader does not find them, the follower stops, with its log unchanged.
+//!
+//! A voter already asks when it grants its vote, so the check does not prolong a failover.
 
-use std::collections::{BTreeMap, VecDeque};
+use tenure_raft::{Envelope, Index, Node, NodeId, RoleKind, Term, Time};
 
-use tenure_raft::{EntryId, Index, Node, NodeId, Time};
-
-use crate::identity::IdentityFault;
+use crate::apply::digest_after;
+use crate::identity::{Containment, IdentityFault, LogDigest};
 use crate::machine::StateMachine;
-use crate::message::{LogHash, PeerMessage};
+use crate::membership::cluster_state::ClusterState;
+use crate::message::{LogMatch, PeerMessage};
 use crate::replica::shared::Shared;
-use crate::state::Slot;
 
-/// The number of recent entries for which the hash of the log is kept. A leader can check a
-/// follower's reported hash only if the follower lags by fewer entries. A follower that lags
-/// further is checked when it catches up.
-const MAX_HASHES: usize = 4096;
-
-/// The state of the check that followers have applied the same entries as their leader: this
-/// member's recent log hashes, and the hashes that it has reported or received.
-#[derive(Clone, Default, Debug)]
+/// The progress of matching this member's log against that of its latest leader.
+#[derive(Clone, Debug)]
 pub(super) struct LogCheck {
-    /// The log hashes after the most recently applied entries, ending at the index `last`.
-    hashes: VecDeque<u64>,
-    last: Index,
-    /// The latest log hash that this member has reported to a leader.
-    sent: Option<LogHash>,
-    /// The time at which this member last reported its log hash to a leader, or the time of its
-    /// start if it has not.
-    sent_at: Time,
-    /// Whether the last report of this member's log hash may not have reached the leader, and must
-    /// be resent.
-    is_lost: bool,
-    /// As the leader, the followers' log hashes that cannot be checked yet, because they cover
-    /// entries that this member has not applied.
-    early: BTreeMap<NodeId, LogHash>,
+    /// The latest leader, or the candidate that this member has voted for, with its term.
+    leader: Option<(Term, NodeId)>,
+    /// Whether `leader` has yet to confirm that it has this member's committed entries.
+    is_pending: bool,
+    /// The time of the next request. Requests are repeated, because any message may be lost.
+    due_at: Time,
+    /// The latest message with entries or a snapshot that waits for the response.
+    held: Option<Envelope>,
 }
 
 impl LogCheck {
-    pub(super) fn new(now: Time) -> LogCheck {
-        LogCheck { sent_at: now, ..LogCheck::default() }
+    pub(super) fn new() -> LogCheck {
+        LogCheck { leader: None, is_pending: false, due_at: Time::NEVER, held: None }
     }
 
-    pub(super) fn on_applied(&mut self, index: Index, hash: u64) {
-        if index != self.last.next() {
-            self.hashes.clear();
+    /// Whether the latest leader's log may lack entries that this member has committed.
+    pub(super) fn is_pending(&self) -> bool {
+        self.is_pending
+    }
+
+    /// Whether `leader` has confirmed in `term` that it has this member's committed entries.
+    pub(super) fn has_matched(&self, term: Term, leader: NodeId) -> bool {
+        self.leader == Some((term, leader)) && !self.is_pending
+    }
+
+    /// Keeps a message until its sender's log is matched. A leader sends one at a time until its
+    /// follower responds, and repeats any that is lost.
+    pub(super) fn hold(&mut self, envelope: Envelope) {
+        if self.leader == Some((envelope.term, envelope.from)) {
+            self.held = Some(envelope);
         }
-        if self.hashes.len() == MAX_HASHES {
-            self.hashes.pop_front();
-        }
-        self.hashes.push_back(hash);
-        self.last = index;
     }
 
-    pub(super) fn on_leader_unreachable(&mut self) {
-        self.is_lost = true;
+    pub(super) fn release(&mut self) -> Option<Envelope> {
+        let held = self.held.as_ref()?;
+        if self.has_matched(held.term, held.from) { self.held.take() } else { None }
     }
 
-    fn hash_after(&self, index: Index) -> Option<u64> {
-        let age = usize::try_from(self.last.0.checked_sub(index.0)?).ok()?;
-        self.hashes.iter().rev().nth(age).copied()
+    /// Forgets the match with `peer`, which has restarted. After a rollback, it can lead the same
+    /// term again with another log.
+    pub(super) fn on_restarted(&mut self, peer: NodeId) {
+        self.leader.take_if(|(_, leader)| *leader == peer);
     }
 
-    /// Returns the leader, this member's log hash, and the time at which to send that hash to the
-    /// leader. Returns `None` if there is nothing new to send.
-    fn next_report<M: StateMachine>(
-        &self,
-        shared: &Shared<M>,
-        slot: &Slot<M>,
-    ) -> Option<(NodeId, LogHash, Time)> {
-        let leader = shared.node.leader_id().filter(|&id| id != shared.node.id())?;
-        let report = log_hash(&shared.node, slot)?;
-        let LogCheck { sent, sent_at, is_lost, .. } = *self;
-        (is_lost || sent != Some(report))
-            .then(|| (leader, report, sent_at.after(shared.options.acknowledged_us)))
+    pub(super) fn next_deadline(&self, node: &Node) -> Time {
+        if node.leader_id().is_some() { self.due_at } else { Time::NEVER }
     }
 
-    pub(super) fn next_deadline<M: StateMachine>(
-        &self,
-        shared: &Shared<M>,
-        slot: &Slot<M>,
-    ) -> Time {
-        self.next_report(shared, slot).map_or(Time::NEVER, |(_, _, at)| at)
-    }
-
-    /// Sends this member's log hash to the leader if that is due. As the leader, checks the
-    /// followers' hashes that had arrived before their entries were applied here. Fails like
-    /// [`Self::on_log_hash`].
-    pub(super) fn check_log<M: StateMachine>(
+    /// Notices a new leader, and sends it a request when one is due.
+    pub(super) fn request_if_due<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
-        slot: &Slot<M>,
-    ) -> Result<(), IdentityFault> {
-        if let Some((to, report, _)) =
-            self.next_report(shared, slot).filter(|&(_, _, at)| at <= shared.now)
-        {
-            (self.sent, self.sent_at, self.is_lost) = (Some(report), shared.now, false);
-            shared.send(to, PeerMessage::LogHash(report));
+        cluster: &ClusterState,
+    ) {
+        let candidate = || shared.node.voted_for().filter(|&id| id != shared.node.id());
+        let Some(leader) = shared.node.leader_id().or_else(candidate) else { return };
+        let term = shared.node.current_term();
+        if self.leader.replace((term, leader)) != Some((term, leader)) {
+            self.held = None;
+            self.is_pending = shared.options.detect_forks && leader != shared.node.id();
+            self.due_at = if self.is_pending { shared.now } else { Time::NEVER };
         }
-        for (from, report) in std::mem::take(&mut self.early) {
-            self.on_log_hash(shared, slot, from, report)?;
+        if self.due_at > shared.now {
+            return;
         }
-        Ok(())
+        match log_digest_through(&shared.node, cluster, shared.node.log().commit_index()) {
+            Some(digest) => {
+                let request = LogMatch::Request { term, committed: digest.mark() };
+                shared.send(leader, PeerMessage::LogMatch(request));
+            }
+            // No entry of a history is committed here yet.
+            None => self.is_pending = false,
+        }
+        self.schedule(shared);
     }
 
-    /// Handles a message with a log hash. A leader checks the follower's hash against its own log,
-    /// and sends the message back if they contradict each other. A follower that receives its own
-    /// message back returns an error, and must stop permanently.
-    pub(super) fn on_log_hash<M: StateMachine>(
+    fn schedule<M: StateMachine>(&mut self, shared: &Shared<M>) {
+        let options = &shared.options;
+        let delay_us = if self.is_pending {
+            options.raft.heartbeat_interval_us
+        } else {
+            options.acknowledged_us
+        };
+        self.due_at = shared.now.after(delay_us);
+    }
+
+    /// Handles a request as the leader, or a response as a follower. After an error the member must
+    /// stop permanently.
+    pub(super) fn on_message<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
-        slot: &Slot<M>,
+        cluster: &ClusterState,
         from: NodeId,
-        report: LogHash,
+        message: LogMatch,
     ) -> Result<(), IdentityFault> {
-        if report.term != shared.node.current_term() {
-            return Ok(());
-        }
-        let leader = shared.node.leader_id();
-        if leader == Some(from) && self.sent == Some(report) {
-            return Err(IdentityFault::OtherLog(from));
-        }
-        if leader != Some(shared.node.id()) {
-            return Ok(());
-        }
-        // The leader has every entry that a member of its term knows to be committed (Leader
-        // Completeness, paper §5.4).
-        let log = shared.node.log();
-        let EntryId { index, term } = report.applied;
-        let is_missing =
-            index > log.last_index() || log.term_at(index).is_some_and(|own| own != term);
-        let current = log_hash(&shared.node, slot)
-            .filter(|own| own.applied.index == index)
-            .map(|own| own.hash);
-        if is_missing || current.or(self.hash_after(index)).is_some_and(|own| own != report.hash) {
-            shared.send(from, PeerMessage::LogHash(report));
-        } else if index > log.last_applied() {
-            self.early.insert(from, report);
+        match message {
+            LogMatch::Request { term, committed } if term == shared.node.current_term() => {
+                // A new leader may not know yet how many of its entries are committed.
+                let own = log_digest_through(&shared.node, cluster, shared.node.log().last_index());
+                let result = own.map_or(Containment::Missing, |own| own.find(committed));
+                // A candidate leads with the log that it has now. If it lacks entries, it loses.
+                let role = shared.node.role();
+                if role == RoleKind::Leader
+                    || role == RoleKind::Candidate && result == Containment::Contained
+                {
+                    shared.send(from, PeerMessage::LogMatch(LogMatch::Response { term, result }));
+                }
+            }
+            LogMatch::Response { term, result } if self.leader == Some((term, from)) => {
+                self.is_pending = result != Containment::Contained;
+                match result {
+                    Containment::Contained => self.schedule(shared),
+                    Containment::Missing => return Err(IdentityFault::OtherLog(from)),
+                    Containment::Unknown => return Err(IdentityFault::Outdated(from)),
+                }
+            }
+            LogMatch::Request { .. } | LogMatch::Response { .. } => {}
         }
         Ok(())
     }
 }
 
-/// Returns the hash of the entries that this member has applied, as a report for the leader.
-/// Returns `None` while a worker has the state, while a snapshot is being installed, or before the
-/// cluster has a history id, where hashing begins.
-fn log_hash<M: StateMachine>(node: &Node, slot: &Slot<M>) -> Option<LogHash> {
-    let state = slot.state()?;
-    let log = node.log();
-    let index = Some(state.applied_index).filter(|&index| index == log.last_applied())?;
-    let applied = EntryId::new(index, log.term_at(index)?);
-    let hash = state.cluster.log_hash?;
-    Some(LogHash { term: node.current_term(), applied, hash })
+/// Returns the digest of the log up to the index `last`, which must not precede the applied index.
+fn log_digest_through(node: &Node, cluster: &ClusterState, last: Index) -> Option<LogDigest> {
+    digest_after(cluster, node.log().unapplied().take_while(|entry| entry.id.index <= last))
 }

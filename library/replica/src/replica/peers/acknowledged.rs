@@ -18,11 +18,8 @@ use crate::replica::shared::Shared;
 pub(super) struct Acknowledgements {
     /// The latest term and acknowledged index that a leader has reported for each peer.
     heard: BTreeMap<NodeId, EntryId>,
-    /// The last list of acknowledged indexes that this member has broadcast as the leader.
-    said: Option<Acknowledged>,
-    /// The last time that this member, as the leader, checked whether the acknowledged indexes have
-    /// changed and must be broadcast.
-    checked_at: Option<Time>,
+    /// The time of the last broadcast by this member.
+    sent_at: Option<Time>,
 }
 
 impl Acknowledgements {
@@ -45,8 +42,7 @@ impl Acknowledgements {
         self.heard.retain(|&id, _| configuration.is_member(id));
     }
 
-    /// As the leader, broadcasts the last durable index of each member, if the interval has passed
-    /// and the report has changed.
+    /// As the leader, broadcasts the last durable index of each member, if the interval has passed.
     pub(super) fn send_if_due<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
@@ -55,7 +51,7 @@ impl Acknowledgements {
         if self.next_deadline(shared) > shared.now {
             return;
         }
-        self.checked_at = Some(shared.now);
+        self.sent_at = Some(shared.now);
         let own_id = shared.node.id();
         let own = (own_id, shared.durable().index);
         let members = followers_indexes(&shared.node).chain([own]).collect();
@@ -64,18 +60,14 @@ impl Acknowledgements {
             members,
             archived: archived.clone().into(),
         };
-        if self.said.as_ref() == Some(&message) {
-            return;
-        }
-        shared.broadcast(&PeerMessage::Acknowledged(message.clone()));
-        self.said = Some(message);
+        shared.broadcast(&PeerMessage::Acknowledged(message));
     }
 
-    /// The next time to check whether the members' acknowledged indexes must be broadcast;
+    /// The next time at which the members' acknowledged indexes must be broadcast;
     /// `Time::NEVER` if this member does not lead.
     pub(super) fn next_deadline<M: StateMachine>(&self, shared: &Shared<M>) -> Time {
         let interval_us = shared.options.acknowledged_us;
-        match self.checked_at {
+        match self.sent_at {
             _ if shared.node.role() != RoleKind::Leader => Time::NEVER,
             Some(at) => at.after(interval_us),
             None => shared.now,

@@ -53,6 +53,7 @@ impl RecordKeeper {
             return;
         }
         let acknowledged = known.map_or(EntryId::ZERO, |pin| pin.acknowledged);
+        let committed = known.map_or(EntryId::ZERO, |pin| pin.committed);
         let pins = &mut self.record.pins;
         if pins.len() >= MAX_PINS {
             pins.retain(|&id, _| node.knows(id));
@@ -63,6 +64,7 @@ impl RecordKeeper {
                 directory_id: peer.directory_id,
                 incarnation: Some(peer.incarnation),
                 acknowledged,
+                committed,
             },
         );
         self.touch().insert(peer.from);
