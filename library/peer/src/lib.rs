@@ -22,7 +22,7 @@ pub use relay::{
 
 use tenure_raft::NodeId;
 use tenure_replica::PeerMessage;
-use tenure_replica::identity::{Hello, HistoryId, InitialState, Witness};
+use tenure_replica::identity::{Hello, History, Witness};
 
 /// The range of protocol versions that this release supports. A release that adds a version still
 /// supports the newest version of the previous release, so that the members of a cluster can be
@@ -117,11 +117,8 @@ pub struct Members {
     pub cluster_id: u64,
     /// The members of the cluster.
     pub members: Vec<MemberAddress>,
-    /// The state with which the cluster began, for example empty or restored from a backup.
-    pub initial_state: InitialState,
-    /// The random id that distinguishes this cluster from others with the same `cluster_id`, if the
-    /// sender knows it yet. If not, `members` is empty.
-    pub history_id: Option<HistoryId>,
+    /// The cluster's history. Until the sender knows its id, `members` is empty.
+    pub history: History,
     /// Whether the sender knows a leader, or awaits one in a transfer.
     pub has_leader: bool,
 }

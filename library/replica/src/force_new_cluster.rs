@@ -5,16 +5,18 @@
 //! committed and acknowledged to clients without its knowledge. It applies all entries, followed by
 //! a new configuration entry in which it is the only member.
 //!
-//! The resulting state is stored as a checkpoint that replaces the log, like a checkpoint received
-//! from another member. The change is atomic: nothing has changed until the manifest is durable,
-//! and from then on the other members are removed, so the survivor never accepts their messages.
+//! Nothing has changed until the new history is in the member's record. The state is then stored as
+//! a checkpoint that replaces the log, like a checkpoint received from another member. After a
+//! crash between the two writes, the next start repeats the second one.
 
 use tenure_disk::Disk;
 use tenure_raft::takeover::TERM_FENCE;
-use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Snapshot, Term};
+use tenure_raft::{Configuration, Entry, EntryId, Index, NodeId, Payload, Snapshot, Term};
 
+use crate::apply::digest_after;
+use crate::checkpoint::worker::CheckpointWorker;
 use crate::first_term::first_term;
-use crate::identity::{HistoryId, InitialState, LogDigest};
+use crate::identity::{History, HistoryId, InitialState, LogDigest};
 use crate::machine::StateMachine;
 use crate::recovery::{Recovery, take_checkpoint};
 use crate::state::State;
@@ -48,6 +50,18 @@ impl<D: Disk> Recovery<D> {
         in_log.unwrap_or(&self.restored.snapshot.configuration)
     }
 
+    /// The stored commit index.
+    pub fn commit_index(&self) -> Index {
+        self.restored.commit_index
+    }
+
+    /// Returns the digest of the checkpoint `state` and of the entries up to the index `last`, or
+    /// `None` if their history has no id yet.
+    pub fn digest_through<M>(&self, state: &State<M>, last: Index) -> Option<LogDigest> {
+        let entries = self.restored.entries.iter().take_while(|entry| entry.id.index <= last);
+        digest_after(&state.cluster, entries)
+    }
+
     /// Applies all entries after the checkpoint to `state`, whether or not they are committed.
     ///
     /// # Errors
@@ -68,18 +82,16 @@ impl<D: Disk> Recovery<D> {
         Ok(())
     }
 
-    /// Applies the whole log to `state`, removes all other members, and writes the result as a
-    /// durable checkpoint. The caller then recovers the member again, and starts it.
+    /// Applies the whole log to `state`, and removes all other members. Nothing is written yet.
     ///
     /// # Errors
     ///
-    /// Fails if this server is not a member according to its log, an entry cannot be applied, or
-    /// the checkpoint cannot be written.
+    /// Fails if this server is not a member according to its log, or an entry cannot be applied.
     pub fn force_new_cluster<M: StateMachine>(
         mut self,
         start: &Start,
         mut state: State<M>,
-    ) -> Result<State<M>, RecoveryError> {
+    ) -> Result<ForcedCluster<M, D>, RecoveryError> {
         let id = start.record.identity.member_id;
         if !self.configuration().is_member(id) {
             return Err(RecoveryError::NotAMember);
@@ -89,7 +101,7 @@ impl<D: Disk> Recovery<D> {
         let configuration = Configuration { context, ..Configuration::from_voters([id]) };
         let mut term = Term(self.restored.hard_state.current_term.0 + TERM_JUMP);
         term = term.max(first_term(start.options.unix_time));
-        if start.record.initial_state == InitialState::Inherited {
+        if start.record.history.initial_state == InitialState::Inherited {
             term = term.max(Term(TERM_FENCE.0 + TERM_JUMP));
         }
         let last_included = EntryId::new(self.last().index.next(), term);
@@ -104,15 +116,37 @@ impl<D: Disk> Recovery<D> {
         self.apply_log(&mut state)?;
         state.cluster.accept_state();
         (M::CAPABILITIES.on_forced)(&mut state.machine, term);
-        let random = start.record.incarnation().id;
-        let history_id = state.cluster.history_id.unwrap_or(HistoryId::first(random));
-        let history_id = history_id.forced(random >> 40);
-        state.cluster.history_id = Some(history_id);
-        state.cluster.log = Some(LogDigest::new(history_id, last_included));
-        take_checkpoint(
-            &mut self.checkpoints,
-            Snapshot { last_included, time, configuration },
-            state,
-        )
+        let mut history = start.record.history.clone();
+        if !start.record.is_forcing {
+            // The record lacks the id if the member has crashed right after it learned the id.
+            history.id = state.cluster.history_id.or(history.id);
+            history = history.forced(HistoryId::from_random(start.record.incarnation().id));
+        }
+        state.cluster.history_id = history.id;
+        state.cluster.log = history.id.map(|id| LogDigest::new(id, last_included));
+        let snapshot = Snapshot { last_included, time, configuration };
+        Ok(ForcedCluster { history, snapshot, state, checkpoints: self.checkpoints })
+    }
+}
+
+/// A one-member cluster that [`Recovery::force_new_cluster`] has prepared in memory.
+pub struct ForcedCluster<M, D: Disk> {
+    /// The new history, which the caller saves in the member's record before it calls
+    /// [`write`](Self::write).
+    pub history: History,
+    snapshot: Snapshot,
+    state: State<M>,
+    checkpoints: CheckpointWorker<D>,
+}
+
+impl<M: StateMachine, D: Disk> ForcedCluster<M, D> {
+    /// Writes the state as a durable checkpoint, and returns the state. The caller then recovers
+    /// the member again, and starts it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the checkpoint cannot be written.
+    pub fn write(mut self) -> Result<State<M>, RecoveryError> {
+        take_checkpoint(&mut self.checkpoints, self.snapshot, self.state)
     }
 }

@@ -39,6 +39,7 @@ pub use checkpoint::fault::CheckpointFault;
 pub use checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome};
 pub use checkpoint::worker::CheckpointWorker;
 pub use feature_level::{FeatureLevel, Incompatible, opaque_paths};
+pub use force_new_cluster::ForcedCluster;
 pub use identity::next_log_hash;
 pub use identity::{Identity, IdentityError, MemberRecord};
 pub use job::Job;

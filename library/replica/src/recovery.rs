@@ -243,11 +243,11 @@ impl<D: Disk> Recovery<D> {
         let Start { record, mut options, seed, .. } = start;
         options.feature_level = level;
         let has_begun = !restored.entries.is_empty() || state.cluster.history_id.is_some();
-        let is_restored = matches!(record.initial_state, InitialState::Restored(_));
+        let is_restored = matches!(record.history.initial_state, InitialState::Restored(_));
         if !has_begun && record.founders.is_empty() {
             // This member joins a running cluster, whose terms are high if it was restored or
             // forced.
-            let is_forced = record.history_id.is_some_and(|id| id.generation() > 0);
+            let is_forced = record.history.is_forced;
             options.raft.plausible_term =
                 if is_restored || is_forced { Term::MAX_START } else { Term(0) };
         } else if !has_begun && is_restored {

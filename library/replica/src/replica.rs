@@ -138,7 +138,7 @@ impl<M: StateMachine> Replica<M> {
             "the state is the one that the snapshot stands for"
         );
         let identity = record.identity;
-        let is_inherited = record.initial_state == InitialState::Inherited;
+        let is_inherited = record.history.initial_state == InitialState::Inherited;
         let levels = Levels::new::<M>(options.feature_level);
         let storage = Storage::new(&state, log_size, restored.commit_index, levels.schema());
         let applier = Applier::new(&restored, Peers::is_new_member(&restored));
@@ -167,7 +167,7 @@ impl<M: StateMachine> Replica<M> {
             outputs: PhantomData,
         };
         replica.check_cluster_state();
-        // A forced new cluster has a new history id, which the first hello must already carry.
+        // The first hello must already carry the history id of the checkpoint.
         replica.maintain_record();
         replica
     }

@@ -14,9 +14,9 @@ use tenure_replica::{MemberInfo, OptionNames, Replica, Started, StateMachine};
 use tokio::sync::{Mutex, broadcast, mpsc, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
-use crate::bootstrap::force_new_cluster::Endpoint;
 use crate::bootstrap::open::{Opened, open};
 use crate::bootstrap::rejoin::discover_members;
+use crate::bootstrap::rivals::Endpoint;
 use crate::connections::Connections;
 use crate::error::{StartError, StopError};
 use crate::event_loop::requests::Callers;
@@ -85,19 +85,10 @@ impl<M: StateMachine> Recovered<M> {
     /// directory cannot be used, or a new member cannot join its cluster.
     pub async fn open(options: Options, machine: M) -> Result<Recovered<M>, StartError> {
         options.check()?;
-        let urls = options.listen_urls()?;
-        let tls = Tls::for_urls(&options.tls, &options.tls_protocol, &urls)?;
         // Bind before recovery, so that members that are all started with
         // `Options::force_new_cluster` detect each other.
-        let mut listeners = Vec::new();
-        for url in &urls {
-            let bound = options.host.bind(url, Some(&tls), options.reuse_port).await;
-            let names = options.option_names;
-            let failed = |source| StartError::Listen { url: url.to_string(), source, names };
-            listeners.push(bound.map_err(failed)?);
-        }
-        let endpoint = Endpoint { listeners, tls };
-        let opened = open(&options, machine, &endpoint).await?;
+        let endpoint = Endpoint::bind(&options).await?;
+        let opened = open(&options, machine, &endpoint, None).await?;
         let Endpoint { listeners, tls } = endpoint;
         Ok(Recovered { options, opened, listeners, tls, http: None, predecessor: None })
     }
@@ -154,14 +145,8 @@ impl<M: StateMachine> Recovered<M> {
     }
 
     fn spawn(self, observer: Box<dyn Observer<M>>) -> io::Result<Member<M>> {
-        let Recovered {
-            options,
-            opened: Opened { started, member_disk },
-            listeners,
-            tls,
-            http,
-            predecessor,
-        } = self;
+        let Recovered { options, opened, listeners, tls, http, predecessor } = self;
+        let Opened { started, member_disk } = opened;
         let Started { mut replica, log, checkpoints, .. } = started;
         let identity = *replica.identity();
         let connections = Connections::new(options.protocol_versions());

@@ -10,7 +10,7 @@ use tenure_peer::{
     encode_handshake, encode_keepalive,
 };
 use tenure_raft::{ClusterTime, EntryId, Envelope, Index, LogSlice, Message, NodeId, Round, Term};
-use tenure_replica::identity::{Hello, Incarnation, InitialState};
+use tenure_replica::identity::{Hello, History, Incarnation};
 use tenure_replica::{Forward, PeerMessage};
 use tenure_store::{Command, PutRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -32,8 +32,7 @@ pub(crate) fn handshake(header: &ResponseHeader, from: NodeId, lane: Lane) -> Ha
         directory_id: 1,
         incarnation: Incarnation { number: 1, id: 1 },
         state_machine: "tenure-kv".into(),
-        initial_state: InitialState::Empty,
-        history_id: None,
+        history: History::default(),
         to: node(header.member_id),
         pin: None,
         is_removed: false,

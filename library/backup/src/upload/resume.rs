@@ -7,6 +7,7 @@
 use std::cmp::Reverse;
 
 use tenure_raft::{Payload, Term};
+use tenure_replica::identity::{History, HistoryId, Relation};
 use tenure_replica::next_log_hash;
 use tenure_runtime::StateMachine;
 use tokio::time::sleep;
@@ -71,9 +72,7 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
                  its timeline"
             );
         }
-        listings.retain(|listing| {
-            listing.directory.history_id == own.history_id && listing.end().is_some()
-        });
+        listings.retain(|listing| has_same_history(listing, &mark) && listing.end().is_some());
         if listings.is_empty() {
             tracing::info!(
                 index = mark.index(),
@@ -110,6 +109,11 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
     }
 }
 
+fn has_same_history(listing: &Listing, mark: &Mark) -> bool {
+    let uploaded = History::with_id(HistoryId::new(listing.directory.history_id));
+    uploaded.compare(&History::with_id(Some(mark.position.history_id))) == Relation::Same
+}
+
 /// Finds a log object after which this member can resume the uploads without leaving a gap in the
 /// backup. Tries `known`, the newest upload that was reported to this member, or lists the bucket
 /// if `known` is `None`. Returns `None` if there is no such object.
@@ -123,7 +127,7 @@ pub(super) async fn find_tail<M: StateMachine>(
     };
     let mark = context.local_mark().await?;
     for listing in &listings {
-        if listing.directory.history_id == mark.position.history_id.0.get()
+        if has_same_history(listing, &mark)
             && ancestry(context, listing.end()?, &mark).await == Ancestry::Ancestor
         {
             return continue_timeline(context, listing, &mark)

@@ -1,7 +1,9 @@
 //! Decodes the handshake and its reply, the first frames of a connection.
 
 use tenure_raft::EntryId;
-use tenure_replica::identity::{Hello, HistoryId, Incarnation, InitialState, Pin, Witness};
+use tenure_replica::identity::{
+    Hello, History, HistoryId, Incarnation, InitialState, Pin, Witness,
+};
 
 use crate::decode::{entry_id, index, node_id, term};
 use crate::{DecodeError, Handshake, HandshakeReply, Lane, MAX_ITEMS, Request, Versions, pb};
@@ -60,7 +62,7 @@ fn parse_hello(hello: pb::Hello) -> Result<Hello, DecodeError> {
             directory_id: pin.directory_id,
             incarnation: pin.incarnation.map(incarnation),
             acknowledged,
-            committed: super::entry_id(pin.committed)?,
+            committed: entry_id(pin.committed)?,
         })
     };
     Ok(Hello {
@@ -69,18 +71,24 @@ fn parse_hello(hello: pb::Hello) -> Result<Hello, DecodeError> {
         directory_id: hello.directory_id,
         incarnation: incarnation(hello.incarnation.ok_or(DecodeError::Missing("the incarnation"))?),
         state_machine: hello.state_machine,
-        initial_state: parse_initial_state(hello.initial_state)?,
-        history_id: HistoryId::new(hello.history_id),
+        history: parse_history(hello.history)?,
         to: node_id(hello.to)?,
         pin: hello.pin.map(pin).transpose()?,
         is_removed: hello.is_removed,
     })
 }
 
-pub(super) fn parse_initial_state(
-    state: Option<pb::InitialState>,
-) -> Result<InitialState, DecodeError> {
-    let parse =
-        |state: pb::InitialState| InitialState::from_parts(state.kind.try_into().ok()?, state.hash);
-    state.and_then(parse).ok_or(DecodeError::Missing("the initial state"))
+pub(super) fn parse_history(history: Option<pb::History>) -> Result<History, DecodeError> {
+    let parse = |history: pb::History| {
+        let kind = history.initial_state.try_into().ok()?;
+        let replaced = history.replaced.into_iter().take(History::MAX_REPLACED);
+        Some(History {
+            id: HistoryId::new(history.id),
+            initial_state: InitialState::from_parts(kind, history.initial_hash)?,
+            is_forced: history.is_forced,
+            replaced: replaced.map(HistoryId::new).collect::<Option<_>>()?,
+            recovery: history.recovery,
+        })
+    };
+    history.and_then(parse).ok_or(DecodeError::Missing("the history"))
 }

@@ -1,18 +1,17 @@
 //! Decodes member lists and membership changes.
 
 use tenure_raft::Learner;
-use tenure_replica::identity::HistoryId;
 use tenure_replica::{
     ChangeMembers, ChangeRefusal, ChangeResponse, MemberChange, MemberInfo, MembersChanged,
     RequestId,
 };
 
-use crate::decode::handshake::parse_initial_state;
+use crate::decode::handshake::parse_history;
 use crate::decode::{index, node_id, term};
 use crate::{DecodeError, MemberAddress, Members, pb};
 
 pub(crate) fn parse_members(members: pb::Members) -> Result<Members, DecodeError> {
-    let pb::Members { cluster_id, members, initial_state, history_id, has_leader } = members;
+    let pb::Members { cluster_id, members, history, has_leader } = members;
     let address = |member: pb::MemberAddress| {
         Ok(MemberAddress {
             id: node_id(member.id)?,
@@ -21,13 +20,7 @@ pub(crate) fn parse_members(members: pb::Members) -> Result<Members, DecodeError
         })
     };
     let members = members.into_iter().map(address).collect::<Result<_, DecodeError>>()?;
-    Ok(Members {
-        cluster_id,
-        members,
-        initial_state: parse_initial_state(initial_state)?,
-        history_id: HistoryId::new(history_id),
-        has_leader,
-    })
+    Ok(Members { cluster_id, members, history: parse_history(history)?, has_leader })
 }
 
 pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMembers, DecodeError> {

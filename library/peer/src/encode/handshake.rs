@@ -1,7 +1,7 @@
 //! Encodes the handshake and its reply, the first frames of a connection.
 
 use bytes::BytesMut;
-use tenure_replica::identity::{Hello, HistoryId, Incarnation, InitialState, Pin, Witness};
+use tenure_replica::identity::{Hello, History, HistoryId, Incarnation, Pin, Witness};
 
 use super::{entry_id, put_frame};
 use crate::{Handshake, HandshakeReply, Lane, MAX_HANDSHAKE_BYTES, Request, pb};
@@ -78,7 +78,7 @@ fn hello(hello: &Hello) -> pb::Hello {
         incarnation: pin.incarnation.map(incarnation),
         term: pin.acknowledged.term.0,
         index: pin.acknowledged.index.0,
-        committed: super::entry_id(pin.committed),
+        committed: entry_id(pin.committed),
     };
     pb::Hello {
         cluster_id: hello.cluster_id,
@@ -86,17 +86,23 @@ fn hello(hello: &Hello) -> pb::Hello {
         directory_id: hello.directory_id,
         incarnation: Some(incarnation(hello.incarnation)),
         state_machine: hello.state_machine.clone(),
-        initial_state: Some(initial_state(hello.initial_state)),
-        history_id: HistoryId::bits(hello.history_id),
+        history: Some(history(&hello.history)),
         to: hello.to.as_u64(),
         pin: hello.pin.map(pin),
         is_removed: hello.is_removed,
     }
 }
 
-pub(super) fn initial_state(state: InitialState) -> pb::InitialState {
-    let (kind, hash) = state.to_parts();
-    pb::InitialState { kind: kind.into(), hash }
+pub(super) fn history(history: &History) -> pb::History {
+    let (kind, initial_hash) = history.initial_state.to_parts();
+    pb::History {
+        id: HistoryId::bits(history.id),
+        initial_state: kind.into(),
+        initial_hash,
+        is_forced: history.is_forced,
+        replaced: history.replaced.iter().map(|id| id.0.get()).collect(),
+        recovery: history.recovery,
+    }
 }
 
 /// Returns the longest prefix of `urls` that is certain to fit into a handshake.

@@ -13,8 +13,7 @@ pub(crate) fn members(members: &Members) -> pb::Members {
     };
     pb::Members {
         cluster_id: members.cluster_id,
-        initial_state: Some(super::handshake::initial_state(members.initial_state)),
-        history_id: tenure_replica::identity::HistoryId::bits(members.history_id),
+        history: Some(super::handshake::history(&members.history)),
         has_leader: members.has_leader,
         members: members.members.iter().map(address).collect(),
     }

@@ -106,10 +106,7 @@ pub struct Hello {
     #[prost(string, tag = "5")]
     pub state_machine: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "6")]
-    pub initial_state: ::core::option::Option<InitialState>,
-    /// The random id of the cluster history that the sender's log belongs to; 0 if not yet known.
-    #[prost(fixed64, tag = "7")]
-    pub history_id: u64,
+    pub history: ::core::option::Option<History>,
     /// The id of the receiver, which the remaining fields describe.
     #[prost(fixed64, tag = "8")]
     pub to: u64,
@@ -127,15 +124,26 @@ pub struct Incarnation {
     #[prost(fixed64, tag = "2")]
     pub id: u64,
 }
-/// The state that a cluster was bootstrapped with.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct InitialState {
+/// The history to which a member's data belongs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct History {
+    /// A random id; 0 if the sender does not know it yet.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
     /// 0: empty. 1: restored. 2: inherited from another Raft implementation.
-    #[prost(uint32, tag = "1")]
-    pub kind: u32,
-    /// The hash of the state, if it was restored.
-    #[prost(fixed64, tag = "2")]
-    pub hash: u64,
+    #[prost(uint32, tag = "2")]
+    pub initial_state: u32,
+    /// The hash of the initial state, if it was restored.
+    #[prost(fixed64, tag = "3")]
+    pub initial_hash: u64,
+    #[prost(bool, tag = "4")]
+    pub is_forced: bool,
+    /// The ids of the histories that this one has replaced.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub replaced: ::prost::alloc::vec::Vec<u64>,
+    /// The operator's number for the latest recovery, or 0.
+    #[prost(uint64, tag = "6")]
+    pub recovery: u64,
 }
 /// A member's record of a peer, used to detect a wiped or rolled-back data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -254,11 +262,8 @@ pub struct Members {
     pub cluster_id: u64,
     #[prost(message, repeated, tag = "2")]
     pub members: ::prost::alloc::vec::Vec<MemberAddress>,
-    /// The state that the cluster was bootstrapped with.
     #[prost(message, optional, tag = "4")]
-    pub initial_state: ::core::option::Option<InitialState>,
-    #[prost(fixed64, tag = "5")]
-    pub history_id: u64,
+    pub history: ::core::option::Option<History>,
     /// Whether the sender knows a leader, or awaits one in a transfer.
     #[prost(bool, tag = "6")]
     pub has_leader: bool,

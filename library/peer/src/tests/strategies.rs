@@ -192,16 +192,7 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
             });
     let state_hash = (any::<u64>(), any::<u64>())
         .prop_map(|(index, hash)| PeerMessage::StateHash { index, hash });
-    let log_match = (any_term(), any::<u64>()).prop_map(|(term, hash)| {
-        let end = LogSample { id: EntryId::new(Index(7), Term(2)), hash };
-        let committed = LogMark { end, sample: LogSample { hash: !hash, ..end } };
-        let results = [Containment::Contained, Containment::Missing, Containment::Unknown];
-        PeerMessage::LogMatch(match results.get(hash as usize % 4) {
-            Some(&result) => LogMatch::Response { term, result },
-            None => LogMatch::Request { term, committed },
-        })
-    });
-    let state_hash = prop_oneof![state_hash, log_match];
+    let state_hash = prop_oneof![state_hash, any_log_match()];
     let state_report =
         (any_node(), any::<[u64; 3]>()).prop_map(|(origin, [hash, data_hash, rank])| {
             PeerMessage::Takeover(TakeoverMessage::StateReport(Some(StateReport {
@@ -366,10 +357,32 @@ pub(super) fn any_members() -> impl Strategy<Value = Members> {
     (any::<u64>(), vec(member, 0..5)).prop_map(|(cluster_id, members)| Members {
         cluster_id,
         members,
-        initial_state: InitialState::Restored(!cluster_id),
+
         has_leader: cluster_id % 2 == 0,
-        history_id: HistoryId::new(cluster_id % 3),
+        history: history(1, cluster_id),
     })
+}
+
+fn any_log_match() -> impl Strategy<Value = PeerMessage> {
+    (any_term(), any::<u64>()).prop_map(|(term, hash)| {
+        let end = LogSample { id: EntryId::new(Index(7), Term(2)), hash };
+        let committed = LogMark { end, sample: LogSample { hash: !hash, ..end } };
+        let results = [Containment::Contained, Containment::Missing, Containment::Unknown];
+        PeerMessage::LogMatch(match results.get(hash as usize % 4) {
+            Some(&result) => LogMatch::Response { term, result },
+            None => LogMatch::Request { term, committed },
+        })
+    })
+}
+
+fn history(kind: u8, random: u64) -> History {
+    History {
+        id: HistoryId::new(random % 3),
+        initial_state: InitialState::from_parts(kind, !random).expect("a kind"),
+        is_forced: random % 7 < 3,
+        replaced: (0..random % 5).filter_map(HistoryId::new).collect(),
+        recovery: random / 2,
+    }
 }
 
 fn any_hello() -> impl Strategy<Value = Hello> {
@@ -396,8 +409,7 @@ fn any_hello() -> impl Strategy<Value = Hello> {
                 directory_id,
                 incarnation,
                 state_machine: "tenure-kv".into(),
-                initial_state: InitialState::from_parts(kind, !cluster_id).expect("a kind"),
-                history_id: HistoryId::new(directory_id % 3),
+                history: history(kind, directory_id),
                 to,
                 pin,
                 is_removed,

@@ -10,15 +10,15 @@
 //! an [`IdentityFault`] of its own stores the fault in its record, and never starts again.
 
 mod claim;
+mod history;
 mod log_digest;
 mod record;
 mod verdict;
 
-use std::num::NonZeroU64;
-
 use tenure_raft::{EntryId, Index, NodeId, Term};
 
 pub use self::claim::{GrantedClaim, Witness};
+pub use self::history::{History, HistoryId, InitialState, Relation};
 pub use self::log_digest::{Containment, LogDigest, LogMark, LogSample, next_log_hash};
 pub use self::record::{BootstrapFlags, IdentityError, MemberRecord};
 pub use self::verdict::{IdentityFault, Mismatch, OwnData, Verdict, judge, owner_named_by};
@@ -47,39 +47,6 @@ pub struct Incarnation {
     pub id: u64,
 }
 
-/// The initial state of a cluster.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-#[non_exhaustive]
-pub enum InitialState {
-    /// The cluster began with the state of a new state machine.
-    #[default]
-    Empty,
-    /// The cluster was restored from a backup. The value is the backup's id, or the
-    /// [hash](crate::StateMachine::state_hash) of its state.
-    Restored(u64),
-    /// The cluster inherited its state from [another Raft implementation](crate::takeover).
-    #[doc(hidden)]
-    Inherited,
-}
-
-impl InitialState {
-    /// Converts the value to a tag and a number, for encoding in files and messages.
-    pub fn to_parts(self) -> (u8, u64) {
-        match self {
-            InitialState::Empty => (0, 0),
-            InitialState::Restored(hash) => (1, hash),
-            InitialState::Inherited => (2, 0),
-        }
-    }
-
-    /// Converts the result of `to_parts` back. Returns `None` for an unknown kind.
-    pub fn from_parts(kind: u8, number: u64) -> Option<InitialState> {
-        [InitialState::Empty, InitialState::Restored(number), InitialState::Inherited]
-            .get(usize::from(kind))
-            .copied()
-    }
-}
-
 const INDEX_JUMP: u64 = 1 << 32;
 const TERM_JUMP: u64 = 1 << 16;
 
@@ -95,59 +62,6 @@ pub(crate) fn first_after(last: EntryId) -> EntryId {
 /// begun with a checkpoint at this entry.
 pub(crate) fn is_first(id: EntryId) -> bool {
     id.index.0 % INDEX_JUMP == 1 && id.term.0 % TERM_JUMP == 1
-}
-
-/// The id of a cluster's history, that is, of one continuous log. It distinguishes clusters that
-/// have the same cluster id, and whose entries may have the same indexes and terms.
-///
-/// A history is not a timeline of a backup (`tenure_backup::Timeline`). Each timeline belongs to
-/// exactly one history, but a history can have several timelines: a rollback of the whole cluster,
-/// for example, keeps the history id and begins a new timeline.
-///
-/// The id has three bit fields. The first leader commits a random *root*. A forced new cluster
-/// keeps the root, increments the *generation*, and draws a random *branch*.
-///
-/// ```text
-/// branch:16 generation:8 root:40      bits
-/// ```
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct HistoryId(pub NonZeroU64);
-
-impl HistoryId {
-    const ROOT_BITS: u32 = 40;
-    const ROOT: u64 = (1 << Self::ROOT_BITS) - 1;
-
-    /// Converts the bits stored in a file or a message to an id. Returns `None` for 0.
-    pub fn new(bits: u64) -> Option<HistoryId> {
-        NonZeroU64::new(bits).map(HistoryId)
-    }
-
-    /// Converts an optional id to the bits stored in a file or a message: 0 for `None`.
-    pub fn bits(id: Option<HistoryId>) -> u64 {
-        id.map_or(0, |id| id.0.get())
-    }
-
-    /// Returns the id for a cluster's first history: the low 40 bits (the root) come from `random`,
-    /// and the count of forced new clusters (the generation) is 0.
-    pub(crate) fn first(random: u64) -> HistoryId {
-        HistoryId(NonZeroU64::new(random & Self::ROOT).unwrap_or(NonZeroU64::MIN))
-    }
-
-    /// Returns the id for a cluster that `force_new_cluster` creates from this one. The id keeps
-    /// its low 40 bits (the root), increments its count of forced clusters (the generation), and
-    /// takes its top 16 bits (the branch) from `random`.
-    pub(crate) fn forced(self, random: u64) -> HistoryId {
-        let high = random << 8 | u64::from(self.generation().saturating_add(1));
-        HistoryId::new(high << Self::ROOT_BITS | self.root()).expect("the generation is not zero")
-    }
-
-    fn root(self) -> u64 {
-        self.0.get() & Self::ROOT
-    }
-
-    pub(crate) fn generation(self) -> u8 {
-        (self.0.get() >> Self::ROOT_BITS) as u8
-    }
 }
 
 /// A member's record of a peer, used to detect that the peer's data directory was wiped or rolled
@@ -181,11 +95,8 @@ pub struct Hello {
     pub incarnation: Incarnation,
     /// The [name](crate::StateMachine::name) of the sender's state machine.
     pub state_machine: String,
-    /// The initial state of the sender's cluster.
-    pub initial_state: InitialState,
-    /// The id that distinguishes the sender's log from that of other clusters with the same cluster
-    /// id; `None` until the sender has learned it.
-    pub history_id: Option<HistoryId>,
+    /// The history to which the sender's data belongs.
+    pub history: History,
     /// The member that the sender expects at the other end. `pin` and `is_removed` refer to it.
     pub to: NodeId,
     /// The data directory id, latest process start and acknowledged log index that the sender has

@@ -4,8 +4,9 @@
 //! and lists begin with their length (4 bytes).
 //!
 //! ```text
-//! body    = cluster:8 member:8 directory:8 incarnation:8 incarnation_id:8… initial_state:1+8
-//!           history:8 forced:1 fault state_machine token cluster peer_urls founders contact… pin…
+//! body    = cluster:8 member:8 directory:8 incarnation:8 incarnation_id:8… history
+//!           forced:1 forcing:1 fault state_machine token cluster peer_urls founders contact… pin…
+//! history = id:8 initial_state:1+8 forced:1 replaced:8… recovery:8
 //! fault   = 0 | kind:1 peer:8 [text text]
 //! contact = id:8 info
 //! pin     = id:8 directory:8 incarnation:8 incarnation_id:8 acknowledged committed
@@ -23,7 +24,7 @@ use tenure_disk::{
 };
 use tenure_raft::{Configuration, EntryId, Index, NodeId, Term};
 
-use super::{HistoryId, Identity, IdentityFault, Incarnation, InitialState, Pin};
+use super::{History, HistoryId, Identity, IdentityFault, Incarnation, InitialState, Pin};
 use crate::MemberInfo;
 use crate::data_dir::IDENTITY_FILE;
 use crate::log::record::{decode_configuration, encode_configuration};
@@ -42,14 +43,13 @@ pub struct MemberRecord {
     /// The random ids of the member's latest starts, oldest first. The last belongs to the
     /// incarnation number `identity.incarnation`.
     pub(crate) incarnation_ids: Vec<u64>,
-    /// The initial state of the member's cluster.
-    pub initial_state: InitialState,
-    /// The id that distinguishes the member's log from that of other clusters with the same cluster
-    /// id. It is stored here because a member that restarts without a quorum cannot learn it by
-    /// applying the log.
-    pub history_id: Option<HistoryId>,
+    /// The history to which the member's data belongs.
+    pub history: History,
     /// Whether the latest start had the option to force a new cluster.
     pub was_forced: bool,
+    /// Whether `history` was just forced, and its first checkpoint may not be durable yet. The next
+    /// start then writes that checkpoint.
+    pub is_forcing: bool,
     /// The reason why this data directory must never be used again, if any: for example, it was
     /// rolled back, or the member was removed. The member then refuses to start.
     pub fault: Option<IdentityFault>,
@@ -142,9 +142,9 @@ impl MemberRecord {
         MemberRecord {
             identity: Identity { cluster_id, member_id, directory_id, incarnation: 0 },
             incarnation_ids: Vec::new(),
-            initial_state: InitialState::Empty,
-            history_id: None,
+            history: History::default(),
             was_forced: false,
+            is_forcing: false,
             fault: None,
             state_machine: String::new(),
             flags: BootstrapFlags::default(),
@@ -246,10 +246,8 @@ impl MemberRecord {
         put_numbers(&mut out, [cluster_id, member_id.as_u64(), directory_id, incarnation]);
         out.put_u32_le(self.incarnation_ids.len() as u32);
         put_numbers(&mut out, self.incarnation_ids.iter().copied());
-        let (kind, hash) = self.initial_state.to_parts();
-        out.put_u8(kind);
-        put_numbers(&mut out, [hash, HistoryId::bits(self.history_id)]);
-        out.put_u8(self.was_forced.into());
+        put_history(&mut out, &self.history);
+        out.extend([self.was_forced, self.is_forcing].map(u8::from));
         put_fault(&mut out, self.fault.as_ref());
         for text in
             [&self.state_machine, &self.flags.token, &self.flags.cluster, &self.flags.peer_urls]
@@ -290,6 +288,17 @@ fn put_numbers(out: &mut Vec<u8>, numbers: impl IntoIterator<Item = u64>) {
 fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.put_u32_le(bytes.len() as u32);
     out.put_slice(bytes);
+}
+
+fn put_history(out: &mut Vec<u8>, history: &History) {
+    let (kind, hash) = history.initial_state.to_parts();
+    out.put_u64_le(HistoryId::bits(history.id));
+    out.put_u8(kind);
+    out.put_u64_le(hash);
+    out.put_u8(history.is_forced.into());
+    out.put_u32_le(history.replaced.len() as u32);
+    put_numbers(out, history.replaced.iter().map(|id| id.0.get()));
+    out.put_u64_le(history.recovery);
 }
 
 fn put_fault(out: &mut Vec<u8>, fault: Option<&IdentityFault>) {
@@ -341,6 +350,16 @@ impl<'a> Reader<'a> {
         (0..self.0.try_get_u32_le().ok()?).map(|_| element(self)).collect()
     }
 
+    fn history(&mut self) -> Option<History> {
+        Some(History {
+            id: HistoryId::new(self.number()?),
+            initial_state: InitialState::from_parts(self.byte()?, self.number()?)?,
+            is_forced: self.byte()? == 1,
+            replaced: self.list(|it| HistoryId::new(it.number()?))?,
+            recovery: self.number()?,
+        })
+    }
+
     fn fault(&mut self, kind: u8) -> Option<IdentityFault> {
         let by = self.id()?;
         Some(match kind {
@@ -377,9 +396,9 @@ fn decode(body: &[u8]) -> Option<MemberRecord> {
             incarnation: it.number()?,
         },
         incarnation_ids: it.list(Reader::number)?,
-        initial_state: InitialState::from_parts(it.byte()?, it.number()?)?,
-        history_id: HistoryId::new(it.number()?),
+        history: it.history()?,
         was_forced: it.byte()? == 1,
+        is_forcing: it.byte()? == 1,
         fault: match it.byte()? {
             0 => None,
             kind => Some(it.fault(kind)?),

@@ -7,7 +7,7 @@
 
 use tenure_raft::{Configuration, EntryId, NodeId};
 
-use super::{Hello, HistoryId, Incarnation, InitialState, Pin};
+use super::{Hello, Incarnation, InitialState, Pin, Relation};
 use crate::{MemberInfo, OptionNames};
 
 /// The facts about a member's own data that [`judge`] needs in addition to the member's [`Hello`].
@@ -62,7 +62,7 @@ pub enum Mismatch {
     /// The names of the state machines differ.
     StateMachine(String, String),
     /// The two members belong to separate clusters that have the same cluster id (their
-    /// `HistoryId`s differ), and neither cluster is known to be the wrong one.
+    /// histories differ), and neither cluster is known to be the wrong one.
     History,
     /// The clusters of the two members began with different initial states.
     InitialState,
@@ -228,16 +228,15 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
     if peer.cluster_id != own.cluster_id {
         return Verdict::Refuse(Mismatch::Cluster { own: own.cluster_id, peers: peer.cluster_id });
     }
+    let relation = own.history.compare(&peer.history);
     if peer.to != own.from || by == own.from {
         // A founder's id is derived from its address. If another history has a different member at
         // this address, this founder was replaced in that history, possibly before the peer joined.
         // A forced history is judged on the peer's next hello instead.
-        let is_other = |(ours, theirs): (HistoryId, HistoryId)| {
-            ours.root() != theirs.root() && theirs.generation() == 0
-        };
         let was_replaced = data.is_founder
             && by != own.from
-            && own.history_id.zip(peer.history_id).is_some_and(is_other);
+            && relation == Relation::Unrelated
+            && !peer.history.is_forced;
         return if was_replaced && may_be_accident(own, peer) {
             Verdict::Stop(IdentityFault::SecondCluster(by))
         } else {
@@ -245,7 +244,7 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
         };
     }
     // A peer has a history id only if a quorum has agreed with it.
-    let is_outvoted = data.is_new && peer.history_id.is_some();
+    let is_outvoted = data.is_new && peer.history.id.is_some();
     if peer.state_machine != own.state_machine {
         let own = own.state_machine.clone();
         let cluster = peer.state_machine.clone();
@@ -255,20 +254,29 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
             Verdict::Refuse(Mismatch::StateMachine(own, cluster))
         };
     }
-    if let Some((ours, theirs)) =
-        own.history_id.zip(peer.history_id).filter(|(ours, theirs)| ours != theirs)
-    {
-        return judge_histories(own, ours, peer, theirs);
+    match relation {
+        // A member that this cluster has removed cannot speak for it, even if it was forced.
+        Relation::ReplacedBy if own.is_removed => Verdict::Refuse(Mismatch::History),
+        Relation::ReplacedBy => Verdict::Stop(IdentityFault::Removed(by)),
+        Relation::Replaces => Verdict::Refuse(Mismatch::Removed(by)),
+        Relation::Unrelated => judge_unrelated(own, peer),
+        Relation::Same | Relation::Undecided | Relation::OtherInitialState => {
+            judge_directories(own, data, peer, relation)
+        }
     }
+}
 
-    let is_empty = own.initial_state == InitialState::Empty;
-    let is_believed = match own.history_id {
+/// Returns the verdict for two members that have the same history, or do not both know theirs yet.
+fn judge_directories(own: &Hello, data: OwnData<'_>, peer: &Hello, relation: Relation) -> Verdict {
+    let by = peer.from;
+    let is_empty = own.history.initial_state == InitialState::Empty;
+    let is_believed = match own.history.id {
         // The peer may belong to another history without knowing it yet.
-        Some(_) => peer.history_id.is_some(),
+        Some(_) => peer.history.id.is_some(),
         None => data.is_new || !knows_other_directory(own, peer),
     };
     // A member that was wiped has lost its initial state too, so an empty one is no mismatch.
-    if is_believed && (is_empty || own.initial_state == peer.initial_state) {
+    if is_believed && (is_empty || relation != Relation::OtherInitialState) {
         if peer.is_removed && data.is_leaving {
             return Verdict::Refuse(Mismatch::Removed(own.from));
         }
@@ -279,9 +287,10 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
             return Verdict::Stop(IdentityFault::Wiped(by));
         }
     }
-    if own.initial_state != peer.initial_state {
+    if relation == Relation::OtherInitialState {
         // Empty members must not stop a member that was restored from a backup.
-        let yields = own.history_id.is_none() && (is_outvoted || data.is_new && is_empty);
+        let yields =
+            own.history.id.is_none() && data.is_new && (peer.history.id.is_some() || is_empty);
         return if yields {
             Verdict::Stop(IdentityFault::OtherInitialState(by))
         } else {
@@ -304,21 +313,12 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
     }
 }
 
-/// Returns the verdict for two members with different history ids, which belong to two clusters.
-/// This member stops only if the peer's cluster was created with `force_new_cluster`, or if its own
+/// Returns the verdict for two members with unrelated histories. This member stops only if its own
 /// cluster was bootstrapped by accident, by members that had lost their data.
-fn judge_histories(own: &Hello, ours: HistoryId, peer: &Hello, theirs: HistoryId) -> Verdict {
+fn judge_unrelated(own: &Hello, peer: &Hello) -> Verdict {
     let may_be_accident = may_be_accident(own, peer);
-    let is_related = ours.root() == theirs.root();
-    // Generations are comparable only along one branch. If this member has removed the peer too,
-    // the two are on different branches.
-    let was_left_behind = is_related && !own.is_removed;
-    if theirs.generation() > ours.generation()
-        && (was_left_behind || may_be_accident && !is_related)
-    {
+    if may_be_accident && peer.history.is_forced {
         Verdict::Stop(IdentityFault::Removed(peer.from))
-    } else if ours.generation() > theirs.generation() && is_related {
-        Verdict::Refuse(Mismatch::Removed(peer.from))
     } else if may_be_accident && knows_other_directory(peer, own) {
         Verdict::Stop(IdentityFault::SecondCluster(peer.from))
     } else {
@@ -332,8 +332,8 @@ fn judge_histories(own: &Hello, ours: HistoryId, peer: &Hello, theirs: HistoryId
 /// A restored or forced cluster is deliberate. The result is also false if this member knows the
 /// peer with another data directory: if both were replaced, either may be the original.
 fn may_be_accident(own: &Hello, peer: &Hello) -> bool {
-    own.initial_state == InitialState::Empty
-        && own.history_id.is_some_and(|id| id.generation() == 0)
+    own.history.initial_state == InitialState::Empty
+        && !own.history.is_forced
         && !knows_other_directory(own, peer)
 }
 

@@ -87,7 +87,9 @@ impl Levels {
         if level.0 == current && has_history {
             return false;
         }
-        let history_id = HistoryId::first(record.incarnation().id).0.get();
+        // A cluster's only founder may have been given its id in advance.
+        let random_id = HistoryId::from_random(record.incarnation().id);
+        let history_id = record.history.id.unwrap_or(random_id).0.get();
         let schema = if level.0 == current { &cluster.schema } else { &self.release.schema };
         let command =
             ClusterCommand::RaiseLevel { level: level.0, history_id, schema: schema.clone() };

@@ -18,7 +18,7 @@ use super::Halt;
 use super::shared::Shared;
 use crate::failure_detector::FailureDetector;
 use crate::identity::{
-    GrantedClaim, Hello, HistoryId, IdentityFault, Mismatch, OwnData, Pin, Verdict, judge,
+    GrantedClaim, Hello, History, IdentityFault, Mismatch, OwnData, Pin, Verdict, judge,
 };
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterState;
@@ -102,8 +102,7 @@ impl Peers {
             directory_id: shared.identity.directory_id,
             incarnation: record.incarnation(),
             state_machine: record.state_machine.clone(),
-            initial_state: record.initial_state,
-            history_id: record.history_id,
+            history: record.history.clone(),
             to,
             // A new member sends no pin, because it has relied on no peer yet. The peer that it has
             // pinned may have been started on the wrong directory.
@@ -125,7 +124,7 @@ impl Peers {
             durable: shared.durable(),
             lacks_committed: peer
                 .pin
-                .is_some_and(|pin| lacks(&shared.node, cluster, pin.committed)),
+                .is_some_and(|pin| log_lacks(&shared.node, cluster, pin.committed)),
             is_new: is_new(&shared.node),
             is_founder: !self.record().founders.is_empty(),
             is_leaving: has_committed_own_removal(shared, cluster),
@@ -135,8 +134,8 @@ impl Peers {
             Verdict::Accept => {
                 // Once a new member has the history id, it no longer helps empty members to
                 // bootstrap a second cluster.
-                if is_new(&shared.node) && self.record().history_id.is_none() {
-                    self.keeper.set_history_id(peer.history_id);
+                if is_new(&shared.node) && self.record().history.id.is_none() {
+                    self.keeper.set_history(peer.history.clone());
                 }
                 self.start.hear(peer.from, shared.node.configuration().is_member(peer.from));
             }
@@ -224,9 +223,10 @@ impl Peers {
         shared: &mut Shared<M>,
         cluster: &ClusterState,
     ) {
-        let generation = |id: Option<HistoryId>| id.map(HistoryId::generation);
-        if generation(cluster.history_id) >= generation(self.record().history_id) {
-            self.keeper.set_history_id(cluster.history_id);
+        let History { id, initial_state, .. } = self.record().history;
+        if cluster.history_id.is_some() && cluster.history_id != id {
+            self.keeper
+                .set_history(History { initial_state, ..History::with_id(cluster.history_id) });
         }
         self.keeper.save_when_idle(shared);
     }
@@ -307,7 +307,7 @@ impl Peers {
         from: NodeId,
         message: &PeerMessage,
     ) -> bool {
-        let has_history = self.record().history_id.is_some();
+        let has_history = self.record().history.id.is_some();
         if self.is_bootstrapping()
             || self.start.is_unsafe_election(node, options, has_history, message)
         {
@@ -364,7 +364,7 @@ impl Peers {
 }
 
 /// Whether the log certainly lacks `entry`, also if that part of the log was compacted.
-fn lacks(node: &Node, cluster: &ClusterState, entry: EntryId) -> bool {
+fn log_lacks(node: &Node, cluster: &ClusterState, entry: EntryId) -> bool {
     let term =
         node.log().term_at(entry.index).or_else(|| cluster.log.as_ref()?.term_at(entry.index));
     entry.index > node.log().last_index() || term.is_some_and(|term| term != entry.term)

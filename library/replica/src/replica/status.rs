@@ -3,7 +3,7 @@
 use tenure_raft::{ClusterTime, Configuration, EntryId, Index, Node, NodeId, Status, Time};
 
 use super::Replica;
-use crate::identity::{Hello, HistoryId, Incarnation};
+use crate::identity::{Hello, HistoryId, Incarnation, LogDigest};
 use crate::machine::StateMachine;
 use crate::message::{BackupProgress, PeerMessage};
 use crate::placement::types::LatencyReport;
@@ -151,6 +151,11 @@ impl<M: StateMachine> Replica<M> {
         Some((self.slot.state()?.position()?, self.shared.cluster_time()))
     }
 
+    /// The digest of the applied entries; `None` until the cluster has a history id.
+    pub fn log_digest(&self) -> Option<&LogDigest> {
+        self.slot.cluster().log.as_ref()
+    }
+
     /// The cluster's feature level, as of the last applied entry; 0 before the first leader has set
     /// it.
     pub fn feature_level(&self) -> u8 {
@@ -232,7 +237,7 @@ impl<M: StateMachine> Replica<M> {
     /// The id that distinguishes this cluster's log from that of other clusters with the same
     /// cluster id, once this member knows it.
     pub fn history_id(&self) -> Option<HistoryId> {
-        self.peers.record().history_id
+        self.peers.record().history.id
     }
 
     /// Returns this member's handshake message for a connection with `to`, in either direction.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{Configuration, EntryId, Index, NodeId};
-use tenure_replica::identity::InitialState;
+use tenure_replica::identity::{InitialState, LogDigest};
 use tenure_replica::takeover::{self, InheritedLog, InheritedState};
 use tenure_replica::{
     Identity, IdentityError, MemberInfo, MemberRecord, Start, State, StateMachine, recover,
@@ -81,7 +81,7 @@ pub fn claim<M: StateMachine>(
         directories.prepare_log(false, log_options(options))?;
     }
     let mut record = new_record::<M>(options, cluster_id, member_id, configuration);
-    (record.initial_state, record.contacts) = (InitialState::Inherited, contacts);
+    (record.history.initial_state, record.contacts) = (InitialState::Inherited, contacts);
     log_owner::record(&directories.log_disk()?, record.identity)?;
     Ok(record.save(&disk)?)
 }
@@ -96,6 +96,10 @@ pub struct Stopped<M> {
     pub configuration: Configuration,
     /// The index and term of the last log entry.
     pub last: EntryId,
+    /// The digest of the whole log; `None` if its history has no id yet.
+    pub log: Option<LogDigest>,
+    /// The digest of the entries that the member knew to be committed.
+    pub committed: Option<LogDigest>,
     /// Whether a migration from another Raft implementation is unfinished: the last entry is still
     /// from a term of that implementation, or the state taken over from it has not been compared
     /// with the other members' states yet.
@@ -117,7 +121,7 @@ pub fn read_stopped<M: StateMachine>(
     let record = MemberRecord::load(&disk)?
         .ok_or(IdentityError::Missing { path: directories.identity_file() })?;
     let identity = record.identity;
-    let is_inherited = record.initial_state == InitialState::Inherited;
+    let is_inherited = record.history.initial_state == InitialState::Inherited;
     directories.prepare_log(true, log_options)?;
     log_owner::check(&directories.log_disk()?, identity, options.option_names)?;
     let start =
@@ -127,8 +131,10 @@ pub fn read_stopped<M: StateMachine>(
         recover(&start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?;
     let configuration = recovery.configuration().clone();
     let last = recovery.last();
+    let log = recovery.digest_through(&state, last.index);
+    let committed = recovery.digest_through(&state, recovery.commit_index());
     let is_unsettled = takeover::is_unsettled(&state);
     recovery.apply_log(&mut state)?;
     let follows_predecessor = is_inherited && (is_unsettled || last.term < TERM_FENCE);
-    Ok(Stopped { identity, state, configuration, last, follows_predecessor })
+    Ok(Stopped { identity, state, configuration, last, log, committed, follows_predecessor })
 }

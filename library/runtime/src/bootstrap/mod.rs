@@ -7,3 +7,4 @@ mod join;
 mod log_owner;
 pub(crate) mod open;
 pub(crate) mod rejoin;
+pub(crate) mod rivals;

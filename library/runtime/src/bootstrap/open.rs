@@ -5,15 +5,15 @@ use tenure_disk::{AnyDisk, clear_leftovers, keep_space};
 use tenure_net::Url;
 use tenure_net::tls::Tls;
 use tenure_raft::{Configuration, Index, NodeId, Time};
-use tenure_replica::identity::{BootstrapFlags, InitialState, owner_named_by};
+use tenure_replica::identity::{BootstrapFlags, History, InitialState, owner_named_by};
 use tenure_replica::{
     CheckpointWorker, FirstCheckpoint, IdentityError, MemberInfo, MemberRecord, RecoveryError,
     Start, Started, State, StateMachine, opaque_paths, prepare_log, recover,
 };
 
 use crate::bootstrap::directories::Directories;
-use crate::bootstrap::force_new_cluster::{self, Endpoint};
-use crate::bootstrap::{join, log_owner};
+use crate::bootstrap::rivals::Endpoint;
+use crate::bootstrap::{force_new_cluster, join, log_owner};
 use crate::error::StartError;
 use crate::options::Options;
 
@@ -73,7 +73,7 @@ async fn joiner_record<M: StateMachine>(
     let (member_id, cluster) = found.map_err(StartError::Join)?;
     let mut record =
         new_record::<M>(options, cluster.cluster_id, member_id, Configuration::default());
-    (record.initial_state, record.history_id) = (cluster.initial_state, cluster.history_id);
+    record.history = cluster.history;
     for member in cluster.members {
         let info =
             MemberInfo { name: member.name, peer_urls: member.peer_urls, ..MemberInfo::default() };
@@ -164,7 +164,7 @@ async fn prepare_restore<M: StateMachine>(
         return Err(StartError::NotEmpty { data_dir: directories.log });
     }
     let mut record = founder_record::<M>(options).await?;
-    record.initial_state = initial_state;
+    record.history.initial_state = initial_state;
     // Save the record first, so that an interrupted restore does not look like an empty directory.
     record.save(&directories.member_disk()?)?;
     directories.prepare_log(false, log_options(options))?;
@@ -207,11 +207,26 @@ pub fn check_format(options: &Options) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Opens the data directory and recovers its content.
+/// Forces a new cluster as a start with `Options::force_new_cluster` does, but does not run the
+/// member. The new history replaces the member's own, and also `replaced`.
+///
+/// # Errors
+///
+/// Fails if that start would fail. After [`StartError::OthersRun`], the data is unchanged.
+pub async fn force<M: StateMachine>(
+    options: &Options,
+    machine: M,
+    replaced: &History,
+) -> Result<(), StartError> {
+    open(options, machine, &Endpoint::bind(options).await?, Some(replaced)).await.map(drop)
+}
+
+/// Opens the data directory and recovers its content. With `replaced`, acts like [`force`] first.
 pub(crate) async fn open<M: StateMachine>(
     options: &Options,
     machine: M,
     endpoint: &Endpoint,
+    replaced: Option<&History>,
 ) -> Result<Opened<M>, StartError> {
     check_format(options)?;
     let new = match (options.is_bootstrapped(), options.join_existing) {
@@ -236,7 +251,8 @@ pub(crate) async fn open<M: StateMachine>(
         (stored, Some(new)) if !has_checkpoint && stored.as_ref().is_none_or(was_refused) => new,
         (stored, _) => stored.ok_or_else(missing)?,
     };
-    let is_forcing = options.force_new_cluster && !record.was_forced && !is_new;
+    let has_new_flag = options.force_new_cluster && !record.was_forced && !is_new;
+    let is_forcing = has_new_flag || replaced.is_some() || record.is_forcing;
     if options.force_new_cluster && record.was_forced {
         tracing::warn!(
             "{} is ignored: it was already set at the previous start; members added since are \
@@ -270,13 +286,16 @@ pub(crate) async fn open<M: StateMachine>(
     let mut start = Start { record, options: options.for_replica(id), log_options, seed };
     let mut state = State::new(machine, Index(0));
     if is_forcing {
-        state =
-            force_new_cluster::remove_other_members(options, &directories, &start, state, endpoint)
-                .await?;
-        // If the process crashes before the record is saved, the next start forces the cluster
-        // again, which is harmless.
-        (start.record.was_forced, start.record.fault) = (true, None);
-        directories.with_space(|| Ok(start.record.save(&member_disk)?))?;
+        state = force_new_cluster::remove_other_members(
+            options,
+            &directories,
+            &member_disk,
+            &mut start,
+            state,
+            endpoint,
+            replaced,
+        )
+        .await?;
     }
     keep_space(&member_disk).map_err(file("reserve space in"))?;
     let recovery = directories.with_space(|| {
@@ -323,7 +342,7 @@ fn check(
         let own = state_machine.to_owned();
         return Err(StartError::OtherStateMachine { data_dir, found, own });
     }
-    if matches!(record.initial_state, InitialState::Restored(_))
+    if matches!(record.history.initial_state, InitialState::Restored(_))
         && !record.founders.is_empty()
         && !has_checkpoint
     {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tenure_net::Url;
 use tenure_peer::{MemberAddress, Members};
+use tenure_replica::identity::Relation;
 use tokio::time::{sleep, timeout};
 
 use super::join::ask;
@@ -67,7 +68,7 @@ async fn dial_members(mut members: Vec<MemberAddress>, transport: &TransportCont
 /// Returns the other members in `theirs` that `own` lacks, or lists with other URLs.
 fn news(own: &MemberList, mut theirs: Members) -> Vec<MemberAddress> {
     let is_same_cluster = theirs.cluster_id == own.for_joiners.cluster_id
-        && theirs.history_id == own.for_joiners.history_id;
+        && theirs.history.compare(&own.for_joiners.history) == Relation::Same;
     theirs.members.retain(|MemberAddress { id, peer_urls, .. }| {
         is_same_cluster
             && *id != own.own_id

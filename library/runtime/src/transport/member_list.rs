@@ -65,7 +65,7 @@ impl MemberList {
         // second cluster.
         let is_certain = |id| applied.is_member(id) && replica.node().configuration().is_member(id);
         let listed =
-            members.iter().filter(|(id, _)| record.history_id.is_some() && is_certain(**id));
+            members.iter().filter(|(id, _)| record.history.id.is_some() && is_certain(**id));
         let address = |(&id, member): (&NodeId, &MemberInfo)| MemberAddress {
             id,
             name: member.directory_id.map(|_| member.name.clone()).unwrap_or_default(),
@@ -77,8 +77,7 @@ impl MemberList {
             own_urls: own.map(|own| own.peer_urls.clone()).unwrap_or_default(),
             for_joiners: Members {
                 cluster_id: record.identity.cluster_id,
-                initial_state: record.initial_state,
-                history_id: record.history_id,
+                history: record.history.clone(),
                 members: listed.map(address).collect(),
                 // Set for each response.
                 has_leader: false,

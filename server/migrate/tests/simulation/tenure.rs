@@ -126,7 +126,7 @@ pub(crate) fn take_over(etcd: &Etcd, applied: u64, kept: u64, founders: &Configu
     let tail = entries.split_off(applied.saturating_sub(kept).max(1) as usize);
     let hard_state = HardState { current_term: Term(etcd.term), voted_for: NodeId::new(etcd.vote) };
     let mut record = MemberRecord::new(1, id(etcd.id), etcd.id, Configuration::default());
-    record.initial_state = InitialState::Inherited;
+    record.history.initial_state = InitialState::Inherited;
     let disks = Disks::default();
     record.save(&disks.identity).expect("a record");
     let start = entries[entries.len() - 1].id;

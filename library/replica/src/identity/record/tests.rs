@@ -18,8 +18,13 @@ fn full_record() -> MemberRecord {
         committed: EntryId::new(Index(8), Term(1)),
     };
     MemberRecord {
-        initial_state: InitialState::Restored(0),
-        history_id: HistoryId::new(5),
+        history: History {
+            id: HistoryId::new(5),
+            initial_state: InitialState::Restored(0),
+            is_forced: true,
+            replaced: vec![HistoryId::from_random(4)],
+            recovery: 3,
+        },
         was_forced: true,
         state_machine: "Text".into(),
         flags: BootstrapFlags {

@@ -4,6 +4,7 @@ use tenure_raft::{Index, Term};
 
 use super::Verdict::{Accept, Refuse, Stop};
 use super::*;
+use crate::identity::{History, HistoryId};
 
 const DURABLE: EntryId = EntryId { term: Term(3), index: Index(70) };
 const ESTABLISHED: OwnData<'_> = OwnData {
@@ -27,8 +28,7 @@ fn hello(from: u64, to: u64, history_id: Option<HistoryId>) -> Hello {
         directory_id: 100 * from,
         incarnation: Incarnation { number: 5, id: 13 },
         state_machine: "Text".into(),
-        initial_state: InitialState::Empty,
-        history_id,
+        history: History::with_id(history_id),
         to: id(to),
         pin: None,
         is_removed: false,
@@ -53,7 +53,8 @@ fn accusing(hello: &Hello) -> Hello {
 }
 
 fn restored(hello: &Hello, hash: u64) -> Hello {
-    Hello { initial_state: InitialState::Restored(hash), ..hello.clone() }
+    let history = History { initial_state: InitialState::Restored(hash), ..hello.history.clone() };
+    Hello { history, ..hello.clone() }
 }
 
 #[test]
@@ -121,27 +122,30 @@ fn only_a_peer_with_a_history_can_stop_a_member_with_one() {
 
 #[test]
 fn history_mismatch_stops_only_an_accidental_or_superseded_cluster() {
-    let first = HistoryId::first(5);
-    let other = HistoryId::first(6);
+    let first = HistoryId::from_random(5);
+    let other = HistoryId::from_random(6);
     let (own, peer) = pair(Some(first), Some(other));
     let undecided = Refuse(Mismatch::History);
     let removed = Stop(IdentityFault::Removed(id(2)));
-    let with = |hello: &Hello, history_id| Hello { history_id: Some(history_id), ..hello.clone() };
+    let forced = |hello: &Hello, from, random| {
+        let earlier = History { id: Some(from), ..hello.history.clone() };
+        Hello { history: earlier.forced(HistoryId::from_random(random)), ..hello.clone() }
+    };
     for (own, peer, expected) in [
         (own.clone(), Hello { is_removed: true, ..peer.clone() }, undecided.clone()),
         (own.clone(), accusing(&peer), Stop(IdentityFault::SecondCluster(id(2)))),
         (accusing(&own), accusing(&peer), undecided.clone()),
         (restored(&own, 1), restored(&accusing(&peer), 1), undecided.clone()),
-        (with(&own, first.forced(1)), accusing(&peer), undecided.clone()),
-        (restored(&own, 1), with(&restored(&peer, 1), first.forced(1)), removed.clone()),
-        (own.clone(), with(&peer, other.forced(1)), removed),
-        (accusing(&own), with(&peer, other.forced(1)), undecided.clone()),
-        (restored(&own, 1), with(&restored(&peer, 1), other.forced(1)), undecided.clone()),
-        (with(&own, first.forced(1)), with(&peer, first.forced(2)), undecided.clone()),
-        (Hello { is_removed: true, ..own.clone() }, with(&peer, first.forced(1)), undecided),
+        (forced(&own, first, 1), accusing(&peer), undecided.clone()),
+        (restored(&own, 1), forced(&restored(&peer, 1), first, 1), removed.clone()),
+        (own.clone(), forced(&peer, other, 1), removed),
+        (accusing(&own), forced(&peer, other, 1), undecided.clone()),
+        (restored(&own, 1), forced(&restored(&peer, 1), other, 1), undecided.clone()),
+        (forced(&own, first, 1), forced(&peer, first, 2), undecided.clone()),
+        (Hello { is_removed: true, ..own.clone() }, forced(&peer, first, 1), undecided),
         (
-            with(&own, first.forced(1)),
-            with(&accusing(&peer), first),
+            forced(&own, first, 1),
+            accusing(&hello(2, 1, Some(first))),
             Refuse(Mismatch::Removed(id(2))),
         ),
     ] {
@@ -157,7 +161,7 @@ fn a_founder_stops_if_another_history_has_another_member_at_its_address() {
     assert_eq!(judge(&own, ESTABLISHED, &peer), Stop(IdentityFault::SecondCluster(id(2))));
     assert_eq!(judge(&own, OwnData { is_founder: false, ..ESTABLISHED }, &peer), refuses);
     assert_eq!(judge(&accusing(&own), ESTABLISHED, &peer), refuses);
-    assert_eq!(judge(&own, ESTABLISHED, &hello(2, 3, own.history_id)), refuses);
+    assert_eq!(judge(&own, ESTABLISHED, &hello(2, 3, own.history.id)), refuses);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tenure_raft::{EntryId, Node, NodeId};
 
 use crate::MemberRecord;
-use crate::identity::{Hello, HistoryId, IdentityFault, Pin};
+use crate::identity::{Hello, History, IdentityFault, Pin};
 use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::replica::shared::Shared;
@@ -84,8 +84,9 @@ impl RecordKeeper {
         }
     }
 
-    pub(super) fn set_history_id(&mut self, id: Option<HistoryId>) {
-        if std::mem::replace(&mut self.record.history_id, id) != id {
+    pub(super) fn set_history(&mut self, history: History) {
+        if self.record.history != history {
+            self.record.history = history;
             self.touch();
         }
     }

@@ -8,7 +8,7 @@ use tenure_peer::{
     Frame, FrameDecoder, Lane, MAX_PACKET_BYTES, Packet, PacketBody, TUNNEL_WINDOW_BYTES, VERSIONS,
     decode_frame,
 };
-use tenure_replica::identity::{Hello, Incarnation, InitialState};
+use tenure_replica::identity::{Hello, History, Incarnation};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::links::MAX_QUEUED_BYTES;
@@ -35,8 +35,7 @@ pub(crate) fn connection(own: u64, peer: u64, process: u64) -> Arc<PeerConnectio
         directory_id: peer,
         incarnation: Incarnation { number: 1, id: process },
         state_machine: String::new(),
-        initial_state: InitialState::Empty,
-        history_id: None,
+        history: History::default(),
         to: id(own),
         pin: None,
         is_removed: false,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tenure_net::tls::{Tls, TlsProtocol, TlsSettings};
 use tenure_peer::{LinkState, Members, RelayFrame, VERSIONS};
 use tenure_replica::LaneBounds;
-use tenure_replica::identity::InitialState;
+use tenure_replica::identity::History;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::Mutex;
 use tokio_util::either::Either;
@@ -33,8 +33,7 @@ fn transport() -> Arc<TransportContext> {
         for_joiners: Members {
             cluster_id: 1,
             members: Vec::new(),
-            initial_state: InitialState::Empty,
-            history_id: None,
+            history: History::default(),
             has_leader: false,
         },
     };
