@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use tenure_raft::Index;
+use tenure_raft::{Index, NodeId};
 
 use crate::identity::HistoryId;
 use crate::machine::sessions::Sessions;
@@ -81,6 +81,14 @@ impl<M: StateMachine> State<M> {
     /// states yet.
     pub(crate) fn is_unsettled(&self) -> bool {
         matches!(self.cluster.inheritance, Inheritance::Unsettled { .. })
+    }
+
+    /// Whether the state of `member` may differ from that of other members with the same log.
+    pub fn is_disputed(&self, member: NodeId) -> bool {
+        let cluster = &self.cluster;
+        cluster.inheritance != Inheritance::Settled
+            || cluster.disagrees
+            || cluster.has_diverged(member)
     }
 
     /// The cluster's feature level as the state machine sees it, which is at least 1.

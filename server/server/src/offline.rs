@@ -1,10 +1,11 @@
 //! Operations on the data directory of a member that is not running.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use tenure_kv::Kv;
-use tenure_runtime::raft::EntryId;
-use tenure_runtime::unstable::{Recovered, inherit};
+use tenure_runtime::unstable::inherit::{self, Stopped};
+use tenure_runtime::unstable::{self, History, MemberRecord, Recovered};
 use tenure_runtime::{NodeId, StartError};
 
 use crate::config::Config;
@@ -12,7 +13,7 @@ use crate::config::Config;
 /// The future of an operation, boxed so that it is compiled in this crate (ADR 34).
 type Operation<'a, T> = Pin<Box<dyn Future<Output = Result<T, StartError>> + 'a>>;
 
-/// Bootstraps, joins or forces a cluster as a start with `config` would, but does not run the
+/// Bootstraps or joins a cluster as a start with `config` would, but does not run the
 /// member. Returns the member's id.
 ///
 /// # Errors
@@ -20,23 +21,58 @@ type Operation<'a, T> = Pin<Box<dyn Future<Output = Result<T, StartError>> + 'a>
 /// The future fails if a start would fail.
 pub fn initialize(config: &Config) -> Operation<'_, NodeId> {
     let options = config.member_options();
-    let machine = Kv::default().with_keep_leases(config.keep_leases);
+    let machine = Kv::default();
     Box::pin(config.host.off_thread(async {
         let recovered = Box::pin(Recovered::open(options, machine)).await?;
         Ok(recovered.replica().identity().member_id)
     }))
 }
 
-/// Returns the last entry of the member's log, and whether the member is in the configuration at
-/// that entry.
+/// Forces a new cluster from the member's log, without running the member. The new history replaces
+/// the member's own, and also `replaced`.
+///
+/// # Errors
+///
+/// The future fails if a start with `--force-new-cluster` would fail.
+pub fn force(config: &Config, replaced: History) -> Operation<'_, ()> {
+    let options = config.member_options();
+    let machine = Kv::default().with_keep_leases(config.keep_leases);
+    Box::pin(
+        config.host.off_thread(async move {
+            Box::pin(unstable::force(&options, machine, &replaced)).await
+        }),
+    )
+}
+
+/// Reads the member's checkpoint and log.
 ///
 /// # Errors
 ///
 /// The future fails if the data directory is in use, or cannot be recovered.
-pub fn read_log_end(config: &Config) -> Operation<'_, (EntryId, bool)> {
+pub fn read_stopped(config: &Config) -> Operation<'_, Stopped<Kv>> {
     let options = config.member_options();
-    Box::pin(config.host.off_thread(async move {
-        let stopped = inherit::read_stopped(&options, Kv::default())?;
-        Ok((stopped.last, stopped.configuration.is_member(stopped.identity.member_id)))
-    }))
+    Box::pin(config.host.off_thread(async move { inherit::read_stopped(&options, Kv::default()) }))
+}
+
+/// Looks for the running peers of the member with this record.
+///
+/// # Errors
+///
+/// The future fails with [`StartError::OthersRun`] if there may be any.
+pub fn check_peers_stopped(config: &Config, record: MemberRecord) -> Operation<'_, ()> {
+    Box::pin(async move {
+        // If the data is damaged, only the peers that connect to this member are found.
+        let configuration =
+            read_stopped(config).await.map(|stopped| stopped.configuration).unwrap_or_default();
+        unstable::check_peers_stopped(&config.member_options(), &record, &configuration).await
+    })
+}
+
+/// Listens on the peer ports for `time`, and describes the members of any cluster that connect.
+///
+/// # Errors
+///
+/// The future fails if a peer port cannot be opened.
+pub fn listen_for_members(config: &Config, time: Duration) -> Operation<'_, Vec<String>> {
+    Box::pin(async move { unstable::listen_for_members(&config.member_options(), time).await })
 }

@@ -1,5 +1,7 @@
 //! The operator's description of the cluster.
 
+use std::num::NonZeroU32;
+
 use serde::{Deserialize, Serialize};
 use tenure_net::Url;
 use tenure_server::{Config, ServeError};
@@ -28,6 +30,12 @@ pub struct DeclaredMember {
     pub name: String,
     /// The member's `--initial-advertise-peer-urls`: one `http` or `https` URL.
     pub peer_url: String,
+    /// The number of votes that the member gets when it is added; one by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub votes: Option<NonZeroU32>,
+    /// The member's election priority. With `None`, the priority can be set by hand.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub priority: Option<u32>,
 }
 
 /// A request to replace the cluster with one that is recovered from a survivor or a backup.
@@ -42,6 +50,9 @@ pub struct Recovery {
     /// The arguments of the restore command.
     #[serde(default)]
     pub args: Vec<String>,
+    /// The name of the member whose log a recovery from the survivors continues. It is needed only
+    /// if no survivor has all writes of the others.
+    pub survivor: Option<String>,
 }
 
 /// The origin of the data of a [`Recovery`].
@@ -57,6 +68,11 @@ pub enum RecoverySource {
 }
 
 impl DeclaredMember {
+    /// Creates a member with one vote, and without a declared priority.
+    pub fn new(name: String, peer_url: String) -> DeclaredMember {
+        DeclaredMember { name, peer_url, votes: None, priority: None }
+    }
+
     /// Returns the name and the peer URL of the process with these settings.
     ///
     /// # Errors
@@ -76,7 +92,7 @@ impl DeclaredMember {
         }
         match config.initial_advertise_peer_urls.as_deref() {
             Some([url]) if url.socket().is_none() => {
-                Ok(DeclaredMember { name: config.name.clone(), peer_url: url.to_string() })
+                Ok(DeclaredMember::new(config.name.clone(), url.to_string()))
             }
             _ => refuse("needs exactly one http or https URL in --initial-advertise-peer-urls"),
         }
@@ -104,7 +120,7 @@ impl Declaration {
             return Err(format!("it has more than {MAX_MEMBERS} members"));
         }
         for (position, member) in self.members.iter().enumerate() {
-            let DeclaredMember { name, peer_url } = member;
+            let DeclaredMember { name, peer_url, .. } = member;
             if name.is_empty() || name.contains(['=', ',']) {
                 return Err(format!("{name:?} is not a valid member name"));
             }
@@ -121,8 +137,21 @@ impl Declaration {
         Ok(())
     }
 
+    pub(crate) fn find(&self, name: &str) -> Option<&DeclaredMember> {
+        self.members.iter().find(|member| member.name == name)
+    }
+
     pub(crate) fn contains(&self, name: &str) -> bool {
-        self.members.iter().any(|member| member.name == name)
+        self.find(name).is_some()
+    }
+
+    /// Whether `other` declares the same members. Their URLs may differ, because a StatefulSet's
+    /// pods derive them from their own flags.
+    pub(crate) fn has_same_members(&self, other: &Declaration) -> bool {
+        let is_in_other = |member: &DeclaredMember| {
+            other.find(&member.name).is_some_and(|it| it.priority == member.priority)
+        };
+        self.members.len() == other.members.len() && self.members.iter().all(is_in_other)
     }
 }
 

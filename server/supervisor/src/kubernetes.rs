@@ -158,7 +158,8 @@ fn to_declaration(object: &Value, name: &str, own: &DeclaredMember) -> Result<De
     let first = object["spec"]["ordinals"]["start"].as_u64().unwrap_or(0);
     let member = |ordinal| {
         let name = format!("{name}-{ordinal}");
-        DeclaredMember { peer_url: own.peer_url.replacen(&own.name, &name, 1), name }
+        let peer_url = own.peer_url.replacen(&own.name, &name, 1);
+        DeclaredMember::new(name, peer_url)
     };
     let annotation = object["metadata"]["annotations"][RECOVERY_ANNOTATION].as_str();
     let recovery = annotation.map(serde_json::from_str).transpose();
@@ -176,7 +177,7 @@ mod tests {
 
     fn pod(name: &str) -> DeclaredMember {
         // The namespace happens to have the name of a pod.
-        DeclaredMember { name: name.to_owned(), peer_url: format!("http://{name}.db.db-1:2380") }
+        DeclaredMember::new(name.to_owned(), format!("http://{name}.db.db-1:2380"))
     }
 
     #[test]

@@ -104,7 +104,8 @@ impl StatusPort {
 
     /// Reads the status of `peer`.
     pub(crate) async fn poll(&self, peer: &DeclaredMember) -> Poll {
-        let poll = self.poll_url(&peer.peer_url).await;
+        let path = format!("{STATUS_PATH}?{}", self.published.borrow().process.peer_url);
+        let poll = self.get(&peer.peer_url, &path).await;
         match poll.status().map(|status| &status.process) {
             // A stale DNS record can lead to another process, even to one of another cluster.
             Some(found) if !found.is(peer) => Poll::Silent(format!(
@@ -120,20 +121,24 @@ impl StatusPort {
         self.callers.send_replace(BTreeSet::new())
     }
 
-    /// Reads the status of whichever process is at `peer_url`, which must be a valid TCP URL.
+    /// Reads the status of whichever process is at `peer_url`, which must be a valid TCP URL. The
+    /// request does not name this process, or the two would poll each other as callers forever.
     pub(crate) async fn poll_url(&self, peer_url: &str) -> Poll {
+        self.get(peer_url, STATUS_PATH).await
+    }
+
+    async fn get(&self, peer_url: &str, path: &str) -> Poll {
         let url = with_port(&peer_url.parse().expect("the URL was checked"), self.port);
-        let result = timeout(POLL_TIMEOUT, self.request(&url)).await;
+        let result = timeout(POLL_TIMEOUT, self.request(&url, path)).await;
         result.unwrap_or_else(|_| Poll::Silent(format!("timeout on port {}", self.port)))
     }
 
-    async fn request(&self, url: &Url) -> Poll {
+    async fn request(&self, url: &Url, path: &str) -> Poll {
         let socket = match self.host.connect(url).await {
             Ok(socket) => socket,
             Err(error) => return Poll::Silent(format!("{url}: {error}")),
         };
-        let path = format!("{STATUS_PATH}?{}", self.published.borrow().process.peer_url);
-        let response = http::get(socket, url, &self.tls, &path, None).await;
+        let response = http::get(socket, url, &self.tls, path, None).await;
         match response.and_then(|(_, body)| Ok(serde_json::from_slice(&body)?)) {
             Ok(status) => Poll::Status(status),
             Err(error) => Poll::Unreadable(format!("{url}: {error}")),

@@ -3,9 +3,13 @@
 //! Supervisors of two releases read each other's status during an upgrade, so fields may be added,
 //! with a default, but not renamed or removed.
 
+mod encoding;
+
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use tenure_replica::identity::{Containment, History, LogDigest};
+use tenure_runtime::raft::Configuration;
 
 use crate::declaration::{Declaration, DeclaredMember, host_of};
 
@@ -18,9 +22,7 @@ pub(crate) struct Status {
     pub(crate) declaration: Option<Declaration>,
     /// The content of the data directory; `None` if the directory is empty.
     pub(crate) data: Option<Data>,
-    /// For an empty data directory: the highest recovery number in the data of peers that the
-    /// process has ever seen, or `None` if it has seen no data.
-    pub(crate) witnessed: Option<u64>,
+    pub(crate) recoveries: Recoveries,
     /// The member's view of its cluster; `None` unless the member runs.
     pub(crate) view: Option<View>,
     /// The progress of a shutdown; `None` until the process receives a signal.
@@ -31,6 +33,16 @@ impl Status {
     pub(crate) fn has_quorum(&self) -> bool {
         self.view.as_ref().is_some_and(|view| view.has_quorum)
     }
+}
+
+/// The recovery numbers that a process remembers, even without a member. Neither ever decreases.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Recoveries {
+    /// The highest number in the data of the peers that the process has seen while its own data
+    /// directory was empty, or `None` if it has seen no data.
+    pub(crate) witnessed: Option<u64>,
+    /// The highest number that this process or a peer has refused, or 0.
+    pub(crate) refused: u64,
 }
 
 /// The progress of a requested shutdown.
@@ -46,59 +58,64 @@ pub(crate) enum Shutdown {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Data {
     pub(crate) member_id: u64,
+    /// The history in the member's record.
+    #[serde(with = "encoding::history")]
+    pub(crate) history: History,
     pub(crate) state: DurableState,
     /// Whether the member cannot run, because it was removed or its peers have detected lost data.
     pub(crate) is_rejected: bool,
-    /// The end of the log. It is read only for a recovery from the survivors.
-    pub(crate) log_end: Option<LogEnd>,
+    /// The member's log. It is read only for a recovery from the survivors.
+    pub(crate) log: Option<StoredLog>,
 }
 
 /// The supervisor's state that is stored with a member's data.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct DurableState {
-    pub(crate) lineage: Lineage,
-    /// Whether the member has begun the lineage, and still waits for a second voter.
+    /// Whether the member has begun its history, and still waits for a second voter.
     pub(crate) is_founding: bool,
-    /// Whether the member was chosen as the survivor, and has yet to force a new cluster.
-    pub(crate) is_forcing: bool,
-    /// The names of the processes that may replace this member's cluster in a recovery. While there
-    /// are any, the member is *paused*: it has promised them not to run.
-    pub(crate) paused_for: BTreeSet<String>,
-    /// The hosts of the cluster's members, when this member last had a quorum.
-    #[serde(default)]
-    pub(crate) member_hosts: BTreeSet<String>,
+    pub(crate) pause: Option<Pause>,
+    /// The peer URLs of the cluster's members, when this member last had a quorum.
+    pub(crate) member_urls: BTreeSet<String>,
+    /// The ids of the members that the cluster had removed by then.
+    pub(crate) removed: Vec<u64>,
 }
 
-impl DurableState {
-    pub(crate) fn new(lineage: Lineage) -> DurableState {
-        DurableState {
-            lineage,
-            is_founding: false,
-            is_forcing: false,
-            paused_for: BTreeSet::new(),
-            member_hosts: BTreeSet::new(),
-        }
-    }
-}
-
-/// The identity of a cluster from one bootstrap or recovery to the next.
+/// A process's promise not to run its member, so that a recovery loses no further writes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Lineage {
-    /// A random id. For data that no supervisor has created, the cluster id.
-    pub(crate) id: u64,
-    /// The declaration's recovery number when the lineage began, or 0.
+pub(crate) struct Pause {
+    /// The number of the recovery.
     pub(crate) recovery: u64,
-    /// The ids of the lineages that recoveries have replaced with this one.
-    pub(crate) replaces: Vec<u64>,
+    /// The names of the processes that may carry out the recovery.
+    pub(crate) creators: BTreeSet<String>,
 }
 
-/// The last entry of a paused member's log.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct LogEnd {
-    pub(crate) term: u64,
-    pub(crate) index: u64,
+/// A summary of the log of a member that does not run.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct StoredLog {
+    pub(crate) last_term: u64,
+    pub(crate) last_index: u64,
+    /// All entries, committed or not.
+    pub(crate) whole: Digest,
+    /// The entries that the member knew to be committed.
+    pub(crate) committed: Digest,
     /// Whether a new cluster can be forced from this log.
     pub(crate) can_force: bool,
+    /// Whether a peer has seen the member with later data.
+    pub(crate) is_rolled_back: bool,
+    /// Whether the member's state may differ from that of members with the same log.
+    pub(crate) is_disputed: bool,
+}
+
+/// The digest of a log; `None` for a log whose history has no id yet.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Digest(#[serde(with = "encoding::digest")] pub(crate) Option<LogDigest>);
+
+impl Digest {
+    /// Whether this log provably has all entries of `other`.
+    pub(crate) fn contains(&self, other: &Digest) -> bool {
+        let both = self.0.as_ref().zip(other.0.as_ref());
+        both.is_some_and(|(own, other)| own.find(other.mark()) == Containment::Contained)
+    }
 }
 
 /// A running member's view of its cluster.
@@ -109,16 +126,15 @@ pub(crate) struct View {
     pub(crate) has_quorum: bool,
     /// The members, except for read replicas.
     pub(crate) members: Vec<ListedMember>,
-    /// The ids of the members whose removal this member has applied.
-    pub(crate) removed: Vec<u64>,
+    /// The applied entries. They are published only while a member is about to join, whose process
+    /// may have older data.
+    pub(crate) applied: Digest,
+    /// Raft's configuration, which defines the quorums. It is known only in the own status.
+    #[serde(skip)]
+    pub(crate) configuration: Configuration,
 }
 
 impl View {
-    /// The hosts in the peer URLs of all members.
-    pub(crate) fn hosts(&self) -> BTreeSet<String> {
-        self.members.iter().flat_map(|it| &it.peer_urls).filter_map(|url| host_of(url)).collect()
-    }
-
     pub(crate) fn voters(&self) -> impl Iterator<Item = &ListedMember> {
         self.members.iter().filter(|member| member.is_voter)
     }
@@ -137,6 +153,7 @@ pub(crate) struct ListedMember {
     pub(crate) name: String,
     pub(crate) peer_urls: Vec<String>,
     pub(crate) is_voter: bool,
+    pub(crate) priority: u32,
 }
 
 impl ListedMember {

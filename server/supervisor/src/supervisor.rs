@@ -1,5 +1,8 @@
 //! The supervisor's loop: observe all processes, decide, and act.
 
+mod actions;
+
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
@@ -7,32 +10,30 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tenure_net::ReasonThrottle;
 use tenure_server::{Config, OnLogLevel, OnPhase, ServeError, StartError, StopError};
+use tenure_service::Phase;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::decision::{self, Action, Observation, Origin};
 use crate::declaration::{Declaration, DeclaredMember, host_of};
 use crate::error::SupervisorError;
-use crate::member::RunningMember;
+use crate::member::{Confirmed, RunningMember};
 use crate::platform::{LocalFuture, Platform, with_timeout};
 use crate::ports::{Probes, StatusPort};
-use crate::status::{Data, DurableState, Lineage, LogEnd, Poll, Shutdown, Status};
+use crate::status::{Data, DurableState, Poll, Recoveries, Shutdown, Status};
 use crate::volume::Volume;
 
 /// The pause between two rounds while the member runs and nothing has to change.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause between two rounds while the supervisor waits for another process.
 const WAITING_INTERVAL: Duration = Duration::from_millis(500);
-/// The minimum pause after a failed attempt to create a member.
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The time that running members get to contact a new process, before that process bootstraps.
 const BOOTSTRAP_DELAY: Duration = Duration::from_secs(8);
+/// The minimum time that running members get to contradict a recovery, before it commits.
+const RECOVERY_DELAY: Duration = Duration::from_secs(3);
 /// The time for which a stopping member waits for an unreadable declaration, which may no longer
 /// list it. After an uninstall, the declaration stays unreadable.
 const UNREADABLE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The time without a member after which a process may [report that it is
-/// ready](decision::yields_to_update).
-const YIELD_DELAY: Duration = Duration::from_secs(20);
 
 /// The settings of a supervisor.
 pub struct Options {
@@ -42,7 +43,7 @@ pub struct Options {
     pub status_port: u16,
     /// The source of the declaration and of restored data.
     pub platform: Box<dyn Platform>,
-    /// The callback for the member's readiness and shutdown.
+    /// The callback for the member's readiness, and for the shutdown of the process.
     pub on_phase: OnPhase,
     /// The callback for requests to change the log level.
     pub on_log_level: OnLogLevel,
@@ -61,8 +62,10 @@ pub fn supervise(
 ) -> LocalFuture<'static, Result<(), SupervisorError>> {
     Box::pin(async move {
         let (request_shutdown, is_stopping) = watch::channel(false);
+        let on_phase = options.on_phase.clone();
         let forward = async {
             shutdown.await;
+            on_phase(Phase::Stopping);
             request_shutdown.send_replace(true);
             pending::<Infallible>().await
         };
@@ -87,8 +90,10 @@ struct Supervisor {
     is_stopping: watch::Receiver<bool>,
     /// The time since which no member has been running.
     idle_since: Instant,
-    /// The time since which this process has been ready to create a first cluster.
-    bootstrap_since: Option<Instant>,
+    /// The time since which this process has been ready to begin a history.
+    ready_since: Option<Instant>,
+    /// The recovery numbers that are on the disk.
+    saved_recoveries: Recoveries,
     log_throttle: ReasonThrottle,
 }
 
@@ -101,9 +106,9 @@ impl Supervisor {
         let process = DeclaredMember::from_config(config)?;
         let volume = Volume::new(config);
         let data = volume.load()?;
-        let witnessed = volume.witnessed()?;
+        let recoveries = volume.recoveries()?;
         let status =
-            Status { process, declaration: None, data, witnessed, view: None, shutdown: None };
+            Status { process, declaration: None, data, recoveries, view: None, shutdown: None };
         let status_port = StatusPort::open(config, options.status_port, status.clone()).await?;
         status_port.check_certificate(config).await?;
         Ok(Supervisor {
@@ -116,7 +121,8 @@ impl Supervisor {
             latest: None,
             is_stopping,
             idle_since: Instant::now(),
-            bootstrap_since: None,
+            ready_since: None,
+            saved_recoveries: recoveries,
             log_throttle: ReasonThrottle::default(),
         })
     }
@@ -132,6 +138,10 @@ impl Supervisor {
             let seen = self.observe().await;
             if self.status.shutdown.is_some() && !self.defer_shutdown(&seen) {
                 return self.stop_member().await;
+            }
+            if self.update_recoveries(&seen) {
+                // A status is published before the observation on which a decision rests.
+                continue;
             }
             let interval = match self.decide(&seen).await {
                 Action::Run => self.run_member(&seen).await?,
@@ -157,50 +167,115 @@ impl Supervisor {
             self.latest = Some((declaration.clone(), Instant::now()));
         }
         if let Some(member) = &mut self.member {
-            self.status.view = Some(member.view().await);
+            let (view, confirmed) = member.view().await;
+            self.status.view = Some(view);
+            if let Some(confirmed) = confirmed {
+                self.remember(confirmed);
+            }
         }
         self.status_port.publish(&self.status);
         let members = self.latest.iter().flat_map(|(declaration, _)| &declaration.members);
         let peers = members.filter(|member| member.name != self.status.process.name);
         let poll = async |peer: &DeclaredMember| (peer.clone(), self.status_port.poll(peer).await);
-        let peers = join_all(peers.map(poll)).await;
-        let callers = self.poll_callers().await;
-        Observation { own: self.status.clone(), peers, callers }
-    }
-
-    /// Reads the statuses of the undeclared processes that have contacted this one, unless its
-    /// member runs.
-    async fn poll_callers(&mut self) -> Vec<Status> {
-        let mut urls = self.status_port.take_callers();
-        if self.member.is_some() {
-            return Vec::new();
-        }
-        for member in self.latest.iter().flat_map(|(declaration, _)| &declaration.members) {
-            urls.retain(|url| host_of(url) != host_of(&member.peer_url));
-        }
-        let polls = join_all(urls.iter().map(|url| self.status_port.poll_url(url))).await;
-        if polls.iter().any(|poll| poll.status().is_none()) {
+        let further = self.further_urls();
+        let further = further.iter().map(|url| self.status_port.poll_url(url));
+        let (peers, further) = tokio::join!(join_all(peers.map(poll)), join_all(further));
+        if self.status.data.is_none() && further.iter().any(|poll| poll.status().is_none()) {
             // That caller may have data.
-            self.bootstrap_since = None;
+            self.ready_since = None;
         }
-        polls.iter().filter_map(Poll::status).cloned().collect()
+        let undeclared = further.iter().filter_map(Poll::status);
+        let undeclared =
+            undeclared.filter(|it| !it.process.is(&self.status.process)).cloned().collect();
+        Observation { own: self.status.clone(), peers, undeclared }
     }
 
-    /// Returns the next action. Before it creates a first cluster, it looks for an earlier one
-    /// whose members are no longer declared.
+    /// Returns the undeclared peer URLs of the cluster's members, and of the processes that have
+    /// contacted this one.
+    fn further_urls(&self) -> BTreeSet<String> {
+        let mut urls = self.status_port.take_callers();
+        urls.extend(self.status.data.iter().flat_map(|data| data.state.member_urls.clone()));
+        let declared = self.latest.iter().flat_map(|(declaration, _)| &declaration.members);
+        for member in declared.chain([&self.status.process]) {
+            urls.remove(&member.peer_url);
+        }
+        urls.retain(|url| host_of(url).is_some());
+        urls
+    }
+
+    /// Stores the facts that decisions need while the member is stopped, or has no quorum.
+    fn remember(&mut self, confirmed: Confirmed) {
+        let Confirmed { history, removed } = confirmed;
+        let members = self.status.view.iter().flat_map(|view| &view.members);
+        let member_urls = members.flat_map(|member| member.peer_urls.clone()).collect();
+        let data = self.data();
+        data.history = history;
+        let state = DurableState { member_urls, removed, ..data.state.clone() };
+        // A full disk must not stop the member, and older lists are safe.
+        if std::mem::replace(&mut data.state, state.clone()) != state
+            && let Err(error) = self.volume.save(&state)
+        {
+            self.warn(&error.to_string());
+        }
+    }
+
+    /// Adopts the recovery numbers of the peers, and refuses the pending recovery if necessary.
+    /// Returns whether the status has changed.
+    fn update_recoveries(&mut self, seen: &Observation) -> bool {
+        self.status.recoveries = decision::known_recoveries(seen);
+        if let Some((number, why)) = decision::refusal(seen) {
+            self.refuse(number, &why);
+        }
+        self.save_recoveries();
+        self.status.recoveries != seen.own.recoveries
+    }
+
+    fn refuse(&mut self, number: u64, why: &str) {
+        self.status.recoveries.refused = self.status.recoveries.refused.max(number);
+        self.save_recoveries();
+        tracing::error!(
+            "refused recovery {number}, and changed nothing: {why}. To recover all the same, stop \
+             or declare the other members, and raise the recovery's number"
+        );
+    }
+
+    /// Saves the recovery numbers if they have changed. The next round repeats a failed write.
+    fn save_recoveries(&mut self) {
+        let recoveries = self.status.recoveries;
+        if recoveries != self.saved_recoveries {
+            match self.volume.save_recoveries(recoveries) {
+                Ok(()) => self.saved_recoveries = recoveries,
+                Err(error) => self.warn(&error.to_string()),
+            }
+        }
+    }
+
+    /// Returns the next action. Before it begins a history, it looks for members that the
+    /// declaration hides.
     async fn decide(&mut self, seen: &Observation) -> Action {
         let action = decision::next_action(seen);
-        if !matches!(action, Action::Create { .. }) || seen.latest_recovery().is_some() {
-            self.bootstrap_since = None;
+        let Action::Create { origin, .. } = &action else {
+            self.ready_since = None;
             return action;
+        };
+        let is_first = seen.latest_recovery().is_none();
+        // A read replica that still follows a paused leader would count as a sign of life.
+        let forgets_leader = 3 * Duration::from_millis(self.options.config.election_timeout_ms);
+        let delay = if is_first { BOOTSTRAP_DELAY } else { RECOVERY_DELAY.max(forgets_leader) };
+        if self.ready_since.get_or_insert_with(Instant::now).elapsed() < delay {
+            return match origin {
+                Origin::Empty => Action::Listen,
+                Origin::OwnLog | Origin::Restore(_) => {
+                    Action::Wait("listening for undeclared members".to_owned())
+                }
+            };
         }
-        if self.bootstrap_since.get_or_insert_with(Instant::now).elapsed() < BOOTSTRAP_DELAY {
-            return Action::Wait("listening for the members of an earlier cluster".to_owned());
+        if is_first
+            && let Err(why) = with_timeout(self.options.platform.check_no_earlier_volumes()).await
+        {
+            return Action::Wait(why);
         }
-        match with_timeout(self.options.platform.check_no_earlier_volumes()).await {
-            Ok(()) => action,
-            Err(why) => Action::Wait(why),
-        }
+        action
     }
 
     async fn read_declaration(&mut self) -> Option<Declaration> {
@@ -244,15 +319,11 @@ impl Supervisor {
         if self.data().state.is_founding && decision::is_founded(seen) {
             self.update_state(|state| state.is_founding = false)?;
         }
-        if let Some(view) = seen.own.view.as_ref().filter(|view| view.has_quorum)
-            && view.hosts() != self.data().state.member_hosts
-            && let Err(error) = self.update_state(|state| state.member_hosts = view.hosts())
-        {
-            // A full disk must not stop the member, and either list is safe.
-            self.warn(&error.to_string());
+        if let Some(warning) = decision::warning(seen) {
+            self.warn(&warning);
         }
         let is_founding = self.data().state.is_founding;
-        self.data().log_end = None;
+        self.data().log = None;
         let Options { config, on_phase, on_log_level, .. } = &self.options;
         if self.member.is_none() {
             let message = if is_founding { "waiting for a second voter" } else { "starting" };
@@ -326,132 +397,6 @@ impl Supervisor {
         Ok(())
     }
 
-    // ---- Without a member -----------------------------------------------------------------------
-
-    /// Carries out an action other than `Run`. Returns the pause before the next round.
-    async fn act(
-        &mut self,
-        action: Action,
-        seen: &Observation,
-    ) -> Result<Duration, SupervisorError> {
-        let description = action.to_string();
-        let is_ready = decision::yields_to_update(seen) && self.idle_since.elapsed() >= YIELD_DELAY;
-        self.probes.respond(&self.options.config, is_ready, &description).await?;
-        if self.log_throttle.record(description.clone()).is_some() {
-            tracing::info!("{description}");
-        }
-        let began_at = Instant::now();
-        match self.attempt(action).await {
-            Ok(interval) => Ok(interval),
-            Err(Failure::Fatal(error)) => Err(error),
-            Err(Failure::Transient(why)) => {
-                let message = format!("{description} has failed, and will be repeated: {why}");
-                self.warn(&message);
-                self.probes.respond(&self.options.config, false, &message).await?;
-                self.volume.clear_staging()?;
-                // An attempt that has downloaded a large backup is not repeated at once.
-                Ok(began_at.elapsed().clamp(RETRY_INTERVAL, 12 * RETRY_INTERVAL))
-            }
-        }
-    }
-
-    async fn attempt(&mut self, action: Action) -> Result<Duration, Failure> {
-        match action {
-            Action::Run => unreachable!("the caller runs the member"),
-            Action::Wait(_) => return Ok(WAITING_INTERVAL),
-            Action::Witness(recovery) => {
-                self.volume.witness(recovery)?;
-                self.status.witnessed = Some(recovery);
-            }
-            Action::Pause(names) => self.update_state(|state| state.paused_for.extend(names))?,
-            Action::Resume => {
-                self.update_state(|state| state.paused_for.clear())?;
-                // The peers need this status to resume too, and a damaged member ends the process.
-                return Ok(IDLE_INTERVAL);
-            }
-            Action::ReadLog => self.read_log().await?,
-            Action::Force => self.force().await?,
-            Action::Create { origin, recovery, replaces } => {
-                let id = self.options.config.host.random();
-                self.create(origin, Lineage { id, recovery, replaces }).await?;
-            }
-            Action::Join { contact, lineage, member_id } => {
-                self.join(&contact, lineage, member_id).await?;
-            }
-        }
-        Ok(Duration::ZERO)
-    }
-
-    async fn create(&mut self, origin: Origin, lineage: Lineage) -> Result<(), Failure> {
-        let mut config = self.staging_config(&[&self.status.process])?;
-        // The token gives the cluster and its first member ids that no former member accepts.
-        config.initial_cluster_token = Some(format!("{:x}", lineage.id));
-        let mut new = DurableState { is_founding: true, ..DurableState::new(lineage) };
-        match origin {
-            Origin::OwnLog => {
-                // The lineage changes before the log does. Otherwise, after a crash, the recovery
-                // could be withdrawn, and the other members would resume without this one.
-                new.is_forcing = true;
-                return Ok(self.update_state(|state| *state = new)?);
-            }
-            Origin::Empty => {
-                tenure_server::initialize(&config).await?;
-            }
-            Origin::Restore(recovery) => {
-                let restored = self.options.platform.restore(&recovery, &config).await;
-                restored.map_err(Failure::Transient)?;
-            }
-        }
-        self.status.data = self.volume.install(&new)?;
-        Ok(())
-    }
-
-    async fn join(
-        &mut self,
-        contact: &DeclaredMember,
-        lineage: Lineage,
-        member_id: u64,
-    ) -> Result<(), Failure> {
-        let mut config = self.staging_config(&[contact, &self.status.process])?;
-        config.join_existing = true;
-        // Only the offered id is known to belong to `lineage`.
-        if tenure_server::initialize(&config).await?.as_u64() != member_id {
-            return Err(Failure::Transient("the member list has changed".to_owned()));
-        }
-        self.status.data = self.volume.install(&DurableState::new(lineage))?;
-        Ok(())
-    }
-
-    async fn read_log(&mut self) -> Result<(), Failure> {
-        let has_data = self.volume.record()?.fault.is_none_or(|fault| fault.leaves_data());
-        // An unreadable log may be the longest, so only the operator can give it up.
-        let advice = |error| format!("{error}. To recover without this member's data, delete it");
-        let end = tenure_server::read_log_end(&self.options.config).await;
-        let (last, is_member) = end.map_err(|error| Failure::Transient(advice(error)))?;
-        let can_force = has_data && is_member;
-        self.data().log_end = Some(LogEnd { term: last.term.0, index: last.index.0, can_force });
-        Ok(())
-    }
-
-    async fn force(&mut self) -> Result<(), Failure> {
-        let config = Config { force_new_cluster: true, ..self.options.config.clone() };
-        tenure_server::initialize(&config).await?;
-        self.update_state(|state| state.is_forcing = false)?;
-        self.status.data = self.volume.load()?;
-        Ok(())
-    }
-
-    /// Returns the settings of a new member in an empty staging directory.
-    fn staging_config(&self, cluster: &[&DeclaredMember]) -> Result<Config, SupervisorError> {
-        let entries: Vec<_> =
-            cluster.iter().map(|member| format!("{}={}", member.name, member.peer_url)).collect();
-        Ok(Config {
-            data_dir: self.volume.clear_staging()?,
-            initial_cluster: Some(entries.join(",")),
-            ..self.options.config.clone()
-        })
-    }
-
     fn data(&mut self) -> &mut Data {
         self.status.data.as_mut().expect("the action was chosen for a process with data")
     }
@@ -466,33 +411,5 @@ impl Supervisor {
         self.volume.save(&state)?;
         self.data().state = state;
         Ok(())
-    }
-}
-
-/// The failure of an action.
-enum Failure {
-    /// The action can be repeated, or the operator can declare another recovery.
-    Transient(String),
-    /// The supervisor must end, for example because it no longer knows what is on its disk.
-    Fatal(SupervisorError),
-}
-
-impl From<SupervisorError> for Failure {
-    fn from(error: SupervisorError) -> Failure {
-        Failure::Fatal(error)
-    }
-}
-
-impl From<StartError> for Failure {
-    fn from(error: StartError) -> Failure {
-        match error {
-            StartError::Join(_) => Failure::Transient(error.to_string()),
-            // All declared members are paused, so the error's own advice does not apply.
-            StartError::OthersRun { members, .. } => Failure::Transient(format!(
-                "undeclared members of this cluster are running: {members}. Stop them; or, if this \
-                 data is a copy of theirs, restore a snapshot or the backup instead"
-            )),
-            error => Failure::Fatal(ServeError::from(error).into()),
-        }
     }
 }

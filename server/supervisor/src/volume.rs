@@ -3,11 +3,10 @@
 //! ```text
 //! member/                    the member's data
 //! member/supervisor/state    the supervisor's `DurableState`, which moves with that data
-//! supervisor/state           the recovery number that was witnessed while there was no member
+//! supervisor/state           the `Recoveries` that the process has witnessed or refused
 //! staging/member/            a new member, while it is created
-//! member.removed/            the data of a removed member, while it is deleted
-//! member.diverged/           the data of a member whose log contradicted the cluster's
-//! member.before-recovery-N/  the data that recovery N has replaced
+//! member.removed/            redundant data, while it is deleted
+//! member.kept-N/             the data of former members, which only the operator deletes
 //! ```
 //!
 //! A new member is complete once its state file exists. Only then is the old data moved away, and a
@@ -21,15 +20,25 @@ use serde::de::DeserializeOwned;
 use tenure_disk::{Disk, SmallFile, replace_file};
 use tenure_replica::MemberRecord;
 use tenure_replica::data_dir::{IDENTITY_FILE, MEMBER_DIR};
-use tenure_runtime::{Host, IdentityFault};
+use tenure_replica::identity::{History, HistoryId};
+use tenure_runtime::Host;
 use tenure_server::Config;
 
 use crate::error::SupervisorError;
-use crate::status::{Data, DurableState, Lineage};
+use crate::status::{Data, DurableState, Recoveries};
 
 const FORMAT: SmallFile = SmallFile { magic: b"TENURESV", version: 1 };
 const STATE_DIR: &str = "supervisor";
 const STATE_FILE: &str = "state";
+
+/// The fate of a member's data when a new member takes its place.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum OldData {
+    /// The new member's cluster provably has every entry, so the data is deleted.
+    Redundant,
+    /// The data, if there is any, is moved aside.
+    Kept,
+}
 
 /// A data directory that a supervisor manages.
 pub(crate) struct Volume {
@@ -55,9 +64,9 @@ impl Volume {
         // A directory in another format must be refused before anything in it is deleted.
         self.read_data()?;
         let staged = self.staging.join(MEMBER_DIR);
-        if let Some(new) = self.read_state::<DurableState>(&staged)? {
-            if let Some(old) = self.read_data()? {
-                self.move_aside(&old.state.lineage, &new.lineage)?;
+        if self.read_state::<DurableState>(&staged)?.is_some() {
+            if self.exists(&self.member)? {
+                self.move_aside()?;
             }
             self.host.rename_directory(&staged, &self.member).map_err(at(&staged))?;
         }
@@ -72,11 +81,32 @@ impl Volume {
         Ok(self.staging.clone())
     }
 
+    /// Gives the founder in the staging directory a new history, which replaces `replaced`.
+    pub(crate) fn begin_history(&self, replaced: &History) -> Result<(), SupervisorError> {
+        let staged = self.staging.join(MEMBER_DIR);
+        let mut record = self.read_record(&staged)?;
+        assert!(record.history.id.is_none(), "a founder that has never run has no history id");
+        record.history.id = Some(HistoryId::from_random(self.host.random()));
+        record.history.replace(replaced);
+        let disk = self.host.open_disk(&staged, false).map_err(at(&staged))?;
+        record.save(&disk).map_err(at(&staged))
+    }
+
     /// Makes the member in the staging directory this process's member.
-    pub(crate) fn install(&self, state: &DurableState) -> Result<Option<Data>, SupervisorError> {
+    pub(crate) fn install(
+        &self,
+        state: &DurableState,
+        old: OldData,
+    ) -> Result<Option<Data>, SupervisorError> {
         let staged = self.staging.join(MEMBER_DIR);
         self.read_record(&staged)?;
         self.write_state(&staged, state)?;
+        if old == OldData::Redundant {
+            tracing::info!("deleting the former member's data, all of which the cluster has");
+            // The rename makes the deletion atomic.
+            let removed = self.member.with_extension("removed");
+            self.host.rename_directory(&self.member, &removed).map_err(at(&removed))?;
+        }
         self.load()
     }
 
@@ -85,14 +115,12 @@ impl Volume {
         self.write_state(&self.member, state)
     }
 
-    /// Returns the number that was last passed to [`Self::witness`].
-    pub(crate) fn witnessed(&self) -> Result<Option<u64>, SupervisorError> {
-        self.read_state(&self.root)
+    pub(crate) fn recoveries(&self) -> Result<Recoveries, SupervisorError> {
+        Ok(self.read_state(&self.root)?.unwrap_or_default())
     }
 
-    /// Records durably that a peer has data with this recovery number.
-    pub(crate) fn witness(&self, recovery: u64) -> Result<(), SupervisorError> {
-        self.write_state(&self.root, &recovery)
+    pub(crate) fn save_recoveries(&self, recoveries: Recoveries) -> Result<(), SupervisorError> {
+        self.write_state(&self.root, &recoveries)
     }
 
     /// Reads the identity file of the member, which must not be running.
@@ -105,28 +133,20 @@ impl Volume {
         self.host.remove_directory(&path).map_err(at(&path))
     }
 
-    fn move_aside(&self, old: &Lineage, new: &Lineage) -> Result<(), SupervisorError> {
-        let has_diverged = matches!(
-            self.record()?.fault,
-            Some(IdentityFault::OtherLog(_) | IdentityFault::SecondCluster(_))
-        );
-        let mut aside = self.member.with_extension("removed");
-        if old.id != new.id {
-            aside.set_extension(format!("before-recovery-{}", new.recovery));
-        } else if has_diverged {
-            aside.set_extension("diverged");
-        } else {
-            // The cluster has all committed data of a removed member, and its successor needs the
-            // space. The rename makes the deletion atomic.
-            tracing::info!("deleting the data of the member that the cluster has removed");
-            self.delete_removed()?;
-            return self.host.rename_directory(&self.member, &aside).map_err(at(&aside));
+    fn move_aside(&self) -> Result<(), SupervisorError> {
+        let path = |number: u64| self.member.with_extension(format!("kept-{number}"));
+        let mut number = 1;
+        while self.exists(&path(number))? {
+            number += 1;
         }
-        while self.exists(&aside)? {
-            aside.as_mut_os_string().push("-again");
-        }
+        let aside = path(number);
         self.host.rename_directory(&self.member, &aside).map_err(at(&aside))?;
-        tracing::warn!(path = %aside.display(), "moved the former member's data aside");
+        tracing::warn!(
+            path = %aside.display(),
+            "kept the former member's data, because it may have writes that the cluster lacks. \
+             Delete it when you no longer need it. If the volume has no room for both, the new \
+             member waits until you do"
+        );
         Ok(())
     }
 
@@ -134,14 +154,14 @@ impl Volume {
         if !self.exists(&self.member)? {
             return Ok(None);
         }
-        let identity = self.record()?.identity;
-        let adopted = Lineage { id: identity.cluster_id, recovery: 0, replaces: Vec::new() };
-        Ok(Some(Data {
-            member_id: identity.member_id.as_u64(),
-            state: self.read_state(&self.member)?.unwrap_or(DurableState::new(adopted)),
-            is_rejected: false,
-            log_end: None,
-        }))
+        let MemberRecord { identity, history, .. } = self.record()?;
+        let mut state: DurableState = self.read_state(&self.member)?.unwrap_or_default();
+        // The record alone says whether this member has forced the recovery for which it paused.
+        if state.pause.as_ref().is_some_and(|pause| pause.recovery <= history.recovery) {
+            state = DurableState { is_founding: true, ..DurableState::default() };
+        }
+        let member_id = identity.member_id.as_u64();
+        Ok(Some(Data { member_id, history, state, is_rejected: false, log: None }))
     }
 
     fn read_record(&self, member: &Path) -> Result<MemberRecord, SupervisorError> {
@@ -171,7 +191,7 @@ impl Volume {
         let directory = parent.join(STATE_DIR);
         let json = serde_json::to_vec(state).expect("a state is valid JSON");
         if json.len() > SmallFile::MAX_BODY_BYTES {
-            return Err(at(&directory)("the list of replaced clusters is too long"));
+            return Err(at(&directory)("the list of members is too long"));
         }
         let disk = self.host.open_disk(&directory, false).map_err(at(&directory))?;
         replace_file(&disk, STATE_FILE, &FORMAT.encode(&json)).map_err(at(&directory))

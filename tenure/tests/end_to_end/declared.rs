@@ -119,7 +119,7 @@ async fn a_cluster_is_restored_once_and_then_shrinks() {
     deployment.declare(2, &restore("saved.db"));
     deployment.await_value(1, "saved").await;
     // The first member serves only once a write would be on two disks.
-    assert!(deployment.path("n2.etcd/member.before-recovery-1/identity").exists());
+    assert!(deployment.path("n2.etcd/member.kept-1/identity").exists());
     deployment.put(2, "later").await;
 
     deployment.declare(1, &restore("saved.db"));

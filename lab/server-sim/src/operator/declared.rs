@@ -285,6 +285,8 @@ impl DeclaredOperator {
         let member = |server: &Rc<Server>| DeclaredMember {
             name: server.name(),
             peer_url: url(server.index, PEER_PORT).to_string(),
+            votes: None,
+            priority: None,
         };
         self.edit(|it| it.members = self.cluster.servers[..size].iter().map(member).collect());
     }
@@ -294,7 +296,8 @@ impl DeclaredOperator {
         let number = self.cluster.simulation.elapsed().as_secs();
         tracing::info!("operator: declares recovery {number} from {from:?}");
         self.cluster.control_plane.may_raise_level_early.set(true);
-        let recovery = tenure_supervisor::Recovery { number, from, args: Vec::new() };
+        let recovery =
+            tenure_supervisor::Recovery { number, from, args: Vec::new(), survivor: None };
         self.edit(|declaration| declaration.recovery.replace(recovery))
     }
 

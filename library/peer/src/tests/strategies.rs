@@ -7,7 +7,9 @@ use tenure_raft::{
     AppendReply, ClusterTime, Configuration, Entry, EntryId, Envelope, Index, Learner, LogSlice,
     Message, Payload, ReadId, Round, Snapshot, SnapshotChunk, SnapshotReply, Term, Time, Voters,
 };
-use tenure_replica::identity::{Containment, Incarnation, LogMark, LogSample, Pin};
+use tenure_replica::identity::{
+    Containment, History, HistoryId, Incarnation, InitialState, LogMark, LogSample, Pin,
+};
 use tenure_replica::takeover::{Digest, StateQuery, StateReport, TakeoverMessage};
 use tenure_replica::{
     Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, ExtendTimers, ExtendTimersReply,

@@ -118,6 +118,20 @@ pub(super) async fn check_no_rivals(
     Ok(())
 }
 
+/// Looks for the running peers of a stopped member, as a forced new cluster does. `configuration`
+/// is the one at the end of that member's log.
+///
+/// # Errors
+///
+/// Fails with [`StartError::OthersRun`] if there may be any, or if a peer port cannot be bound.
+pub async fn check_peers_stopped(
+    options: &Options,
+    record: &MemberRecord,
+    configuration: &Configuration,
+) -> Result<(), StartError> {
+    check_no_rivals(options, record, configuration, &Endpoint::bind(options).await?).await
+}
+
 /// Listens on the peer ports for `time`, without starting a member. Returns a description of each
 /// server that connects, and may be a member of any cluster.
 ///

@@ -5,6 +5,7 @@
 //! can be killed at any time without losing data.
 
 use super::observation::Observation;
+use super::quorum::is_quorum;
 use crate::status::{Poll, Shutdown, Status};
 
 /// Returns the reason why the member must not stop yet, or `None` if it may stop.
@@ -26,10 +27,9 @@ pub(crate) fn reason_to_stay(seen: &Observation) -> Option<&'static str> {
         Poll::Unreadable(_) => true,
         Poll::Silent(_) => false,
     });
-    let remaining = seen.peers.iter().filter(|(peer, poll)| {
-        view.find(peer).is_some_and(|entry| entry.is_voter) && remains(poll, own)
-    });
-    let keeps_quorum = 2 * remaining.count() > view.voters().count();
+    let remaining = seen.peers.iter().filter(|(_, poll)| remains(poll, own));
+    let remaining: Vec<_> = remaining.filter_map(|(peer, _)| Some(view.find(peer)?.id)).collect();
+    let keeps_quorum = is_quorum(&view.configuration, &remaining);
     (is_redundant && any_continues && !keeps_quorum)
         .then_some("the other members that are up would have no quorum")
 }
