@@ -14,6 +14,7 @@ mod decision;
 mod declaration;
 mod error;
 mod http;
+mod invariants;
 mod kubernetes;
 mod member;
 mod platform;

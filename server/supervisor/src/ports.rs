@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use crate::declaration::{DeclaredMember, MAX_MEMBERS, host_of};
 use crate::error::SupervisorError;
 use crate::http::{self, Handler};
+use crate::invariants;
 use crate::status::{Poll, Status};
 
 const STATUS_PATH: &str = "/status";
@@ -99,6 +100,7 @@ impl StatusPort {
     }
 
     pub(crate) fn publish(&self, status: &Status) {
+        invariants::check_step(&self.published.borrow(), status);
         self.published.send_replace(status.clone());
     }
 

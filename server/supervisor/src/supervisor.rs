@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::decision::{self, Action, Observation, Origin};
 use crate::declaration::{Declaration, DeclaredMember, host_of};
 use crate::error::SupervisorError;
+use crate::invariants;
 use crate::member::{Confirmed, RunningMember};
 use crate::platform::{LocalFuture, Platform, with_timeout};
 use crate::ports::{Probes, StatusPort};
@@ -254,6 +255,7 @@ impl Supervisor {
     /// declaration hides.
     async fn decide(&mut self, seen: &Observation) -> Action {
         let action = decision::next_action(seen);
+        invariants::check_action(seen, &action);
         let Action::Create { origin, .. } = &action else {
             self.ready_since = None;
             return action;
