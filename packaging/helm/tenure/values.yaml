@@ -178,6 +178,8 @@ recovery:
   from: ""
   # A recovery acts once. Give each one a higher number than the last, starting with 1.
   number: 0
+  # For `survivors`: the pod whose data continues. Needed only if the pods' logs ask for it.
+  survivor: ""
   backup:
     # `latest`, a time such as 2026-12-28T14:05:00Z, a revision, or a point.
     to: latest

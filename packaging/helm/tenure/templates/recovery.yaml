@@ -25,6 +25,7 @@
 {{- end -}}
 {{- $annotation := dict "number" (int64 $recovery.number) "from" $recovery.from -}}
 {{- if $args }}{{ $_ := concat $args $recovery.extraArgs | set $annotation "args" }}{{ end -}}
+{{- with $recovery.survivor }}{{ $_ := set $annotation "survivor" . }}{{ end -}}
 {{- toJson $annotation -}}
 {{- end -}}
 
