@@ -2,6 +2,7 @@
 //! servers tests its decisions, and `tests/kubernetes` runs it in a StatefulSet.
 
 use std::fs;
+use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -14,7 +15,7 @@ use crate::ports::free_ports;
 use crate::process::{Process, tenure};
 use crate::{eventually, http};
 
-/// Two members on the hosts 127.0.0.1 and 127.0.0.2.
+/// Up to three members on the hosts 127.0.0.1 to 127.0.0.3, each with its own declaration file.
 struct Deployment {
     directory: TempDir,
     /// The peer port. The status port follows, and then each member's client and metrics ports.
@@ -23,7 +24,7 @@ struct Deployment {
 
 impl Deployment {
     fn new() -> Deployment {
-        Deployment { directory: TempDir::new().unwrap(), first_port: free_ports(6) }
+        Deployment { directory: TempDir::new().unwrap(), first_port: free_ports(8) }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -39,21 +40,29 @@ impl Deployment {
     }
 
     fn declare(&self, size: u16, recovery: &Value) {
+        (1..=3).for_each(|number| self.declare_at(number, size, recovery));
+    }
+
+    fn declare_at(&self, number: u16, size: u16, recovery: &Value) {
         let member = |it| json!({"name": format!("n{it}"), "peer_url": self.peer_url(it)});
         let members: Vec<Value> = (1..=size).map(member).collect();
         let declaration = json!({"members": members, "recovery": recovery});
         fs::write(self.path("next.json"), declaration.to_string()).unwrap();
-        fs::rename(self.path("next.json"), self.path("cluster.json")).unwrap();
+        fs::rename(self.path("next.json"), self.path(&format!("n{number}.json"))).unwrap();
     }
 
     fn start(&self, number: u16) -> Process {
         self.start_with(tenure(), number)
     }
 
-    fn start_with(&self, mut command: Command, number: u16) -> Process {
+    fn start_with(&self, command: Command, number: u16) -> Process {
+        self.launch(command, number, &format!("--declared-cluster=file:n{number}.json"))
+    }
+
+    fn launch(&self, mut command: Command, number: u16, flag: &str) -> Process {
         let client_port = self.client_port(number);
         command.current_dir(self.directory.path());
-        command.args(["serve", "--declared-cluster=file:cluster.json"]).args([
+        command.args(["serve", flag]).args([
             format!("--name=n{number}"),
             format!("--declared-cluster-port={}", self.first_port + 1),
             format!("--listen-peer-urls={}", self.peer_url(number)),
@@ -78,6 +87,17 @@ impl Deployment {
 
 async fn await_log(process: &Process, text: &str) {
     eventually(text, async || process.log().contains(text).then_some(())).await;
+}
+
+/// Whether a process has told systemd that it is stopping, since the previous call.
+fn reports_stopping(systemd: &UnixDatagram) -> bool {
+    let mut buffer = [0; 512];
+    while systemd.recv(&mut buffer).is_ok() {
+        if buffer.starts_with(b"STOPPING=1") {
+            return true;
+        }
+    }
+    false
 }
 
 #[tokio::test]
@@ -105,7 +125,11 @@ async fn a_cluster_is_restored_once_and_then_shrinks() {
     let first = deployment.start_with(tenure_launcher::command(&binary), 1);
     fs::remove_file(&binary).unwrap();
     fs::write(&binary, "another release").unwrap();
-    let mut second = deployment.start(2);
+    let systemd = UnixDatagram::bind(deployment.path("notify")).unwrap();
+    systemd.set_nonblocking(true).unwrap();
+    let mut command = tenure();
+    command.env("NOTIFY_SOCKET", deployment.path("notify"));
+    let mut second = deployment.start_with(command, 2);
     deployment.put(1, "saved").await;
     let mut save = tenure();
     save.args(["snapshot", "save"]).arg(deployment.path("saved.db"));
@@ -121,11 +145,69 @@ async fn a_cluster_is_restored_once_and_then_shrinks() {
     // The first member serves only once a write would be on two disks.
     assert!(deployment.path("n2.etcd/member.kept-1/identity").exists());
     deployment.put(2, "later").await;
+    assert!(!reports_stopping(&systemd), "a pause is no shutdown");
 
     deployment.declare(1, &restore("saved.db"));
     second.signal(Signal::TERM);
     assert!(second.ended().await.success());
+    assert!(reports_stopping(&systemd));
     first.kill();
     let _first = deployment.start(1);
     deployment.await_value(1, "later").await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_stale_file_harms_no_member_and_only_redundant_data_is_deleted() {
+    let deployment = Deployment::new();
+    deployment.declare(3, &Value::Null);
+    let [first, second, third] = [1, 2, 3].map(|number| deployment.start(number));
+    for process in [&second, &third] {
+        await_log(process, "ready to serve").await;
+    }
+    deployment.declare_at(1, 1, &Value::Null);
+    await_log(&first, "has read another declaration").await;
+
+    first.kill();
+    deployment.put(2, "without n1").await;
+    deployment.declare_at(1, 1, &json!({"number": 1, "from": "survivors"}));
+    let first = deployment.start(1);
+    await_log(&first, "refused recovery 1").await;
+    deployment.await_value(1, "without n1").await;
+
+    deployment.declare(2, &Value::Null);
+    await_log(&third, "n3 is not in the declaration").await;
+    deployment.declare(3, &Value::Null);
+    await_log(&third, "deleting the former member's data").await;
+    deployment.await_value(3, "without n1").await;
+    assert!(!deployment.path("n3.etcd/member.kept-1").exists());
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn members_that_a_forced_cluster_has_left_behind_keep_their_writes() {
+    let deployment = Deployment::new();
+    deployment.declare(3, &Value::Null);
+    let [first, second, third] = [1, 2, 3].map(|number| deployment.start(number));
+    for process in [&second, &third] {
+        await_log(process, "ready to serve").await;
+    }
+    deployment.put(1, "earlier").await;
+    first.kill();
+    deployment.put(2, "later").await;
+    second.kill();
+    third.kill();
+    let forced = deployment.launch(tenure(), 1, "--force-new-cluster");
+    deployment.await_value(1, "earlier").await;
+    forced.kill();
+    let processes = [1, 2, 3].map(|number| deployment.start(number));
+    await_log(&processes[1], "kept the former member's data").await;
+    deployment.await_value(2, "earlier").await;
+
+    processes.into_iter().for_each(Process::kill);
+    let member = deployment.path("n2.etcd/member");
+    fs::remove_dir_all(&member).unwrap();
+    fs::rename(member.with_extension("kept-1"), &member).unwrap();
+    let _forced = deployment.launch(tenure(), 2, "--force-new-cluster");
+    deployment.await_value(2, "later").await;
 }
