@@ -281,7 +281,8 @@ impl Cluster {
 
     /// Whether a server that has joined the cluster may still wait for its promotion.
     async fn may_be_learner(&self, server: &Server) -> bool {
-        if !server.join_existing.get() || server.is_read_replica.get() {
+        let may_have_joined = server.join_existing.get() || server.is_declared();
+        if !may_have_joined || server.is_read_replica.get() {
             return false;
         }
         let Some(client) = self.dialer.root(server.index, TIMEOUT).await else { return true };

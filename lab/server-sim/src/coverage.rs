@@ -72,14 +72,6 @@ fn reason(pair: (Event, Event)) -> Option<&'static str> {
     if pair.0 == Event::SingleMember && !fits_single_member {
         return Some("it needs several members");
     }
-    let is_manual = match pair.0 {
-        Event::Bootstrap(_) | Event::Mistake(_) | Event::Disaster(_) => true,
-        Event::Feature(feature) => feature.excludes_declaration(),
-        Event::SingleMember | Event::Declared(_) | Event::Fault(_) => false,
-    };
-    if is_manual && matches!(pair.1, Event::Declared(_)) {
-        return Some("a declared cluster is not managed by hand, and needs two-way links");
-    }
     matches!(pair, (Event::Bootstrap(_), Event::Bootstrap(_)))
         .then_some("a cluster begins only once")
 }

@@ -1,8 +1,9 @@
 //! One-way links: between some servers, only one of the two can open connections.
 //!
-//! Unlike a partition, this is never healed, so the cluster must also be live under it.
+//! Unlike a partition, this is never healed, so the cluster must also be live under it. Only the
+//! operator of a declared cluster suspends the rules, while the membership has to change.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -18,6 +19,7 @@ pub(crate) struct Firewall {
     machines: Vec<Machine>,
     /// The filter for connections from one server to another, by their indexes.
     rules: RefCell<BTreeMap<(usize, usize), Filter>>,
+    is_suspended: Cell<bool>,
 }
 
 impl Firewall {
@@ -31,6 +33,7 @@ impl Firewall {
             simulation: simulation.clone(),
             machines: servers.iter().map(|server| server.machine.clone()).collect(),
             rules: RefCell::default(),
+            is_suspended: false.into(),
         };
         let mut random = Random::new(!plan.seed);
         let percent = if plan.has(Feature::OneWayLinks) { random.pick(&[60, 100]) } else { 0 };
@@ -65,6 +68,14 @@ impl Firewall {
         }
     }
 
+    /// Suspends all rules, or puts them into effect again.
+    pub(crate) fn set_suspended(&self, is_suspended: bool) {
+        self.is_suspended.set(is_suspended);
+        for (&direction, &filter) in &*self.rules.borrow() {
+            self.install(direction, filter);
+        }
+    }
+
     /// Reverses all rules.
     pub(crate) fn reverse_all(&self) {
         self.reverse(|_| true);
@@ -82,6 +93,11 @@ impl Firewall {
     fn block(&self, (from, to): (usize, usize), filter: Filter) {
         tracing::info!("fault: n{} cannot dial n{}: {filter:?}", from + 1, to + 1);
         self.rules.borrow_mut().insert((from, to), filter);
-        self.simulation.set_firewall(&self.machines[from], &self.machines[to], Some(filter));
+        self.install((from, to), filter);
+    }
+
+    fn install(&self, (from, to): (usize, usize), filter: Filter) {
+        let filter = (!self.is_suspended.get()).then_some(filter);
+        self.simulation.set_firewall(&self.machines[from], &self.machines[to], filter);
     }
 }

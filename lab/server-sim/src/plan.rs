@@ -102,6 +102,8 @@ kinds! {
         OneWayLinks,
         /// During and after the other faults, some members reach each other only through a third.
         PartialPartitions,
+        /// Each member of a declared cluster sees a change of the declaration after its own delay.
+        LateDeclarations,
         Backup,
         /// Members keep only a little of the Raft log while it waits to be uploaded to the backup,
         /// so an outage of the bucket leaves a gap in the backup.
@@ -192,11 +194,14 @@ kinds! {
         /// Two histories diverge. Member A is down, while B and C commit writes. Then B is rolled
         /// back to a copy from before those writes, and forms a quorum with A. Finally C returns.
         Split,
+        /// A majority is rolled back to copies that were made at one moment. The intact members
+        /// are down meanwhile, or run behind a partition.
+        MajorityRolledBack,
     }
 }
 
 kinds! {
-    /// An event in a declared cluster, where it takes the place of a mistake or a disaster.
+    /// An event that only a declared cluster can have.
     Operation {
         /// The declared size shrinks, and later grows again. The volumes are kept.
         Resize,
@@ -213,6 +218,12 @@ kinds! {
         RecoverFromSurvivors,
         /// A restore is declared, and may be withdrawn while it is in progress.
         Restore,
+        /// Some members read a declaration that lacks the others, and one of them leads.
+        StaleMembers,
+        /// Some members read a declaration with a recovery, while the others serve.
+        StaleRecovery,
+        /// The volumes of all voters are emptied, and only a read replica has the data.
+        LoseVoters,
     }
 }
 
@@ -247,6 +258,7 @@ impl Feature {
             | Self::BucketDown
             | Self::Cache
             | Self::EarlyCommit
+            | Self::LateDeclarations
             | Self::BusyDisasters
             | Self::FaultyRecoveries => 50,
             Self::Auth | Self::Leases | Self::ZooKeeper | Self::LinearizableZnodeReads => 35,
@@ -268,27 +280,6 @@ impl Feature {
             Self::GreedyClients | Self::BucketTearing | Self::SharedBucket => 15,
             Self::DeletedObjects | Self::DifferingKey | Self::DifferingBucket => 12,
         }
-    }
-
-    /// The number of the random stream from which the feature is drawn, if it has its own. Adding
-    /// such a feature does not change the other choices of any seed.
-    fn own_stream(self) -> Option<u64> {
-        let features = [
-            Self::Learner,
-            Self::RootPassword,
-            Self::Resizes,
-            Self::BucketSlow,
-            Self::PartialPartitions,
-            Self::Placement,
-            Self::ReadReplica,
-            Self::EarlyCommit,
-        ];
-        features.into_iter().zip(1..).find_map(|(it, number)| (it == self).then_some(number))
-    }
-
-    /// Whether the feature does not work in a declared cluster.
-    pub(crate) fn excludes_declaration(self) -> bool {
-        matches!(self, Self::Learner | Self::OneWayLinks)
     }
 
     fn prerequisite(self) -> Option<Feature> {
@@ -338,18 +329,26 @@ impl Disaster {
                 members > 1
             }
             Self::Split => members == 3,
+            Self::MajorityRolledBack => members >= 3,
         }
     }
 }
 
 impl Operation {
     pub(crate) fn fits(self, members: usize) -> bool {
-        members > 1 || ![Self::Resize, Self::LoseVolumes, Self::UpdateWhileDegraded].contains(&self)
+        let needs_peers = [
+            Self::Resize,
+            Self::LoseVolumes,
+            Self::UpdateWhileDegraded,
+            Self::StaleMembers,
+            Self::StaleRecovery,
+        ];
+        members > 1 || !needs_peers.contains(&self)
     }
 
     /// Whether the operation replaces the cluster, so that acknowledged writes may be lost.
     pub(crate) fn is_recovery(self) -> bool {
-        matches!(self, Self::RecoverFromSurvivors | Self::Restore)
+        matches!(self, Self::RecoverFromSurvivors | Self::Restore | Self::LoseVoters)
     }
 }
 
@@ -364,8 +363,9 @@ impl Plan {
     pub fn from_seed(seed: u64) -> Plan {
         let mut random = Random::new(seed).split();
         let members = random.pick(&[1, 3, 3, 3, 3, 3, 4, 5]);
-        let mut features = draw_features(seed, members, &mut random);
-        let mut steps = draw_steps(members, &features, &mut random);
+        let is_declared = random.percent(35);
+        let features = draw_features(members, &mut random);
+        let steps = draw_steps(members, is_declared, &features, &mut random);
         let mut bootstrap = random.pick(Bootstrap::ALL);
         if !bootstrap.fits(members) || random.percent(70) {
             bootstrap = Bootstrap::Together;
@@ -380,14 +380,6 @@ impl Plan {
         // checkpoints.
         let max_snapshot_count =
             if features.contains(&Feature::DamagedValues) { 30 } else { 10_000 };
-        draw_addressing(seed, members, &mut features, &mut steps);
-        let mut for_declaration = Random::new(seed.rotate_left(32)).split();
-        let is_declared = for_declaration.percent(20);
-        if is_declared {
-            bootstrap = Bootstrap::Together;
-            features.retain(|feature| !feature.excludes_declaration());
-            replace_with_operations(&mut steps, members, &mut for_declaration);
-        }
 
         Plan {
             seed,
@@ -408,17 +400,21 @@ impl Plan {
         }
     }
 
+    /// Whether a rollback can give the cluster two logs.
+    pub(crate) fn may_fork(&self) -> bool {
+        let forks = [Disaster::Split, Disaster::MajorityRolledBack].map(Step::Disaster);
+        self.steps.iter().any(|step| forks.contains(step))
+    }
+
     pub(crate) fn has(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
     }
 }
 
-fn draw_features(seed: u64, members: usize, random: &mut Random) -> Vec<Feature> {
+fn draw_features(members: usize, random: &mut Random) -> Vec<Feature> {
     let mut features = Vec::new();
-    for &feature in Feature::ALL.iter().filter(|&&feature| feature != Feature::OneWayLinks) {
+    for &feature in Feature::ALL {
         let is_possible = feature.prerequisite().is_none_or(|needed| features.contains(&needed));
-        let mut own = feature.own_stream().map(|number| Random::new(seed ^ (number << 56)).split());
-        let random = own.as_mut().unwrap_or(random);
         if is_possible && feature.fits(members) && random.percent(feature.percent()) {
             features.push(feature);
         }
@@ -426,18 +422,12 @@ fn draw_features(seed: u64, members: usize, random: &mut Random) -> Vec<Feature>
     features
 }
 
-/// Adds one-way links and further copies of members, from a random stream of their own.
-fn draw_addressing(seed: u64, members: usize, features: &mut Vec<Feature>, steps: &mut Vec<Step>) {
-    let mut random = Random::new(!seed).split();
-    if Feature::OneWayLinks.fits(members) && random.percent(Feature::OneWayLinks.percent()) {
-        features.push(Feature::OneWayLinks);
-    }
-    if members > 1 && random.percent(12) {
-        steps.push(Step::Mistake(Mistake::CopyToSpare));
-    }
-}
-
-fn draw_steps(members: usize, features: &[Feature], random: &mut Random) -> Vec<Step> {
+fn draw_steps(
+    members: usize,
+    is_declared: bool,
+    features: &[Feature],
+    random: &mut Random,
+) -> Vec<Step> {
     let mut possible = Vec::new();
     possible.extend(Mistake::ALL.iter().filter(|it| it.fits(members)).copied().map(Step::Mistake));
     possible
@@ -449,21 +439,17 @@ fn draw_steps(members: usize, features: &[Feature], random: &mut Random) -> Vec<
     } else {
         possible.retain(|&step| step != from_bucket);
     }
-    let count = random.pick(&[0, 0, 1, 1, 1, 2, 3]);
+    // This mistake has three variants.
+    possible.extend([Step::Mistake(Mistake::CopyToSpare); 2]);
+    if is_declared {
+        // Only some seeds can draw these, so they too are drawn twice as often.
+        let operations = Operation::ALL.iter().filter(|it| it.fits(members));
+        possible.extend(operations.flat_map(|&operation| [Step::Declared(operation); 2]));
+    }
+    let count = random.pick(&[0, 0, 1, 1, 1, 2, 3]).max(is_declared.into());
     let mut steps: Vec<Step> = (0..count).map(|_| random.pick(&possible)).collect();
     if features.contains(&Feature::Upgrade) {
         steps.insert(random.between(0, count) as usize, Step::Upgrade);
     }
     steps
-}
-
-/// Replaces the steps in which the operator manages members by hand.
-fn replace_with_operations(steps: &mut Vec<Step>, members: usize, random: &mut Random) {
-    let mut possible = Operation::ALL.to_vec();
-    possible.retain(|operation| operation.fits(members));
-    steps.retain(|&step| step == Step::Upgrade);
-    for _ in 0..random.between(1, 3) {
-        let position = random.between(0, steps.len() as u64) as usize;
-        steps.insert(position, Step::Declared(random.pick(&possible)));
-    }
 }

@@ -30,6 +30,7 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
     let mut epoch = Box::pin(bootstrap(&cluster, &recovery, &declared)).await;
     for &step in &plan.steps {
         faults::inject_and_check(&cluster, cluster.time_up_to(4000)).await;
+        declared.begin_step().await;
         match step {
             Step::Mistake(mistake) => Box::pin(operator::make(&cluster, mistake)).await,
             Step::Upgrade => operator::upgrade(&cluster).await,
@@ -45,17 +46,17 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
                 epoch = Epoch::after_disaster(&cluster).await;
             }
         }
+        declared.end_step().await;
     }
     let duration = cluster.time_up_to(if plan.steps.is_empty() { 25_000 } else { 8000 });
     if cluster.uses(Feature::Learner) {
+        declared.begin_step().await;
         Box::pin(operator::with_learner(&cluster, faults::inject_and_check(&cluster, duration)))
             .await;
     } else {
         faults::inject_and_check(&cluster, duration).await;
     }
-    if plan.is_declared {
-        declared.converge(&[]).await;
-    }
+    declared.end_step().await;
     if plan.has(Feature::Placement) {
         Box::pin(faults::placement::check(&cluster)).await;
     }
@@ -121,13 +122,15 @@ async fn bootstrap(
     }
     if plan.bootstrap == Bootstrap::WithSecondCluster {
         during_disaster(cluster, recovery.bootstrap_two_clusters()).await;
+        declared.convert().await;
         return Epoch::after_disaster(cluster).await;
     }
     let epoch = Epoch::start(cluster, 1);
-    if plan.is_declared {
+    if plan.is_declared && plan.bootstrap == Bootstrap::Together {
         declared.install().await;
     } else {
         operator::bootstrap(cluster, plan.bootstrap).await;
+        declared.convert().await;
     }
     epoch
 }

@@ -3,12 +3,15 @@
 
 use std::cell::{Cell, RefCell};
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tenure_net::Url;
+use tenure_replica::MemberRecord;
+use tenure_runtime::NodeId;
 use tenure_runtime::simulation::{Crash, DirectoryCopy, Machine, MemoryDisk, SimulatedWorld};
 use tenure_server::{
     AutoCompaction, BackupConfig, Config, EarlyCommit, Host, MemoryProbe, ServeError, StartError,
@@ -20,7 +23,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
-use crate::plan::{Disaster, Feature, Plan, Step};
+use crate::plan::{Feature, Plan};
 use crate::platform::{ControlPlane, SimulatedPlatform};
 use crate::report::Report;
 
@@ -92,6 +95,8 @@ pub(crate) struct Server {
     pub(crate) was_rejected: Cell<bool>,
     /// The number of times that the operator has replaced the server's data directory.
     pub(crate) directory_replacements: Cell<u32>,
+    /// The member in the data directory that the operator has last given the server.
+    pub(crate) given_member: Cell<Option<NodeId>>,
     /// Whether the server has exited because the cluster refused it. Later starts on the same data
     /// directory must then fail too, except with `--force-new-cluster`.
     is_refused_permanently: Cell<bool>,
@@ -128,6 +133,7 @@ impl Server {
             has_disk_fault: false.into(),
             was_rejected: false.into(),
             directory_replacements: 0.into(),
+            given_member: None.into(),
             is_refused_permanently: false.into(),
             supervisor: None.into(),
             is_terminating: false.into(),
@@ -183,6 +189,25 @@ impl Server {
         let _ = task.await;
     }
 
+    /// Whether the next process starts with `--declared-cluster`, which a forced member and a read
+    /// replica cannot have.
+    pub(crate) fn is_declared(&self) -> bool {
+        self.control_plane.is_used.get()
+            && self.index < self.plan.members
+            && !self.force_new_cluster.get()
+            && !self.is_read_replica.get()
+    }
+
+    pub(crate) fn member_id(&self) -> Option<NodeId> {
+        Some(self.record()?.identity.member_id)
+    }
+
+    /// The record of the member in the server's data directory.
+    pub(crate) fn record(&self) -> Option<MemberRecord> {
+        let disk = self.machine.directories().remove(&Path::new(DATA_DIR).join("member"))?;
+        MemberRecord::parse(&disk.content("identity")?)
+    }
+
     pub(crate) fn copy_data(&self) -> DirectoryCopy {
         self.machine.copy_directory(DATA_DIR)
     }
@@ -201,6 +226,8 @@ impl Server {
             self.machine.replace_directory(DATA_DIR, copy);
         }
         self.directory_replacements.update(|count| count + 1);
+        self.given_member.set(self.member_id());
+        self.control_plane.replaceable.borrow_mut().insert(self.index);
         self.was_rejected.set(false);
         self.is_refused_permanently.set(false);
     }
@@ -225,9 +252,11 @@ impl Server {
         let (terminate, terminated) = oneshot::channel::<()>();
         let shutdown = Box::pin(async { _ = terminated.await });
         let mut process = self.launch(shutdown);
-        // A member that was refused can still be started with `--force-new-cluster`.
-        self.is_refused_permanently
-            .update(|is_refused| is_refused && !self.force_new_cluster.get());
+        // A member that was refused can still be started with `--force-new-cluster`. In a declared
+        // cluster, its process waits for a new member.
+        self.is_refused_permanently.update(|is_refused| {
+            is_refused && !self.force_new_cluster.get() && !self.is_declared()
+        });
         let must_fail = self.is_refused_permanently.get();
         // A joining server is not refused at once: it first checks whether the cluster has a new
         // member at its address.
@@ -271,13 +300,18 @@ impl Server {
     /// Returns the future of a new server process.
     fn launch(&self, shutdown: LocalFuture<'static, ()>) -> Process {
         let mut config = self.config();
-        if !self.plan.is_declared || self.index >= self.plan.members {
+        if !self.is_declared() {
             return serve(config, shutdown, Arc::new(|_| ()), Arc::new(|_| ()));
         }
         config.initial_cluster = None;
+        config.join_existing = false;
         let control_plane = self.control_plane.clone();
         let options = tenure_supervisor::Options {
-            platform: Box::new(SimulatedPlatform { control_plane, host: config.host.clone() }),
+            platform: Box::new(SimulatedPlatform {
+                index: self.index,
+                control_plane,
+                host: config.host.clone(),
+            }),
             config,
             status_port: STATUS_PORT,
             on_phase: Arc::new(|_| ()),
@@ -307,7 +341,7 @@ impl Server {
         use ServeError::{Start, Stopped};
         let what = || format!("{} exits: {error}", self.name());
         tracing::info!("supervisor: {}", what());
-        let is_split = self.plan.steps.contains(&Step::Disaster(Disaster::Split));
+        let is_split = self.plan.may_fork();
         match error {
             Stopped(StopError::Refused { .. } | StopError::Removed { .. })
             | Start(

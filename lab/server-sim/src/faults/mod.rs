@@ -145,16 +145,25 @@ async fn inject_one(cluster: &Cluster, fault: Fault, random: &mut Random) {
             }
         }
         Fault::JumpClock => machine.set_clock_ahead(cluster.time_up_to(1000)),
-        Fault::MoveLeader => {
-            let from = cluster.dialer.root(server.index, RETRY_DELAY).await;
-            let to = cluster.dialer.root(others[0].index, RETRY_DELAY).await;
-            if let Some((from, to)) = from.zip(to)
-                && let Some(header) = to.status().await.ok().and_then(|status| status.header)
-            {
-                // The transfer may fail, like any request.
-                let _ = from.move_leader(header.member_id).await;
-            }
-        }
+        Fault::MoveLeader => transfer(cluster, &server, &others[0]).await,
+    }
+}
+
+/// Tries once to make `target` the leader.
+pub(crate) async fn move_leader(cluster: &Cluster, target: &Server) {
+    if let Some(leader) = leader(cluster).await {
+        transfer(cluster, &leader, target).await;
+    }
+}
+
+async fn transfer(cluster: &Cluster, from: &Server, to: &Server) {
+    let from = cluster.dialer.root(from.index, RETRY_DELAY).await;
+    let to = cluster.dialer.root(to.index, RETRY_DELAY).await;
+    if let Some((from, to)) = from.zip(to)
+        && let Some(header) = to.status().await.ok().and_then(|status| status.header)
+    {
+        // The transfer may fail, like any request.
+        let _ = from.move_leader(header.member_id).await;
     }
 }
 

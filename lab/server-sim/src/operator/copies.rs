@@ -61,6 +61,8 @@ async fn compete(cluster: &Cluster, original: &Rc<Server>, others: &[Rc<Server>]
     for _ in 0..2 {
         let_members_meet(cluster).await;
     }
+    // A declared cluster replaces the original by itself.
+    cluster.control_plane.replaceable.borrow_mut().insert(original.index);
     if original.was_rejected.get() {
         replace(cluster, from_ref(original)).await;
     }

@@ -1,5 +1,7 @@
-//! The operator of a declared cluster, who only changes the declaration, starts and stops
-//! processes, and loses volumes. The members must do everything else.
+//! The operator's routine in a declared cluster: changing the declaration, starting and stopping
+//! processes, and losing volumes. The members must do everything else.
+
+mod stale;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -9,20 +11,20 @@ use std::time::Duration;
 use tenure_api::pb::etcdserverpb::MemberListRequest;
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 use tenure_runtime::simulation::Crash;
-use tenure_supervisor::{Declaration, DeclaredMember, RecoverySource};
+use tenure_supervisor::RecoverySource;
 use tenure_workload::Client;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{Recovery, despite_faults, let_members_meet, start};
+use super::declaration::{self, await_copies, declare_members, declare_recovery, edit};
+use super::read_replica::make_read_replica;
+use super::{OBSERVATION_TIME, Recovery, despite_faults, let_members_meet, start};
 use crate::cluster::{Cluster, LIVENESS_BOUND, TIMEOUT};
 use crate::coverage::Event;
 use crate::faults;
 use crate::plan::Operation;
-use crate::server::{PEER_PORT, Server, Signal, url};
+use crate::server::{Server, Signal};
 
-/// A wait that gives the supervisors enough rounds to make a wrong decision.
-const OBSERVATION_TIME: Duration = Duration::from_secs(9);
 /// The maximum duration of a shutdown that has no reason to be deferred for long.
 const SHUTDOWN_BOUND: Duration = Duration::from_secs(25);
 
@@ -42,14 +44,48 @@ impl DeclaredOperator {
     /// Declares all servers, and starts them.
     pub(crate) async fn install(&self) {
         let cluster = &*self.cluster;
-        self.declare_size(cluster.servers.len());
+        cluster.firewall.set_suspended(true);
+        cluster.control_plane.is_used.set(true);
+        declare_members(cluster, &cluster.servers);
         self.maybe_with_faults(start(cluster, &cluster.shuffled())).await;
-        self.converge(&[]).await;
+        self.end_step().await;
+    }
+
+    /// Converts a cluster that was bootstrapped by hand, if the plan has a declaration.
+    pub(crate) async fn convert(&self) {
+        let cluster = &*self.cluster;
+        if !cluster.plan.is_declared {
+            return;
+        }
+        declare_members(cluster, &cluster.servers);
+        cluster.control_plane.is_used.set(true);
+        for server in cluster.shuffled() {
+            server.stop().await;
+            server.start();
+            cluster.pause(3000).await;
+        }
+        self.end_step().await;
+    }
+
+    /// Prepares a declared cluster for a step of the plan, by following the advice: "Each member
+    /// must be able to connect to all others."
+    pub(crate) async fn begin_step(&self) {
+        if self.cluster.plan.is_declared {
+            self.cluster.firewall.set_suspended(true);
+            self.converge(&[]).await;
+        }
+    }
+
+    /// Waits until a declared cluster matches its declaration, and restores its one-way links.
+    pub(crate) async fn end_step(&self) {
+        if self.cluster.plan.is_declared {
+            self.converge(&[]).await;
+            self.cluster.firewall.set_suspended(false);
+        }
     }
 
     /// Performs an operation, and waits until all servers are voters again.
     pub(crate) async fn perform(&self, operation: Operation) {
-        self.converge(&[]).await;
         let_members_meet(&self.cluster).await;
         tracing::info!("operator: {operation:?}");
         self.cluster.note(Event::Declared(operation));
@@ -61,15 +97,23 @@ impl DeclaredOperator {
             Operation::FailedRestore => self.fail_to_restore().await,
             Operation::RecoverFromSurvivors => self.recover_from_survivors().await,
             Operation::Restore => self.restore().await,
+            Operation::StaleMembers => self.declare_stale_members().await,
+            Operation::StaleRecovery => self.declare_stale_recovery().await,
+            Operation::LoseVoters => self.lose_voters().await,
         }
     }
 
     /// Waits until exactly the declared servers are voters, and serve. Checks that only the servers
-    /// in `replaceable` have become new members since the previous call.
-    pub(crate) async fn converge(&self, replaceable: &[Rc<Server>]) {
-        let Cluster { report, .. } = &*self.cluster;
+    /// in `replaceable`, and those whose data was replaced, have become new members since the
+    /// previous call.
+    async fn converge(&self, replaceable: &[Rc<Server>]) {
+        let Cluster { report, servers, control_plane, .. } = &*self.cluster;
+        await_copies(&self.cluster).await;
         self.cluster.settle().await;
         let ids = self.await_members(|_| true).await;
+        let mut replaceable = replaceable.to_vec();
+        let indexes = control_plane.replaceable.take();
+        replaceable.extend(indexes.into_iter().filter_map(|index| servers.get(index).cloned()));
         for (name, id) in self.ids.replace(ids.clone()) {
             let may_change = replaceable.iter().any(|server| server.name() == name);
             report.require(may_change || ids.get(&name) == Some(&id), "member-kept", || {
@@ -80,7 +124,7 @@ impl DeclaredOperator {
 
     /// Waits until the members are the declared ones, are voters, and have ids that `accepts`.
     async fn await_members(&self, accepts: impl Fn(&[u64]) -> bool) -> BTreeMap<String, u64> {
-        let declared = self.edit(|declaration| declaration.members.clone());
+        let declared = declaration::current(&self.cluster).members;
         let list = async |client: Client| {
             let request = MemberListRequest { linearizable: true };
             let mut service = ClusterClient::new(client.grpc());
@@ -104,7 +148,8 @@ impl DeclaredOperator {
     async fn resize(&self) {
         let cluster = &*self.cluster;
         let (staying, leaving) = cluster.servers.split_at(cluster.any_member().max(1));
-        self.declare_size(staying.len());
+        declare_members(cluster, staying);
+        await_copies(cluster).await;
         // The same upgrade may also change the pod template.
         if cluster.percent(30) {
             staying[staying.len() - 1].interrupt(Signal::Terminate, cluster.time_up_to(2000));
@@ -124,8 +169,9 @@ impl DeclaredOperator {
                 terminate(leaving).await;
             });
         }
-        self.declare_size(cluster.servers.len());
+        declare_members(cluster, &cluster.servers);
         self.maybe_with_faults(start(cluster, leaving)).await;
+        await_copies(cluster).await;
         // A removal that was in the log when the quorum was lost may be committed only now.
         let_members_meet(cluster).await;
         self.converge(leaving).await;
@@ -136,7 +182,8 @@ impl DeclaredOperator {
         // Without a declaration, as after an uninstall, the members must stop too.
         let declaration = cluster.control_plane.declaration.take();
         if cluster.percent(50) {
-            self.declare_size(0);
+            declare_members(cluster, &[]);
+            await_copies(cluster).await;
             cluster.pause(4000).await;
         }
         self.terminate_promptly(&cluster.servers).await;
@@ -172,12 +219,13 @@ impl DeclaredOperator {
     /// Then declares all servers again.
     async fn shrink_to(&self, lost: &[Rc<Server>]) {
         let cluster = &*self.cluster;
-        let stays = |member: &DeclaredMember| lost.iter().any(|it| it.name() == member.name);
-        self.edit(|declaration| declaration.members.retain(stays));
+        declare_members(cluster, lost);
+        // An undeclared member helps only once it has read the declaration.
+        await_copies(cluster).await;
         cluster.control_plane.may_raise_level_early.set(true);
         start(cluster, lost).await;
         self.await_replacement(lost).await;
-        self.declare_size(cluster.servers.len());
+        declare_members(cluster, &cluster.servers);
         self.converge(&cluster.servers).await;
     }
 
@@ -201,12 +249,13 @@ impl DeclaredOperator {
 
     async fn fail_to_restore(&self) {
         self.cluster.control_plane.snapshot.take();
-        let previous = self.declare_recovery(RecoverySource::Snapshot);
+        let previous = declare_recovery(&self.cluster, RecoverySource::Snapshot);
         self.maybe_with_faults(async {
             self.cluster.pause(10_000).await;
-            self.edit(|declaration| declaration.recovery = previous);
+            edit(&self.cluster, |declaration| declaration.recovery = previous);
         })
         .await;
+        await_copies(&self.cluster).await;
         sleep(OBSERVATION_TIME).await;
         self.converge(&[]).await;
     }
@@ -221,13 +270,14 @@ impl DeclaredOperator {
         let (survivors, lost) = servers.split_at(survivor_count);
         self.kill(&survivors[1..]).await;
         recovery.name_history("latest").await;
+        recovery.kept.write_marker().await;
         recovery.expect(&servers, Some("latest"));
         self.kill(survivors).await;
         self.empty(lost).await;
         // The empty servers must not bootstrap while the survivors are down.
         start(cluster, lost).await;
         sleep(OBSERVATION_TIME).await;
-        self.declare_recovery(RecoverySource::Survivors);
+        declare_recovery(&self.cluster, RecoverySource::Survivors);
         cluster.forced_clusters.update(|count| count + 1);
         // Nor may the recovery begin without the best survivor.
         start(cluster, &survivors[1..]).await;
@@ -252,18 +302,22 @@ impl DeclaredOperator {
         recovery.name_history("saved").await;
         cluster.control_plane.snapshot.replace(Some(recovery.back_up(&servers[0]).await));
         recovery.name_history("unwanted").await;
+        recovery.kept.write_marker().await;
         recovery.expect(&servers, None);
-        let previous = self.declare_recovery(RecoverySource::Snapshot);
+        let previous = declare_recovery(&self.cluster, RecoverySource::Snapshot);
         if cluster.percent(40) {
             cluster.pause(8000).await;
-            self.edit(|declaration| declaration.recovery = previous);
+            edit(&self.cluster, |declaration| declaration.recovery = previous);
             // Either outcome is right, but a write after the withdrawal must not be lost. The wait
             // covers the rounds that began before the withdrawal.
+            await_copies(cluster).await;
             sleep(TIMEOUT / 2).await;
             recovery.write_history("withdrawn").await;
             recovery.expect(&servers, Some("withdrawn"));
             sleep(OBSERVATION_TIME).await;
         } else {
+            // Without the recovery, servers that are all empty would bootstrap.
+            await_copies(cluster).await;
             self.empty(&servers[cluster.any_member()..]).await;
             despite_faults(cluster, start(cluster, &servers)).await;
             self.await_replacement(&servers).await;
@@ -273,33 +327,29 @@ impl DeclaredOperator {
         recovery.end(checkers).await;
     }
 
+    async fn lose_voters(&self) {
+        let DeclaredOperator { cluster, recovery, .. } = self;
+        let replica = &cluster.spare;
+        make_read_replica(cluster, replica).await;
+        // A recovery that stayed in the declaration would act again on the empty volumes.
+        edit(cluster, |declaration| declaration.recovery = None);
+        await_copies(cluster).await;
+        let checkers = recovery.begin();
+        recovery.name_history("replicated").await;
+        let_members_meet(cluster).await;
+        cluster.control_plane.snapshot.replace(Some(recovery.back_up(replica).await));
+        self.empty(&cluster.servers).await;
+        start(cluster, &cluster.shuffled()).await;
+        sleep(3 * OBSERVATION_TIME).await;
+        declare_recovery(cluster, RecoverySource::Snapshot);
+        self.converge(&[]).await;
+        replica.stop().await;
+        replica.is_read_replica.set(false);
+        replica.join_existing.set(false);
+        recovery.end(checkers).await;
+    }
+
     // ---- The operator's means -------------------------------------------------------------------
-
-    fn edit<T>(&self, change: impl FnOnce(&mut Declaration) -> T) -> T {
-        let mut declaration = self.cluster.control_plane.declaration.borrow_mut();
-        change(declaration.get_or_insert(Declaration { members: Vec::new(), recovery: None }))
-    }
-
-    fn declare_size(&self, size: usize) {
-        tracing::info!("operator: declares {size} members");
-        let member = |server: &Rc<Server>| DeclaredMember {
-            name: server.name(),
-            peer_url: url(server.index, PEER_PORT).to_string(),
-            votes: None,
-            priority: None,
-        };
-        self.edit(|it| it.members = self.cluster.servers[..size].iter().map(member).collect());
-    }
-
-    /// Declares a recovery with a new number, and returns the previous one.
-    fn declare_recovery(&self, from: RecoverySource) -> Option<tenure_supervisor::Recovery> {
-        let number = self.cluster.simulation.elapsed().as_secs();
-        tracing::info!("operator: declares recovery {number} from {from:?}");
-        self.cluster.control_plane.may_raise_level_early.set(true);
-        let recovery =
-            tenure_supervisor::Recovery { number, from, args: Vec::new(), survivor: None };
-        self.edit(|declaration| declaration.recovery.replace(recovery))
-    }
 
     async fn maybe_with_faults(&self, step: impl Future<Output = ()>) {
         let cluster = &*self.cluster;

@@ -7,7 +7,7 @@ use tenure_api::pb::etcdserverpb::{MemberAddRequest, MemberPromoteRequest};
 use tenure_workload::Client;
 use tokio::time::sleep;
 
-use super::{add, let_members_meet, remove};
+use super::{add, let_members_meet, retire};
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, error_of};
 use crate::server::{PEER_PORT, Server, url};
 
@@ -16,8 +16,7 @@ pub(crate) async fn with_learner(cluster: &Cluster, faults: impl Future<Output =
     let_members_meet(cluster).await;
     let server = &cluster.servers[cluster.any_member()];
     let replace = async {
-        remove(cluster, server).await;
-        server.stop().await;
+        retire(cluster, server).await;
         cluster.retry(async |client| announce_learner(&client, server).await).await;
         // This finds the member announced already, and starts it.
         add(cluster, server).await;

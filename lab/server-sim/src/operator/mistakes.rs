@@ -8,7 +8,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::copies::run_copy;
-use super::{add_all, await_rejection, force, let_members_meet, replace, start, stop, wipe};
+use super::{
+    add_all, await_new_members, await_rejection, force, let_members_meet, replace, start, stop,
+    wipe,
+};
 use crate::cluster::Cluster;
 use crate::coverage::Event;
 use crate::faults;
@@ -162,8 +165,12 @@ async fn start_during_faults(cluster: &Cluster, servers: &[Rc<Server>]) {
 }
 
 async fn reject_and_replace(cluster: &Cluster, servers: &[Rc<Server>]) {
-    await_rejection(cluster, servers).await;
-    replace_during_faults(cluster, servers).await;
+    if cluster.control_plane.is_used.get() {
+        await_new_members(cluster, servers).await;
+    } else {
+        await_rejection(cluster, servers).await;
+        replace_during_faults(cluster, servers).await;
+    }
     cluster.settle().await;
 }
 

@@ -7,11 +7,15 @@
 //! server, or the mistake counts as a disaster, in which acknowledged writes may be lost.
 
 mod copies;
+mod declaration;
 mod declared;
 mod disasters;
+mod forks;
+mod kept_data;
 mod learner;
 mod mistakes;
 mod read_replica;
+mod recovery;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,15 +27,18 @@ use tenure_workload::Client;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::declared::DeclaredOperator;
-pub(crate) use self::disasters::Recovery;
 pub(crate) use self::learner::with_learner;
 pub(crate) use self::mistakes::{bootstrap, make};
 pub(crate) use self::read_replica::run_read_replica;
+pub(crate) use self::recovery::Recovery;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, error_of};
 use crate::coverage::Event;
 use crate::faults;
 use crate::plan::Feature;
 use crate::server::{PEER_PORT, Server, url};
+
+/// A wait that gives the supervisors of a declared cluster enough rounds to make a wrong decision.
+const OBSERVATION_TIME: Duration = Duration::from_secs(9);
 
 /// Installs the new release on all machines, and restarts some or all members.
 pub(crate) async fn upgrade(cluster: &Cluster) {
@@ -90,8 +97,13 @@ async fn wipe(servers: &[Rc<Server>]) {
 /// Waits until each of `servers` has exited because its data directory or its flags were rejected.
 /// Then sleeps for up to 3 s, during which their supervisors may restart them. Call this only while
 /// no faults are injected.
+///
+/// A process of a declared cluster does not exit, so only the clients' checkers cover it.
 async fn await_rejection(cluster: &Cluster, servers: &[Rc<Server>]) {
-    for server in servers {
+    if servers.iter().any(|server| server.is_declared()) {
+        sleep(OBSERVATION_TIME).await;
+    }
+    for server in servers.iter().filter(|server| !server.is_declared()) {
         let rejected = async {
             while !server.was_rejected.get() {
                 sleep(RETRY_DELAY).await;
@@ -112,6 +124,41 @@ async fn await_rejection(cluster: &Cluster, servers: &[Rc<Server>]) {
         cluster.report.within(LIVENESS_BOUND, "unfit-member-stops", &what, rejected).await;
     }
     cluster.pause(3000).await;
+}
+
+/// Waits until a declared cluster has given each of `servers` a new member, in place of the data
+/// that the operator has given it.
+async fn await_new_members(cluster: &Cluster, servers: &[Rc<Server>]) {
+    for server in servers {
+        let replaced = async {
+            while server.member_id().is_none_or(|id| Some(id) == server.given_member.get()) {
+                sleep(RETRY_DELAY).await;
+            }
+        };
+        let what = format!("{} is replaced", server.name());
+        cluster.report.within(LIVENESS_BOUND, "unfit-member-stops", &what, replaced).await;
+        server.is_healthy.set(true);
+    }
+}
+
+/// Removes the member on `server`, and stops its process, to make room for another kind of member.
+async fn retire(cluster: &Cluster, server: &Server) {
+    // A declared cluster would add a running process again.
+    if server.is_declared() {
+        server.stop().await;
+    }
+    remove(cluster, server).await;
+    server.stop().await;
+}
+
+/// Partitions the servers in `one` from those in `other`.
+fn partition(cluster: &Cluster, one: &[Rc<Server>], other: &[Rc<Server>]) {
+    for first in one {
+        tracing::info!("fault: {} is behind a partition", first.name());
+        for second in other {
+            cluster.simulation.cut(&first.machine, &second.machine);
+        }
+    }
 }
 
 /// Removes the member at a server's address from the cluster.

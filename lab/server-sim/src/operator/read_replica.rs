@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 
-use super::{add, let_members_meet, remove};
+use super::{add, let_members_meet, retire};
 use crate::clients::scrape;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, error_of};
 use crate::faults;
@@ -44,8 +44,7 @@ pub(crate) async fn run_read_replica(cluster: &Cluster) {
     check_budget(cluster, server).await;
 
     let restore = async {
-        remove(cluster, server).await;
-        server.stop().await;
+        retire(cluster, server).await;
         server.is_read_replica.set(false);
         server.memory_bytes.store(MEMORY_BYTES, Ordering::Relaxed);
         if !is_spare {
@@ -59,8 +58,7 @@ pub(crate) async fn run_read_replica(cluster: &Cluster) {
 pub(super) async fn make_read_replica(cluster: &Cluster, server: &Rc<Server>) {
     let_members_meet(cluster).await;
     let replace = async {
-        remove(cluster, server).await;
-        server.stop().await;
+        retire(cluster, server).await;
         cluster.retry(async |client| announce(&client, server).await).await;
         server.is_read_replica.set(true);
         // This finds the member announced already, and starts it.
