@@ -164,13 +164,13 @@ pub fn build(
     write_tree(&tree, &files)?;
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // Not `--locked`: dependencies that the copy does not need are removed from its Cargo.lock.
-    cargo.args(["build", "--release", "--offline", "--quiet"]);
+    cargo.args(["build", "--profile=simulation", "--offline", "--quiet"]);
     // Always selecting both packages gives their dependencies the same features, so that the two
     // simulators share one build.
     cargo.args(["--package", "tenure", "--package", "tenure-server-sim"]);
     cargo.args(simulators.iter().flat_map(|simulator| ["--bin", simulator.binary()]));
     for package in UNOPTIMIZED {
-        cargo.args(["--config", &format!("profile.release.package.{package}.opt-level=0")]);
+        cargo.args(["--config", &format!("profile.simulation.package.{package}.opt-level=0")]);
     }
     // The environment of this program must not affect the build of the copy.
     for (name, _) in std::env::vars_os() {
@@ -180,7 +180,7 @@ pub fn build(
     }
     let status = cargo.current_dir(&tree).env("CARGO_TARGET_DIR", target_dir).status();
     match status {
-        Ok(status) if status.success() => Ok(target_dir.join("release")),
+        Ok(status) if status.success() => Ok(target_dir.join("simulation")),
         Ok(status) => {
             Err(format!("the planted tree in {} does not build: {status}", tree.display()))
         }
