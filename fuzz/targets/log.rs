@@ -37,18 +37,18 @@ fn seal(file: &mut [u8]) {
     let mut chain = checksum(&file[..HEADER_BYTES - 4]);
     file[HEADER_BYTES - 4..HEADER_BYTES].copy_from_slice(&chain);
     let mut start = HEADER_BYTES;
-    while let Some(head) = file.get(start..start + 88) {
+    while let Some(head) = file.get(start..start + 96) {
         let length = u32::from_le_bytes(head[8..12].try_into().expect("4 bytes")) as usize;
-        if length < 88 || length % 8 != 0 || length > file.len() - start {
+        if length < 96 || length % 8 != 0 || length > file.len() - start {
             break;
         }
         let record = &mut file[start..start + length];
-        let body = checksum(&record[88..]);
+        let body = checksum(&record[96..]);
         record[..4].copy_from_slice(&body);
         record[4..8].copy_from_slice(&chain);
         record[24..32].copy_from_slice(&(start as u64).to_le_bytes());
-        chain = checksum(&record[..84]);
-        record[84..88].copy_from_slice(&chain);
+        chain = checksum(&record[..92]);
+        record[92..96].copy_from_slice(&chain);
         start += length;
     }
 }
