@@ -75,10 +75,13 @@ impl StatefulSet {
     /// Checks that no undeclared pod has a volume claim that is older than this pod's. Claims are
     /// created in the order of the pods, so this pod's volume would then be a replacement.
     ///
+    /// `declaration` must be the one whose members have all reported empty volumes. The StatefulSet
+    /// may have grown since, by pods that nobody has asked.
+    ///
     /// # Errors
     ///
     /// Returns a message for the operator if there is such a claim, or if a request fails.
-    pub async fn check_no_earlier_volumes(&self) -> Result<(), String> {
+    pub async fn check_no_earlier_volumes(&self, declaration: &Declaration) -> Result<(), String> {
         let StatefulSet { name, namespace, own, .. } = self;
         let object = self.get_object().await?;
         let labels = object["spec"]["selector"]["matchLabels"].as_object().into_iter().flatten();
@@ -87,7 +90,7 @@ impl StatefulSet {
             .collect();
         let path = format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims");
         let claims = self.get(&format!("{path}?labelSelector={}", labels.join(","))).await?;
-        match earlier_claim(&claims, name, &own.name, &to_declaration(&object, name, own)?) {
+        match earlier_claim(&claims, name, &own.name, declaration) {
             None => Ok(()),
             Some(claim) => Err(format!(
                 "the volume claim {claim} may have the data of an earlier cluster. Scale up to use \

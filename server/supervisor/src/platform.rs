@@ -22,7 +22,10 @@ pub trait Platform {
 
     /// Fails if the platform knows of an undeclared member's volume that is older than this
     /// process's. That volume may have the data of a cluster, so no other may be created.
-    fn check_no_earlier_volumes(&self) -> LocalFuture<'_, Result<(), String>> {
+    fn check_no_earlier_volumes<'a>(
+        &'a self,
+        _: &'a Declaration,
+    ) -> LocalFuture<'a, Result<(), String>> {
         Box::pin(ready(Ok(())))
     }
 

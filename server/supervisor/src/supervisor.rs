@@ -272,8 +272,10 @@ impl Supervisor {
                 }
             };
         }
+        let declaration = seen.own.declaration.as_ref().expect("all members report it");
         if is_first
-            && let Err(why) = with_timeout(self.options.platform.check_no_earlier_volumes()).await
+            && let Err(why) =
+                with_timeout(self.options.platform.check_no_earlier_volumes(declaration)).await
         {
             return Action::Wait(why);
         }

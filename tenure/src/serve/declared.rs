@@ -95,9 +95,12 @@ impl Platform for RealPlatform {
         }
     }
 
-    fn check_no_earlier_volumes(&self) -> LocalFuture<'_, Result<(), String>> {
+    fn check_no_earlier_volumes<'a>(
+        &'a self,
+        declaration: &'a Declaration,
+    ) -> LocalFuture<'a, Result<(), String>> {
         match &self.source {
-            Source::StatefulSet(set) => Box::pin(set.check_no_earlier_volumes()),
+            Source::StatefulSet(set) => Box::pin(set.check_no_earlier_volumes(declaration)),
             Source::File(_) => Box::pin(async { Ok(()) }),
         }
     }
