@@ -103,7 +103,7 @@ fn other_tables(state: &Snapshot, jump_revision: bool) -> Result<Imported, Check
         let lease = Lease::restored(old.id, old.ttl_s);
         if old.is_fenced() { lease.fenced() } else { lease }
     };
-    let user = |user: &User| (user.password.clone(), user.roles.to_vec());
+    let user = |user: &User| (user.password.clone(), user.roles.clone());
     let users = state.users();
     Ok(Imported {
         leases: state.leases().map(lease).collect(),
