@@ -72,6 +72,12 @@ impl History {
         earlier.is_none_or(|earlier| self.ancestors(head).any(|number| number == earlier))
     }
 
+    /// Returns the number of the last write whose response arrived before `time`.
+    pub(super) fn last_acknowledged_before(&self, time: Timestamp) -> Option<usize> {
+        let is_earlier = |write: &Write| write.result.as_ref().is_some_and(|done| done.at < time);
+        self.0.borrow().iter().rposition(is_earlier)
+    }
+
     /// Sends writes at random intervals until the run is over.
     pub(super) async fn keep_writing(&self, cluster: &Cluster) {
         let mut head = None;

@@ -11,7 +11,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tenure_backup::{Settings, Target};
+use tenure_backup::{Settings, Target, Timestamp};
 use tenure_server::BackupConfig;
 use tokio::time::{Instant, sleep};
 
@@ -123,10 +123,22 @@ impl Backup {
         }
         let newest_us =
             self.view().await.ranges().map(|range| range.last.time.0).max().unwrap_or(0);
-        let is_honest = claimed_s as u64 * 1_000_000 <= newest_us + self.skew_us();
+        let claimed = Timestamp((claimed_s as u64 * 1_000_000).saturating_sub(self.skew_us()));
+        // Where the members' clocks disagree, the catalog lists the earliest time at which the
+        // backup may end, which can be too early by the length of an election.
+        let is_honest =
+            claimed.0 <= newest_us || self.skew_us() > 0 && self.has_writes_until(claimed).await;
         self.cluster.report.require(is_honest, "status-is-honest", || {
             format!("a server reports {claimed_s} s, and the backup ends at {newest_us} µs")
         });
+    }
+
+    /// Whether the last write that was acknowledged before `time` can be restored.
+    async fn has_writes_until(&self, time: Timestamp) -> bool {
+        match self.history.last_acknowledged_before(time) {
+            Some(write) => self.find(write).await.is_some(),
+            None => true,
+        }
     }
 
     /// The maximum error of the wall clocks in this run, in microseconds, not counting
