@@ -31,7 +31,7 @@ const MAX_POSITION: u64 = 1 << 62;
 
 /// The repeated fields that can be small on the wire but large in memory. Each has a name for error
 /// messages, and the path of field numbers that leads to it from `Frame` (`proto/peer.proto`).
-const LISTS: [(&str, &[usize]); 7] = [
+const LISTS: [(&str, &[usize]); 8] = [
     ("entries", &[3, 8, 2]),
     ("commands", &[4, 4]),
     ("addresses", &[1, 7]),
@@ -39,6 +39,7 @@ const LISTS: [(&str, &[usize]); 7] = [
     ("addresses", &[7, 2, 3]),
     ("addresses", &[8, 4, 2]),
     ("addresses", &[8, 6, 2]),
+    ("samples", &[20, 5]),
 ];
 
 /// An error from decoding a frame.

@@ -50,7 +50,7 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
             pb::frame::Body::DiskSpace(pb::DiskSpace { is_short: *is_short })
         }
         PeerMessage::Acknowledged(message) => pb::frame::Body::Acknowledged(acknowledged(message)),
-        PeerMessage::LogMatch(message) => pb::frame::Body::LogMatch(log_match::log_match(*message)),
+        PeerMessage::LogMatch(message) => pb::frame::Body::LogMatch(log_match::log_match(message)),
         PeerMessage::StateHash { index, hash } => {
             pb::frame::Body::StateHash(pb::StateHash { index: *index, hash: *hash })
         }

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use tenure_raft::{ClusterTime, EntryId, Envelope, Index, Message, NodeId, Term};
 
-use crate::identity::{Containment, LogMark};
+use crate::identity::{Containment, LogMark, LogSample};
 use crate::membership::changes::{ChangeResponse, MemberChange};
 use crate::placement::types::PlacementMessage;
 use crate::request::RequestId;
@@ -138,7 +138,7 @@ pub enum Repair {
 }
 
 /// A message with which a follower matches its log against its leader's.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LogMatch {
     /// The follower's request.
     Request {
@@ -146,12 +146,15 @@ pub enum LogMatch {
         term: Term,
         /// The mark of the entries that the follower knows to be committed.
         committed: LogMark,
+        /// The samples of the follower's later entries.
+        uncommitted: Box<[LogSample]>,
     },
     /// The leader's response.
     Response {
         /// The leader's term.
         term: Term,
-        /// Whether the leader's log has those entries.
+        /// Whether the leader's log has the committed entries. It is also `Missing` if the leader
+        /// has other entries with the same indexes and terms as the uncommitted ones.
         result: Containment,
     },
 }

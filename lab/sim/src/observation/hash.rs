@@ -197,7 +197,7 @@ pub(crate) fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
             PlacementMessage::Probe { id, .. } | PlacementMessage::Reply { id, .. },
         ) => [id.incarnation, id.sent_at.0, 0],
         PeerMessage::DiskSpace { is_short } => [u64::from(*is_short), 0, 0],
-        PeerMessage::LogMatch(LogMatch::Request { term, committed }) => {
+        PeerMessage::LogMatch(LogMatch::Request { term, committed, .. }) => {
             [term.0, committed.end.id.index.0, committed.end.hash]
         }
         PeerMessage::LogMatch(LogMatch::Response { term, result }) => [term.0, 0, *result as u64],

@@ -12,7 +12,9 @@ pub(super) fn parse_log_match(message: pb::LogMatch) -> Result<LogMatch, DecodeE
         0 => {
             let end = parse_sample(message.end)?;
             let sample = parse_sample(message.sample)?;
-            return Ok(LogMatch::Request { term, committed: LogMark { end, sample } });
+            let uncommitted = message.uncommitted.into_iter().map(Some).map(parse_sample);
+            let uncommitted = uncommitted.collect::<Result<_, _>>()?;
+            return Ok(LogMatch::Request { term, committed: LogMark { end, sample }, uncommitted });
         }
         1 => Containment::Contained,
         2 => Containment::Missing,

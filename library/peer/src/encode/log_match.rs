@@ -6,14 +6,15 @@ use tenure_replica::identity::{Containment, LogSample};
 use crate::encode::entry_id;
 use crate::pb;
 
-pub(super) fn log_match(message: LogMatch) -> pb::LogMatch {
+pub(super) fn log_match(message: &LogMatch) -> pb::LogMatch {
     let sample = |LogSample { id, hash }| Some(pb::LogSample { id: entry_id(id), hash });
     match message {
-        LogMatch::Request { term, committed } => pb::LogMatch {
+        LogMatch::Request { term, committed, uncommitted } => pb::LogMatch {
             term: term.0,
             end: sample(committed.end),
             sample: sample(committed.sample),
             result: 0,
+            uncommitted: uncommitted.iter().copied().filter_map(sample).collect(),
         },
         LogMatch::Response { term, result } => {
             let result = match result {
@@ -21,7 +22,7 @@ pub(super) fn log_match(message: LogMatch) -> pb::LogMatch {
                 Containment::Missing => 2,
                 Containment::Unknown => 3,
             };
-            pb::LogMatch { term: term.0, end: None, sample: None, result }
+            pb::LogMatch { term: term.0, result, ..pb::LogMatch::default() }
         }
     }
 }

@@ -640,7 +640,7 @@ pub struct ForwardMissing {
     pub attempts: ::prost::alloc::vec::Vec<u64>,
 }
 /// A follower's question whether the leader has its committed entries, or the leader's response.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LogMatch {
     #[prost(uint64, tag = "1")]
     pub term: u64,
@@ -652,6 +652,9 @@ pub struct LogMatch {
     /// 0: a request. 1: the leader has the entries. 2: it lacks some. 3: it cannot tell.
     #[prost(uint32, tag = "4")]
     pub result: u32,
+    /// In a request: the samples of the follower's later entries.
+    #[prost(message, repeated, tag = "5")]
+    pub uncommitted: ::prost::alloc::vec::Vec<LogSample>,
 }
 /// An entry, and the hash of the log up to that entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

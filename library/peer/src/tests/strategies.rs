@@ -372,7 +372,7 @@ fn any_log_match() -> impl Strategy<Value = PeerMessage> {
         let results = [Containment::Contained, Containment::Missing, Containment::Unknown];
         PeerMessage::LogMatch(match results.get(hash as usize % 4) {
             Some(&result) => LogMatch::Response { term, result },
-            None => LogMatch::Request { term, committed },
+            None => LogMatch::Request { term, committed, uncommitted: [end].into() },
         })
     })
 }

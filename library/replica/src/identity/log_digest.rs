@@ -106,6 +106,25 @@ impl LogDigest {
         if is_contained { Containment::Contained } else { Containment::Missing }
     }
 
+    /// The samples of the entries after `index`.
+    pub(crate) fn samples_after(&self, index: Index) -> &[LogSample] {
+        &self.samples[self.samples.partition_point(|sample| sample.id.index <= index)..]
+    }
+
+    /// Whether this log has, or can get, an entry that Raft would mistake for one of another log.
+    /// `others` are samples of that log. This log can still grow in `current_term`.
+    pub(crate) fn collides_with(&self, others: &[LogSample], current_term: Term) -> bool {
+        others.iter().any(|other| {
+            let EntryId { term, index } = other.id;
+            // Two leaders of one term may have begun at different indexes.
+            let later = self.samples_after(index);
+            let may_overlap = term == current_term
+                || self.term_at(index) == Some(term)
+                || later.binary_search_by_key(&term, |sample| sample.id.term).is_ok();
+            may_overlap && self.sample_before(index) != Some(*other)
+        })
+    }
+
     /// The term of the entry at `index`, if the digest covers that entry.
     pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
         let sample = self.sample_before(index)?;
@@ -209,6 +228,19 @@ mod tests {
         ] {
             assert_eq!(find(fork), Containment::Missing, "{why}");
         }
+    }
+
+    #[test]
+    fn an_uncommitted_tail_collides_only_with_another_leader_of_its_term() {
+        let log = digest(&[(1, 100, 1), (3, 2, 1), (5, 2, 1)]);
+        let collides =
+            |runs: &[_]| log.collides_with(digest(runs).samples_after(Index(50)), Term(5));
+        assert!(!collides(&[(1, 200, 1), (2, 9, 1), (4, 9, 1)]));
+        assert!(!collides(&[(1, 100, 1), (3, 50, 1)]));
+        assert!(!collides(&[(1, 100, 1), (3, 2, 1), (5, 2, 1)]));
+        assert!(collides(&[(1, 100, 1), (3, 1, 1), (3, 1, 2)]));
+        assert!(collides(&[(1, 90, 1), (3, 12, 1)]), "no sample is among the common indexes");
+        assert!(collides(&[(1, 100, 1), (3, 2, 1), (5, 3, 1)]), "the next entry would collide");
     }
 
     #[test]

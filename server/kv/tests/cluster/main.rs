@@ -5,6 +5,7 @@ mod comparison;
 mod crashes;
 mod early_commit;
 mod feature_levels;
+mod forks;
 mod forwarding;
 mod full_disks;
 mod harness;

@@ -7,7 +7,9 @@
 //!
 //! A follower asks each new leader to look for its committed entries. Until the leader has found
 //! them, the follower accepts no entries and no snapshot, and serves no linearizable read. If the
-//! leader does not find them, the follower stops, with its log unchanged.
+//! leader does not find them, the follower stops, with its log unchanged. It also stops if a term
+//! of its uncommitted entries had another leader in the leader's log, because AppendEntries would
+//! take those entries for the leader's own (paper §5.3).
 //!
 //! A voter already asks when it grants its vote, so the check does not prolong a failover.
 
@@ -88,11 +90,8 @@ impl LogCheck {
         if self.due_at > shared.now {
             return;
         }
-        match log_digest_through(&shared.node, cluster, shared.node.log().commit_index()) {
-            Some(digest) => {
-                let request = LogMatch::Request { term, committed: digest.mark() };
-                shared.send(leader, PeerMessage::LogMatch(request));
-            }
+        match request(&shared.node, cluster) {
+            Some(request) => shared.send(leader, PeerMessage::LogMatch(request)),
             // No entry of a history is committed here yet.
             None => self.is_pending = false,
         }
@@ -119,10 +118,17 @@ impl LogCheck {
         message: LogMatch,
     ) -> Result<(), IdentityFault> {
         match message {
-            LogMatch::Request { term, committed } if term == shared.node.current_term() => {
+            LogMatch::Request { term, committed, uncommitted }
+                if term == shared.node.current_term() =>
+            {
                 // A new leader may not know yet how many of its entries are committed.
                 let own = log_digest_through(&shared.node, cluster, shared.node.log().last_index());
-                let result = own.map_or(Containment::Missing, |own| own.find(committed));
+                let result = own.map_or(Containment::Missing, |own| match own.find(committed) {
+                    Containment::Contained if own.collides_with(&uncommitted, term) => {
+                        Containment::Missing
+                    }
+                    result => result,
+                });
                 // A candidate leads with the log that it has now. If it lacks entries, it loses.
                 let role = shared.node.role();
                 if role == RoleKind::Leader
@@ -131,6 +137,8 @@ impl LogCheck {
                     shared.send(from, PeerMessage::LogMatch(LogMatch::Response { term, result }));
                 }
             }
+            // A new member receives even those entries for which the leader has no sample left.
+            LogMatch::Response { result: Containment::Unknown, .. } if !self.is_pending => {}
             LogMatch::Response { term, result } if self.leader == Some((term, from)) => {
                 self.is_pending = result != Containment::Contained;
                 match result {
@@ -143,6 +151,14 @@ impl LogCheck {
         }
         Ok(())
     }
+}
+
+fn request(node: &Node, cluster: &ClusterState) -> Option<LogMatch> {
+    let log = node.log();
+    let committed = log_digest_through(node, cluster, log.commit_index())?.mark();
+    let whole = log_digest_through(node, cluster, log.last_index())?;
+    let uncommitted = whole.samples_after(log.commit_index()).into();
+    Some(LogMatch::Request { term: node.current_term(), committed, uncommitted })
 }
 
 /// Returns the digest of the log up to the index `last`, which must not precede the applied index.
