@@ -31,6 +31,11 @@ impl LogQueue {
         self.running.is_none() && self.gathering.is_empty()
     }
 
+    /// Whether a new term or vote has not been given to the log worker yet.
+    pub(crate) fn has_queued_hard_state(&self) -> bool {
+        self.gathering.iter().any(|write| write.hard_state.is_some())
+    }
+
     /// Merges the queued writes, up to about `max_bytes`, into one job. Returns `None` if a write
     /// is in flight, or none is queued.
     pub(crate) fn next_write(&mut self, max_bytes: usize, commit_index: Index) -> Option<LogJob> {

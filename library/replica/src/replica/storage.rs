@@ -141,7 +141,8 @@ impl<M: StateMachine> Storage<M> {
 
     /// Has Raft's commit index stored soon, as far as the log is durable.
     pub(super) fn advance_commit_index(&mut self, shared: &Shared<M>) {
-        if shared.options.detect_forks {
+        // The leader of an earlier term may lack these entries, so the term is stored first.
+        if shared.options.detect_forks && !self.log.has_queued_hard_state() {
             let log = shared.node.log();
             self.commit_index.advance(shared.now, log.commit_index().min(log.persisted_index()));
         }

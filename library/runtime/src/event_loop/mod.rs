@@ -289,6 +289,10 @@ impl<M: StateMachine> EventLoop<M> {
         self.handshakes.release(&self.replica);
         self.run_inspections();
         self.context.callers.flush();
+        if matches!(self.replica.halt(), Some(Halt::Identity(_))) {
+            // A recovery will ask what this member knew to be committed.
+            self.save_progress();
+        }
         match self.replica.halt() {
             None => Ok(()),
             Some(Halt::Identity(IdentityFault::Removed(_))) => Err(Stop::Removed),
