@@ -120,7 +120,8 @@ impl<D: Disk> Recovery<D> {
         if !start.record.is_forcing {
             // The record lacks the id if the member has crashed right after it learned the id.
             history.id = state.cluster.history_id.or(history.id);
-            history = history.forced(HistoryId::from_random(start.record.incarnation().id));
+            let id = HistoryId::from_random(start.record.incarnation().id);
+            history = history.forced(id, start.record.identity.member_id);
         }
         state.cluster.history_id = history.id;
         state.cluster.log = history.id.map(|id| LogDigest::new(id, last_included));

@@ -247,7 +247,7 @@ impl<D: Disk> Recovery<D> {
         if !has_begun && record.founders.is_empty() {
             // This member joins a running cluster, whose terms are high if it was restored or
             // forced.
-            let is_forced = record.history.is_forced;
+            let is_forced = record.history.forced_by.is_some();
             options.raft.plausible_term =
                 if is_restored || is_forced { Term::MAX_START } else { Term(0) };
         } else if !has_begun && is_restored {

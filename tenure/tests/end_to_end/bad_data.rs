@@ -32,11 +32,11 @@ async fn a_directory_of_a_later_version_is_refused() {
     assert!(cluster.members[0].terminate().await.success());
     let path = cluster.members[0].data_dir.join("member/identity");
     let original = fs::read(&path).expect("the identity");
-    let later = SmallFile { magic: b"TENUREID", version: 4 };
-    fs::write(&path, later.encode(b"what version 3 cannot know")).expect("a write");
+    let later = SmallFile { magic: b"TENUREID", version: 5 };
+    fs::write(&path, later.encode(b"what version 4 cannot know")).expect("a write");
     let said = refused(&mut cluster, 0).await;
     assert!(
-        said.contains("format version 4") && said.contains("use the version that wrote it"),
+        said.contains("format version 5") && said.contains("use the version that wrote it"),
         "{said}"
     );
     let mut damaged = original.clone();

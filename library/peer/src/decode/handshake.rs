@@ -1,6 +1,6 @@
 //! Decodes the handshake and its reply, the first frames of a connection.
 
-use tenure_raft::EntryId;
+use tenure_raft::{EntryId, NodeId};
 use tenure_replica::identity::{
     Hello, History, HistoryId, Incarnation, InitialState, Pin, Witness,
 };
@@ -85,7 +85,7 @@ pub(super) fn parse_history(history: Option<pb::History>) -> Result<History, Dec
         Some(History {
             id: HistoryId::new(history.id),
             initial_state: InitialState::from_parts(kind, history.initial_hash)?,
-            is_forced: history.is_forced,
+            forced_by: NodeId::new(history.forced_by),
             replaced: replaced.map(HistoryId::new).collect::<Option<_>>()?,
             recovery: history.recovery,
         })

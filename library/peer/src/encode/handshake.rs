@@ -1,6 +1,7 @@
 //! Encodes the handshake and its reply, the first frames of a connection.
 
 use bytes::BytesMut;
+use tenure_raft::NodeId;
 use tenure_replica::identity::{Hello, History, HistoryId, Incarnation, Pin, Witness};
 
 use super::{entry_id, put_frame};
@@ -99,7 +100,7 @@ pub(super) fn history(history: &History) -> pb::History {
         id: HistoryId::bits(history.id),
         initial_state: kind.into(),
         initial_hash,
-        is_forced: history.is_forced,
+        forced_by: history.forced_by.map_or(0, NodeId::as_u64),
         replaced: history.replaced.iter().map(|id| id.0.get()).collect(),
         recovery: history.recovery,
     }

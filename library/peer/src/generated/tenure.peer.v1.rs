@@ -136,8 +136,9 @@ pub struct History {
     /// The hash of the initial state, if it was restored.
     #[prost(fixed64, tag = "3")]
     pub initial_hash: u64,
-    #[prost(bool, tag = "4")]
-    pub is_forced: bool,
+    /// The member from whose log the history was forced, or 0.
+    #[prost(fixed64, tag = "4")]
+    pub forced_by: u64,
     /// The ids of the histories that this one has replaced.
     #[prost(fixed64, repeated, tag = "5")]
     pub replaced: ::prost::alloc::vec::Vec<u64>,

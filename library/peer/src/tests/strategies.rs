@@ -381,7 +381,7 @@ fn history(kind: u8, random: u64) -> History {
     History {
         id: HistoryId::new(random % 3),
         initial_state: InitialState::from_parts(kind, !random).expect("a kind"),
-        is_forced: random % 7 < 3,
+        forced_by: NodeId::new(random % 7),
         replaced: (0..random % 5).filter_map(HistoryId::new).collect(),
         recovery: random / 2,
     }

@@ -6,6 +6,8 @@
 
 use std::num::NonZeroU64;
 
+use tenure_raft::NodeId;
+
 /// The random id of a [`History`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HistoryId(pub NonZeroU64);
@@ -67,8 +69,8 @@ pub struct History {
     pub id: Option<HistoryId>,
     /// The state from which the founders began. It distinguishes them until they have an id.
     pub initial_state: InitialState,
-    /// Whether the history was forced from one member's log.
-    pub is_forced: bool,
+    /// The member from whose log the history was forced, if it was.
+    pub forced_by: Option<NodeId>,
     /// The earlier histories that an operator has replaced with this one, oldest first.
     pub replaced: Vec<HistoryId>,
     /// The operator's number for the latest recovery that led to this history, or 0. It lets a
@@ -124,10 +126,10 @@ impl History {
         self.recovery = self.recovery.max(earlier.recovery);
     }
 
-    /// Returns the history `id` of a new cluster that is forced from this history.
+    /// Returns the history `id` of a new cluster that `member` forces from this history.
     #[must_use]
-    pub fn forced(&self, id: HistoryId) -> History {
-        let mut next = History { id: Some(id), is_forced: true, ..self.clone() };
+    pub fn forced(&self, id: HistoryId, member: NodeId) -> History {
+        let mut next = History { id: Some(id), forced_by: Some(member), ..self.clone() };
         next.replace(self);
         next
     }
@@ -138,7 +140,7 @@ mod tests {
     use super::*;
 
     fn forced(history: &History, id: u64) -> History {
-        history.forced(HistoryId::from_random(id))
+        history.forced(HistoryId::from_random(id), NodeId::new(1).unwrap())
     }
 
     #[test]

@@ -29,7 +29,7 @@ use crate::MemberInfo;
 use crate::data_dir::IDENTITY_FILE;
 use crate::log::record::{decode_configuration, encode_configuration};
 
-const FORMAT: SmallFile = SmallFile { magic: b"TENUREID", version: 3 };
+const FORMAT: SmallFile = SmallFile { magic: b"TENUREID", version: 4 };
 /// The number of a member's latest starts whose random ids are kept in its record. A peer that last
 /// saw an older start cannot use that start's id to detect a rolled-back data directory.
 const MAX_INCARNATION_IDS: usize = 1024;
@@ -295,7 +295,7 @@ fn put_history(out: &mut Vec<u8>, history: &History) {
     out.put_u64_le(HistoryId::bits(history.id));
     out.put_u8(kind);
     out.put_u64_le(hash);
-    out.put_u8(history.is_forced.into());
+    out.put_u64_le(history.forced_by.map_or(0, NodeId::as_u64));
     out.put_u32_le(history.replaced.len() as u32);
     put_numbers(out, history.replaced.iter().map(|id| id.0.get()));
     out.put_u64_le(history.recovery);
@@ -354,7 +354,7 @@ impl<'a> Reader<'a> {
         Some(History {
             id: HistoryId::new(self.number()?),
             initial_state: InitialState::from_parts(self.byte()?, self.number()?)?,
-            is_forced: self.byte()? == 1,
+            forced_by: NodeId::new(self.number()?),
             replaced: self.list(|it| HistoryId::new(it.number()?))?,
             recovery: self.number()?,
         })

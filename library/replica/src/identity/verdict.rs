@@ -28,6 +28,8 @@ pub struct OwnData<'a> {
     /// Whether the member's removal is committed in its own log. The member then sends its last
     /// responses, and stops by itself.
     pub is_leaving: bool,
+    /// Whether the member's cluster has removed the member that has forced the peer's history.
+    pub has_removed_survivor: bool,
 }
 
 /// A member's decision on a new connection, after it has received the peer's [`Hello`].
@@ -236,7 +238,7 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
         let was_replaced = data.is_founder
             && by != own.from
             && relation == Relation::Unrelated
-            && !peer.history.is_forced;
+            && peer.history.forced_by.is_none();
         return if was_replaced && may_be_accident(own, peer) {
             Verdict::Stop(IdentityFault::SecondCluster(by))
         } else {
@@ -256,7 +258,7 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
     }
     match relation {
         // A member that this cluster has removed cannot speak for it, even if it was forced.
-        Relation::ReplacedBy if own.is_removed => Verdict::Refuse(Mismatch::History),
+        Relation::ReplacedBy if data.has_removed_survivor => Verdict::Refuse(Mismatch::History),
         Relation::ReplacedBy => Verdict::Stop(IdentityFault::Removed(by)),
         Relation::Replaces => Verdict::Refuse(Mismatch::Removed(by)),
         Relation::Unrelated => judge_unrelated(own, peer),
@@ -317,7 +319,7 @@ fn judge_directories(own: &Hello, data: OwnData<'_>, peer: &Hello, relation: Rel
 /// cluster was bootstrapped by accident, by members that had lost their data.
 fn judge_unrelated(own: &Hello, peer: &Hello) -> Verdict {
     let may_be_accident = may_be_accident(own, peer);
-    if may_be_accident && peer.history.is_forced {
+    if may_be_accident && peer.history.forced_by.is_some() {
         Verdict::Stop(IdentityFault::Removed(peer.from))
     } else if may_be_accident && knows_other_directory(peer, own) {
         Verdict::Stop(IdentityFault::SecondCluster(peer.from))
@@ -333,7 +335,7 @@ fn judge_unrelated(own: &Hello, peer: &Hello) -> Verdict {
 /// peer with another data directory: if both were replaced, either may be the original.
 fn may_be_accident(own: &Hello, peer: &Hello) -> bool {
     own.history.initial_state == InitialState::Empty
-        && !own.history.is_forced
+        && own.history.forced_by.is_none()
         && !knows_other_directory(own, peer)
 }
 

@@ -128,6 +128,7 @@ impl Peers {
             is_new: is_new(&shared.node),
             is_founder: !self.record().founders.is_empty(),
             is_leaving: has_committed_own_removal(shared, cluster),
+            has_removed_survivor: peer.history.forced_by.is_some_and(|id| cluster.is_removed(id)),
         };
         let verdict = judge(&self.hello(shared, cluster, peer.from), data, peer);
         match &verdict {

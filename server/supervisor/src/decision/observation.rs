@@ -121,8 +121,9 @@ impl Observation {
 /// Whether the cluster of `successor` has replaced that of `data`. As in the handshake, a member
 /// that a cluster has removed cannot replace it, unless the cluster has paused for that.
 fn replaces(successor: &Data, data: &Data) -> bool {
-    let is_outsider =
-        data.state.removed.contains(&successor.member_id) && data.state.pause.is_none();
+    let survivor = successor.history.forced_by;
+    let is_outsider = survivor.is_some_and(|id| data.state.removed.contains(&id.as_u64()))
+        && data.state.pause.is_none();
     successor.history.compare(&data.history) == Relation::Replaces && !is_outsider
 }
 

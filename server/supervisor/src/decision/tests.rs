@@ -266,9 +266,11 @@ fn a_replacement_gets_its_declared_votes_and_priority() {
 #[test]
 fn a_removed_member_that_is_forced_does_not_replace_its_former_cluster() {
     let mut statuses = healthy();
-    data(&mut statuses[2]).history = history(100).forced(HistoryId::from_random(200));
+    // The third process has joined the cluster that the member 4 has forced.
+    data(&mut statuses[2]).history =
+        history(100).forced(HistoryId::from_random(200), NodeId::new(4).unwrap());
     assert_waits(&seen_by(0, &statuses), "will add this process");
-    data(&mut statuses[0]).state.removed.push(3);
+    data(&mut statuses[0]).state.removed.push(4);
     assert_eq!(next_action(&seen_by(0, &statuses)), Action::Run);
 }
 

@@ -5,12 +5,13 @@ pub(super) mod history {
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
     use tenure_replica::identity::{History, HistoryId, InitialState};
+    use tenure_runtime::NodeId;
 
     #[derive(Serialize, Deserialize)]
     struct Fields {
         id: u64,
         initial_state: (u8, u64),
-        is_forced: bool,
+        forced_by: u64,
         replaced: Vec<u64>,
         recovery: u64,
     }
@@ -19,7 +20,7 @@ pub(super) mod history {
         let fields = Fields {
             id: HistoryId::bits(history.id),
             initial_state: history.initial_state.to_parts(),
-            is_forced: history.is_forced,
+            forced_by: history.forced_by.map_or(0, NodeId::as_u64),
             replaced: history.replaced.iter().map(|id| id.0.get()).collect(),
             recovery: history.recovery,
         };
@@ -34,7 +35,7 @@ pub(super) mod history {
             id: HistoryId::new(fields.id),
             initial_state: InitialState::from_parts(kind, hash)
                 .ok_or_else(|| Error::custom("unknown initial state"))?,
-            is_forced: fields.is_forced,
+            forced_by: NodeId::new(fields.forced_by),
             replaced: replaced.filter_map(HistoryId::new).collect(),
             recovery: fields.recovery,
         })

@@ -21,7 +21,7 @@ fn full_record() -> MemberRecord {
         history: History {
             id: HistoryId::new(5),
             initial_state: InitialState::Restored(0),
-            is_forced: true,
+            forced_by: NodeId::new(7),
             replaced: vec![HistoryId::from_random(4)],
             recovery: 3,
         },
@@ -78,8 +78,8 @@ fn any_damage_is_noticed() {
             "byte {offset}"
         );
     }
-    disk.place(IDENTITY_FILE, &SmallFile { version: 4, ..FORMAT }.encode(&body));
-    assert!(matches!(MemberRecord::load(&disk), Err(IdentityError::Version { found: 4, .. })));
+    disk.place(IDENTITY_FILE, &SmallFile { version: 5, ..FORMAT }.encode(&body));
+    assert!(matches!(MemberRecord::load(&disk), Err(IdentityError::Version { found: 5, .. })));
 }
 
 #[test]

@@ -14,6 +14,7 @@ const ESTABLISHED: OwnData<'_> = OwnData {
     is_new: false,
     is_founder: true,
     is_leaving: false,
+    has_removed_survivor: false,
 };
 const NEW: OwnData<'_> = OwnData { is_new: true, ..ESTABLISHED };
 
@@ -129,8 +130,13 @@ fn history_mismatch_stops_only_an_accidental_or_superseded_cluster() {
     let removed = Stop(IdentityFault::Removed(id(2)));
     let forced = |hello: &Hello, from, random| {
         let earlier = History { id: Some(from), ..hello.history.clone() };
-        Hello { history: earlier.forced(HistoryId::from_random(random)), ..hello.clone() }
+        Hello {
+            history: earlier.forced(HistoryId::from_random(random), hello.from),
+            ..hello.clone()
+        }
     };
+    let data = OwnData { has_removed_survivor: true, ..ESTABLISHED };
+    assert_eq!(judge(&own, data, &forced(&peer, first, 1)), undecided);
     for (own, peer, expected) in [
         (own.clone(), Hello { is_removed: true, ..peer.clone() }, undecided.clone()),
         (own.clone(), accusing(&peer), Stop(IdentityFault::SecondCluster(id(2)))),
@@ -141,8 +147,7 @@ fn history_mismatch_stops_only_an_accidental_or_superseded_cluster() {
         (own.clone(), forced(&peer, other, 1), removed),
         (accusing(&own), forced(&peer, other, 1), undecided.clone()),
         (restored(&own, 1), forced(&restored(&peer, 1), other, 1), undecided.clone()),
-        (forced(&own, first, 1), forced(&peer, first, 2), undecided.clone()),
-        (Hello { is_removed: true, ..own.clone() }, forced(&peer, first, 1), undecided),
+        (forced(&own, first, 1), forced(&peer, first, 2), undecided),
         (
             forced(&own, first, 1),
             accusing(&hello(2, 1, Some(first))),
