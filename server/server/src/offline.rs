@@ -54,17 +54,18 @@ pub fn read_stopped(config: &Config) -> Operation<'_, Stopped<Kv>> {
     Box::pin(config.host.off_thread(async move { inherit::read_stopped(&options, Kv::default()) }))
 }
 
-/// Looks for the running peers of the member with this record.
+/// Looks for the running peers of the member with this record, or of one that has lost its data.
 ///
 /// # Errors
 ///
 /// The future fails with [`StartError::OthersRun`] if there may be any.
-pub fn check_peers_stopped(config: &Config, record: MemberRecord) -> Operation<'_, ()> {
+pub fn check_peers_stopped(config: &Config, record: Option<MemberRecord>) -> Operation<'_, ()> {
     Box::pin(async move {
         // If the data is damaged, only the peers that connect to this member are found.
-        let configuration =
-            read_stopped(config).await.map(|stopped| stopped.configuration).unwrap_or_default();
-        unstable::check_peers_stopped(&config.member_options(), &record, &configuration).await
+        let stopped = if record.is_some() { read_stopped(config).await.ok() } else { None };
+        let configuration = stopped.map(|stopped| stopped.configuration).unwrap_or_default();
+        unstable::check_peers_stopped(&config.member_options(), record.as_ref(), &configuration)
+            .await
     })
 }
 

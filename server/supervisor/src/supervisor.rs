@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::decision::{self, Action, Observation, Origin};
-use crate::declaration::{Declaration, DeclaredMember, host_of};
+use crate::declaration::{Declaration, DeclaredMember, Recovery, host_of};
 use crate::error::SupervisorError;
 use crate::invariants;
 use crate::member::{Confirmed, RunningMember};
@@ -93,6 +93,8 @@ struct Supervisor {
     idle_since: Instant,
     /// The time since which this process has been ready to begin a history.
     ready_since: Option<Instant>,
+    /// The recovery whose restored data waits in the staging directory.
+    restored: Option<Recovery>,
     /// The recovery numbers that are on the disk.
     saved_recoveries: Recoveries,
     log_throttle: ReasonThrottle,
@@ -123,6 +125,7 @@ impl Supervisor {
             is_stopping,
             idle_since: Instant::now(),
             ready_since: None,
+            restored: None,
             saved_recoveries: recoveries,
             log_throttle: ReasonThrottle::default(),
         })
@@ -144,6 +147,7 @@ impl Supervisor {
                 // A status is published before the observation on which a decision rests.
                 continue;
             }
+            self.discard_stale_restore(&seen)?;
             let interval = match self.decide(&seen).await {
                 Action::Run => self.run_member(&seen).await?,
                 action => {

@@ -35,6 +35,7 @@ pub(crate) fn handshake(header: &ResponseHeader, from: NodeId, lane: Lane) -> Ha
         history: History::default(),
         to: node(header.member_id),
         pin: None,
+        is_read_replica: false,
         is_removed: false,
     };
     // Nothing listens at this peer URL: no member should connect to it.

@@ -74,6 +74,7 @@ fn parse_hello(hello: pb::Hello) -> Result<Hello, DecodeError> {
         history: parse_history(hello.history)?,
         to: node_id(hello.to)?,
         pin: hello.pin.map(pin).transpose()?,
+        is_read_replica: hello.is_read_replica,
         is_removed: hello.is_removed,
     })
 }

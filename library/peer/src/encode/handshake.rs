@@ -90,6 +90,7 @@ fn hello(hello: &Hello) -> pb::Hello {
         history: Some(history(&hello.history)),
         to: hello.to.as_u64(),
         pin: hello.pin.map(pin),
+        is_read_replica: hello.is_read_replica,
         is_removed: hello.is_removed,
     }
 }

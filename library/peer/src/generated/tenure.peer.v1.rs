@@ -107,6 +107,8 @@ pub struct Hello {
     pub state_machine: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "6")]
     pub history: ::core::option::Option<History>,
+    #[prost(bool, tag = "7")]
+    pub is_read_replica: bool,
     /// The id of the receiver, which the remaining fields describe.
     #[prost(fixed64, tag = "8")]
     pub to: u64,

@@ -412,6 +412,7 @@ fn any_hello() -> impl Strategy<Value = Hello> {
                 incarnation,
                 state_machine: "tenure-kv".into(),
                 history: history(kind, directory_id),
+                is_read_replica: cluster_id % 2 == 0,
                 to,
                 pin,
                 is_removed,

@@ -97,6 +97,8 @@ pub struct Hello {
     pub state_machine: String,
     /// The history to which the sender's data belongs.
     pub history: History,
+    /// Whether the sender is a read replica, which can never be part of a quorum.
+    pub is_read_replica: bool,
     /// The member that the sender expects at the other end. `pin` and `is_removed` refer to it.
     pub to: NodeId,
     /// The data directory id, latest process start and acknowledged log index that the sender has

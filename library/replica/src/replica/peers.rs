@@ -103,6 +103,7 @@ impl Peers {
             incarnation: record.incarnation(),
             state_machine: record.state_machine.clone(),
             history: record.history.clone(),
+            is_read_replica: shared.node.configuration().is_read_replica(shared.node.id()),
             to,
             // A new member sends no pin, because it has relied on no peer yet. The peer that it has
             // pinned may have been started on the wrong directory.

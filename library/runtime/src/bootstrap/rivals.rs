@@ -14,7 +14,7 @@ use tenure_net::tls::{self, Stream, Tls};
 use tenure_net::{Listener, Url, socket};
 use tenure_peer::{Frame, FrameDecoder, Handshake, decode_frame};
 use tenure_raft::{Configuration, NodeId};
-use tenure_replica::identity::{History, Relation};
+use tenure_replica::identity::{Hello, History, Relation};
 use tenure_replica::{Identity, MemberInfo, MemberRecord};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -62,7 +62,6 @@ impl Endpoint {
 }
 
 /// The survivor's knowledge of its cluster, by which it judges the servers that it finds.
-#[derive(Clone)]
 struct OldCluster {
     id: u64,
     history: History,
@@ -76,6 +75,26 @@ impl OldCluster {
         let is_replica = self.read_replicas.contains(&member)
             && history.compare(&self.history) == Relation::Same;
         cluster_id == self.id && !is_replica
+    }
+}
+
+/// The members that count if they connect to this process.
+#[derive(Clone, Copy)]
+enum Callers {
+    All,
+    /// All but read replicas.
+    Voting,
+    /// The members of the cluster with this id, except for read replicas.
+    VotingIn(u64),
+}
+
+impl Callers {
+    fn contains(self, hello: &Hello) -> bool {
+        match self {
+            Callers::All => true,
+            Callers::Voting => !hello.is_read_replica,
+            Callers::VotingIn(id) => !hello.is_read_replica && hello.cluster_id == id,
+        }
     }
 }
 
@@ -106,7 +125,11 @@ pub(super) async fn check_no_rivals(
     // listen for them even if the log names none.
     let url_count = own_url_count.max(endpoint.listeners.len()).max(1) as u32;
     let listen_time = LISTEN_TIME + (HANDSHAKE_TIMEOUT + LISTEN_TIME) * (url_count - 1);
-    running.extend(dialing_members(endpoint, Some(&cluster), listen_time).await);
+    running.extend(dialing_members(endpoint, Callers::VotingIn(cluster_id), listen_time).await);
+    check_none(options, running)
+}
+
+fn check_none(options: &Options, mut running: Vec<String>) -> Result<(), StartError> {
     if !running.is_empty() {
         running.sort();
         running.dedup();
@@ -119,17 +142,22 @@ pub(super) async fn check_no_rivals(
 }
 
 /// Looks for the running peers of a stopped member, as a forced new cluster does. `configuration`
-/// is the one at the end of that member's log.
+/// is the one at the end of that member's log. Without a `record`, only the members that connect
+/// to this process are found.
 ///
 /// # Errors
 ///
 /// Fails with [`StartError::OthersRun`] if there may be any, or if a peer port cannot be bound.
 pub async fn check_peers_stopped(
     options: &Options,
-    record: &MemberRecord,
+    record: Option<&MemberRecord>,
     configuration: &Configuration,
 ) -> Result<(), StartError> {
-    check_no_rivals(options, record, configuration, &Endpoint::bind(options).await?).await
+    let endpoint = Endpoint::bind(options).await?;
+    match record {
+        Some(record) => check_no_rivals(options, record, configuration, &endpoint).await,
+        None => check_none(options, dialing_members(&endpoint, Callers::Voting, LISTEN_TIME).await),
+    }
 }
 
 /// Listens on the peer ports for `time`, without starting a member. Returns a description of each
@@ -142,7 +170,7 @@ pub async fn listen_for_members(
     options: &Options,
     time: Duration,
 ) -> Result<Vec<String>, StartError> {
-    let mut found = dialing_members(&Endpoint::bind(options).await?, None, time).await;
+    let mut found = dialing_members(&Endpoint::bind(options).await?, Callers::All, time).await;
     found.sort();
     found.dedup();
     Ok(found)
@@ -199,12 +227,11 @@ fn is_closed(error: &io::Error) -> bool {
     matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe)
 }
 
-/// Accepts connections for `listen_time`, and returns a description of each client that may be a
-/// member of `cluster`, or of any cluster if that is `None`. Connections that have arrived since
-/// the listeners were bound are included.
+/// Accepts connections for `listen_time`, and returns a description of each client that may be one
+/// of `callers`. Connections that have arrived since the listeners were bound are included.
 async fn dialing_members(
     endpoint: &Endpoint,
-    cluster: Option<&OldCluster>,
+    callers: Callers,
     listen_time: Duration,
 ) -> Vec<String> {
     let mut connections = JoinSet::new();
@@ -219,7 +246,7 @@ async fn dialing_members(
         let is_last = accepted.is_none()
             || deadline.map_or(count >= MAX_BACKLOG, |end| end <= Instant::now());
         if let Some((listener, stream, remote)) = accepted {
-            let identify = identify(stream, listener.tls.clone(), cluster.cloned(), is_backlog);
+            let identify = identify(stream, listener.tls.clone(), callers, is_backlog);
             let identify = timeout(RESPONSE_TIMEOUT, identify);
             let host = remote.host().map_or_else(|| remote.to_string(), |host| host.to_string());
             connections.spawn(async move {
@@ -255,12 +282,11 @@ async fn accept(listeners: &[Listener]) -> io::Result<(&Listener, Socket, Remote
     .await
 }
 
-/// Examines an inbound connection, and describes its remote side if that may be a
-/// [rival](OldCluster::is_rival).
+/// Examines an inbound connection, and describes its remote side if that may be one of `callers`.
 async fn identify(
     stream: Socket,
     tls: Option<Arc<Tls>>,
-    cluster: Option<OldCluster>,
+    callers: Callers,
     is_backlog: bool,
 ) -> Option<String> {
     // The content type of a TLS handshake record (RFC 8446 §5.1).
@@ -276,9 +302,9 @@ async fn identify(
         },
     };
     match decode_frame(read_frame(&mut stream, &mut FrameDecoder::new()).await.ok()?).ok()? {
-        Frame::Handshake(Handshake { hello, .. }) => cluster
-            .is_none_or(|cluster| cluster.is_rival(hello.from, hello.cluster_id, &hello.history))
-            .then(|| format!("member {:x}", hello.from.as_u64())),
+        Frame::Handshake(Handshake { hello, .. }) => {
+            callers.contains(&hello).then(|| format!("member {:x}", hello.from.as_u64()))
+        }
         Frame::MembersRequest { is_read_replica: false, .. } => {
             Some("a server that has this flag too, or is looking for its cluster".to_owned())
         }
@@ -317,8 +343,10 @@ mod tests {
         for _ in 0..=MAX_CONNECTIONS {
             abandon(Duration::ZERO).await;
         }
-        let (found, ()) =
-            tokio::join!(dialing_members(&endpoint, None, 2 * LISTEN_TIME), abandon(LISTEN_TIME));
+        let (found, ()) = tokio::join!(
+            dialing_members(&endpoint, Callers::All, 2 * LISTEN_TIME),
+            abandon(LISTEN_TIME)
+        );
         assert_eq!(found.len(), 1, "{found:?}");
     }
 }

@@ -1,5 +1,6 @@
 //! The supervisor's actions while its member does not run.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tenure_replica::identity::History;
@@ -43,12 +44,11 @@ impl Supervisor {
                 self.refuse(recovery.number, &why);
                 Ok(Duration::ZERO)
             }
-            Err(Failure::Abandoned) => self.volume.clear_staging().map(|_| Duration::ZERO),
             Err(Failure::Transient(why)) => {
                 let message = format!("{description} has failed, and will be repeated: {why}");
                 self.warn(&message);
                 self.probes.respond(&self.options.config, false, &message).await?;
-                self.volume.clear_staging()?;
+                self.clear_staging()?;
                 // An attempt that has downloaded a large backup is not repeated at once.
                 Ok(began_at.elapsed().clamp(RETRY_INTERVAL, 12 * RETRY_INTERVAL))
             }
@@ -83,20 +83,25 @@ impl Supervisor {
         }
         self.ready_since = None;
         Err(Failure::Transient(format!(
-            "an earlier cluster still runs: {}. To keep its data, recover from that member, or \
-             declare a restore. To begin with an empty cluster, stop it",
+            "an earlier cluster still runs: {}. To keep its data, recover from that member. \
+             Otherwise declare a restore, or stop it to begin with an empty cluster",
             found.join(", ")
         )))
     }
 
     async fn create(&mut self, origin: Origin, replaced: History) -> Result<(), Failure> {
-        let mut config = self.staging_config(&[&self.status.process])?;
-        // The token gives the cluster and its first member ids that no former member accepts.
-        config.initial_cluster_token = Some(format!("{:x}", config.host.random()));
         match origin {
             Origin::OwnLog => return self.force(replaced).await,
-            Origin::Empty => _ = tenure_server::initialize(&config).await?,
-            Origin::Restore(recovery) => self.restore(&recovery, &config).await?,
+            Origin::Empty => _ = tenure_server::initialize(&self.founder_config()?).await?,
+            Origin::Restore(recovery) => {
+                let record = self.status.data.as_ref().map(|_| self.volume.record()).transpose()?;
+                tenure_server::check_peers_stopped(&self.options.config, record).await?;
+                if self.restored.take().as_ref() != Some(&recovery) {
+                    self.restore(recovery).await?;
+                    // A restore can take hours, so a new round decides whether it is installed.
+                    return Ok(());
+                }
+            }
         }
         self.volume.begin_history(&replaced)?;
         let state = DurableState { is_founding: true, ..DurableState::default() };
@@ -104,19 +109,21 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Restores into the staging directory, and checks that the result may still be installed.
-    async fn restore(&mut self, recovery: &Recovery, staging: &Config) -> Result<(), Failure> {
-        if self.status.data.is_some() {
-            tenure_server::check_peers_stopped(&self.options.config, self.volume.record()?).await?;
-        }
-        self.options.platform.restore(recovery, staging).await.map_err(Failure::Transient)?;
-        // A restore can take so long that it was withdrawn or refused meanwhile.
-        let declaration = self.status.declaration.clone();
-        let seen = self.observe().await;
-        self.update_recoveries(&seen);
-        let has_changed = seen.own.declaration.is_some() && seen.own.declaration != declaration;
-        if has_changed || self.status.recoveries.refused >= recovery.number {
-            return Err(Failure::Abandoned);
+    async fn restore(&mut self, recovery: Recovery) -> Result<(), Failure> {
+        let config = self.founder_config()?;
+        self.options.platform.restore(&recovery, &config).await.map_err(Failure::Transient)?;
+        self.restored = Some(recovery);
+        Ok(())
+    }
+
+    /// Discards the result of a restore that was withdrawn, refused or overtaken by another.
+    pub(super) fn discard_stale_restore(
+        &mut self,
+        seen: &Observation,
+    ) -> Result<(), SupervisorError> {
+        let is_stale = |restored| seen.pending_recovery() != Some(restored);
+        if seen.own.declaration.is_some() && self.restored.as_ref().is_some_and(is_stale) {
+            self.clear_staging()?;
         }
         Ok(())
     }
@@ -138,7 +145,7 @@ impl Supervisor {
         applied: &Digest,
     ) -> Result<(), Failure> {
         let old = self.judge_old_data(applied).await;
-        let mut config = self.staging_config(&[contact, &self.status.process])?;
+        let mut config = self.staging_config(Some(contact))?;
         config.join_existing = true;
         // Only the offered id is known to belong to the cluster that has `applied`.
         if tenure_server::initialize(&config).await?.as_u64() != member_id {
@@ -181,12 +188,29 @@ impl Supervisor {
         })
     }
 
+    fn clear_staging(&mut self) -> Result<PathBuf, SupervisorError> {
+        self.restored = None;
+        self.volume.clear_staging()
+    }
+
+    /// Returns the settings of a new cluster's first member, in an empty staging directory.
+    fn founder_config(&mut self) -> Result<Config, SupervisorError> {
+        let mut config = self.staging_config(None)?;
+        // The token gives the cluster and its first member ids that no former member accepts.
+        config.initial_cluster_token = Some(format!("{:x}", config.host.random()));
+        Ok(config)
+    }
+
     /// Returns the settings of a new member in an empty staging directory.
-    fn staging_config(&self, cluster: &[&DeclaredMember]) -> Result<Config, SupervisorError> {
+    fn staging_config(
+        &mut self,
+        contact: Option<&DeclaredMember>,
+    ) -> Result<Config, SupervisorError> {
+        let cluster = contact.into_iter().chain([&self.status.process]);
         let entries: Vec<_> =
-            cluster.iter().map(|member| format!("{}={}", member.name, member.peer_url)).collect();
+            cluster.map(|member| format!("{}={}", member.name, member.peer_url)).collect();
         Ok(Config {
-            data_dir: self.volume.clear_staging()?,
+            data_dir: self.clear_staging()?,
             initial_cluster: Some(entries.join(",")),
             ..self.options.config.clone()
         })
@@ -199,8 +223,6 @@ enum Failure {
     Transient(String),
     /// The recovery would replace running members, and must never be repeated.
     Refused(String),
-    /// The recovery is no longer wanted as it was begun.
-    Abandoned,
     /// The supervisor must end, for example because it no longer knows what is on its disk.
     Fatal(SupervisorError),
 }

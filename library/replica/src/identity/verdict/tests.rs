@@ -32,6 +32,7 @@ fn hello(from: u64, to: u64, history_id: Option<HistoryId>) -> Hello {
         history: History::with_id(history_id),
         to: id(to),
         pin: None,
+        is_read_replica: false,
         is_removed: false,
     }
 }

@@ -38,6 +38,7 @@ pub(crate) fn connection(own: u64, peer: u64, process: u64) -> Arc<PeerConnectio
         history: History::default(),
         to: id(own),
         pin: None,
+        is_read_replica: false,
         is_removed: false,
     };
     Connections::new(VERSIONS).insert(hello, VERSIONS, Lane::Bulk, Role::Receiving)
