@@ -3,7 +3,7 @@
 //! They restate the conditions of the dangerous actions, independently of the module `decision`.
 //! They hold whatever the peers report.
 
-use crate::decision::{Action, Observation, Origin};
+use crate::decision::{Action, Change, Observation, Origin};
 use crate::status::Status;
 
 /// Checks the status that is about to be published, and its change since `before`.
@@ -41,13 +41,29 @@ pub(crate) fn check_action(seen: &Observation, action: &Action) {
                 assert!(is_paused, "only paused members are replaced");
             }
         }
-        Action::Run
-        | Action::Wait(_)
-        | Action::Listen
-        | Action::Join { .. }
-        | Action::Resume
-        | Action::ReadLog => {}
+        Action::Join { contact, .. } => {
+            let serves = |status: &Status| status.process == *contact && status.has_quorum();
+            assert!(reported(seen).any(serves), "data is given up only for a cluster that serves");
+        }
+        Action::Run | Action::Wait(_) | Action::Listen | Action::Resume | Action::ReadLog => {}
     }
+}
+
+/// Checks that the membership change `change` is permitted after the observation `seen`.
+pub(crate) fn check_change(seen: &Observation, change: &Change) {
+    let view = seen.own.view.as_ref().expect("only a running member changes the membership");
+    assert!(view.has_quorum, "a change rests on a current member list");
+    let Change::Remove { id, name, .. } = change else { return };
+    assert!(view.is_leader, "only the leader removes members");
+    let declaration = seen.own.declaration.as_ref().expect("a removal needs a declaration");
+    if view.members.iter().any(|entry| entry.id == *id && entry.is_declared_in(declaration)) {
+        let has_reported = reported(seen).any(|status| status.process.name == *name);
+        assert!(has_reported, "a declared member is never removed for its silence");
+    }
+}
+
+fn reported(seen: &Observation) -> impl Iterator<Item = &Status> {
+    seen.peers.iter().filter_map(|(_, poll)| poll.status()).chain(&seen.undeclared)
 }
 
 fn declared_statuses(seen: &Observation) -> impl Iterator<Item = &Status> {

@@ -182,11 +182,16 @@ impl Supervisor {
         let members = self.latest.iter().flat_map(|(declaration, _)| &declaration.members);
         let peers = members.filter(|member| member.name != self.status.process.name);
         let poll = async |peer: &DeclaredMember| (peer.clone(), self.status_port.poll(peer).await);
-        let further = self.further_urls();
-        let further = further.iter().map(|url| self.status_port.poll_url(url));
+        let urls = self.further_urls();
+        let further = urls.iter().map(|url| self.status_port.poll_url(url));
         let (peers, further) = tokio::join!(join_all(peers.map(poll)), join_all(further));
-        if self.status.data.is_none() && further.iter().any(|poll| poll.status().is_none()) {
-            // That caller may have data.
+        if self.status.data.is_none()
+            && let Some((url, _)) =
+                urls.iter().zip(&further).find(|(_, poll)| poll.status().is_none())
+        {
+            self.warn(&format!(
+                "{url} has called, and may have data, but its status is unreadable"
+            ));
             self.ready_since = None;
         }
         let undeclared = further.iter().filter_map(Poll::status);
@@ -239,7 +244,7 @@ impl Supervisor {
         self.status.recoveries.refused = self.status.recoveries.refused.max(number);
         self.save_recoveries();
         tracing::error!(
-            "refused recovery {number}, and changed nothing: {why}. To recover all the same, stop \
+            "refused recovery {number}, and changed no data: {why}. To recover all the same, stop \
              or declare the other members, and raise the recovery's number"
         );
     }
@@ -350,6 +355,7 @@ impl Supervisor {
         }
         let mut first_failure = None;
         for change in decision::needed_changes(seen) {
+            invariants::check_change(seen, &change);
             match member.change_members(&change).await {
                 Ok(()) => return Ok(Duration::ZERO),
                 Err(why) => _ = first_failure.get_or_insert(why),

@@ -69,26 +69,36 @@ fn run(seen: &Observation, data: &Data) -> Result<Action, String> {
             data.state.member_urls
         ));
     }
-    // Of two unrelated clusters that both have a quorum, only the one with more processes serves.
-    let rank = |status: &Status, data: &Data| {
-        let size = seen.all_data().filter(|other| may_be_peers(other, data)).count();
-        (status.has_quorum(), size, data.history.id.map(|id| id.0))
-    };
-    for peer in seen.others().filter(|peer| peer.has_quorum()) {
-        if let Some(other) = &peer.data
-            && peer.declaration == seen.own.declaration
-            && !may_be_peers(other, data)
-            && !seen.is_replaced(other)
-            && rank(peer, other) > rank(&seen.own, data)
-        {
-            return Err(format!(
-                "{} serves another cluster than the one in this data directory. Delete the data \
-                 of the cluster that you do not want",
-                peer.process.name
-            ));
-        }
+    if let Some(peer) = outranking_peer(seen, data) {
+        return Err(format!(
+            "{} belongs to another cluster than the one in this data directory. Delete the data \
+             of the cluster that you do not want",
+            peer.process.name
+        ));
     }
     Ok(Action::Run)
+}
+
+/// Returns a peer with an unrelated cluster that should serve instead of the one in `data`.
+///
+/// Only a cluster with a quorum stops a running member. But any cluster can keep a member from
+/// starting, so that a foreign volume does not take over during an election.
+fn outranking_peer<'a>(seen: &'a Observation, data: &Data) -> Option<&'a Status> {
+    let rank = |data: &Data| {
+        let is_usable = |other: &Data| !other.is_rejected && may_be_peers(other, data);
+        let cluster = || seen.all().filter(|it| it.data.as_ref().is_some_and(is_usable));
+        let is_running = cluster().any(|status| status.view.is_some());
+        let id = data.history.id.map(|id| id.0);
+        (cluster().any(Status::has_quorum), cluster().count(), is_running, id)
+    };
+    let outranks = |other: &Data| {
+        !may_be_peers(other, data) && !seen.is_replaced(other) && rank(other) > rank(data)
+    };
+    seen.others().find(|peer| {
+        (peer.has_quorum() || seen.own.view.is_none())
+            && peer.declaration == seen.own.declaration
+            && peer.data.as_ref().is_some_and(outranks)
+    })
 }
 
 /// Whether `data` is from a cluster of several members, none of which is declared here. Such a copy

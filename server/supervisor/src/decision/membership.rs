@@ -51,9 +51,8 @@ pub(crate) fn needed_changes(seen: &Observation) -> Vec<Change> {
     changes
 }
 
-/// Returns the reason why a serving cluster does not follow this process's declaration, if any.
+/// Returns the reason why a running member does not follow this process's declaration, if any.
 pub(crate) fn warning(seen: &Observation) -> Option<String> {
-    let view = seen.own.view.as_ref().filter(|view| view.has_quorum)?;
     let declaration = seen.declaration()?;
     if let Some(recovery) = &declaration.recovery
         && Some(recovery.number) > seen.latest_recovery()
@@ -68,6 +67,7 @@ pub(crate) fn warning(seen: &Observation) -> Option<String> {
         }
         return seen.unanimous().err().map(|why| format!("recovery {number} waits: {why}"));
     }
+    let view = seen.own.view.as_ref().filter(|view| view.has_quorum)?;
     let differs = view.members.iter().any(|entry| !entry.is_declared_in(declaration))
         || !set_priorities(view, declaration).is_empty();
     if differs && let Err(why) = check_agreement(seen, view, declaration) {

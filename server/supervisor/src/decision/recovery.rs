@@ -124,9 +124,10 @@ impl Survivor<'_> {
     }
 
     fn describe(&self) -> String {
-        let StoredLog { last_index, last_term, is_rolled_back, .. } = self.log;
-        let note = if *is_rolled_back { ", rolled back" } else { "" };
-        format!("{} (entry {last_index} of term {last_term}{note})", self.name)
+        let StoredLog { last_index, last_term, is_rolled_back, is_disputed, .. } = self.log;
+        let rollback = if *is_rolled_back { ", rolled back" } else { "" };
+        let dispute = if *is_disputed { ", possibly corrupt" } else { "" };
+        format!("{} (entry {last_index} of term {last_term}{rollback}{dispute})", self.name)
     }
 }
 
@@ -146,6 +147,8 @@ fn best_survivor<'a>(seen: &'a Observation, recovery: &Recovery) -> Result<&'a s
     }
     let is_eligible = |it: &&Survivor<'_>| match &recovery.survivor {
         Some(name) => it.name == name,
+        // Forcing a cluster would make a corrupt state the reference for all members.
+        None if it.log.is_disputed && survivors.len() > 1 => false,
         None => survivors.iter().all(|other| it.covers(other)),
     };
     let best = usable()
@@ -154,7 +157,7 @@ fn best_survivor<'a>(seen: &'a Observation, recovery: &Recovery) -> Result<&'a s
     best.map(|it| it.name).ok_or_else(|| {
         let obstacle = match &recovery.survivor {
             Some(name) => format!("{name} has no usable log"),
-            None => "each survivor lacks writes that another has committed".to_owned(),
+            None => "each survivor lacks writes of another, or may be corrupt".to_owned(),
         };
         let choices: Vec<_> = usable().map(Survivor::describe).collect();
         format!(

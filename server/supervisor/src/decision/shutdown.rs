@@ -6,7 +6,8 @@
 
 use super::observation::Observation;
 use super::quorum::is_quorum;
-use crate::status::{Poll, Shutdown, Status};
+use crate::declaration::Declaration;
+use crate::status::{Poll, Shutdown, Status, View};
 
 /// Returns the reason why the member must not stop yet, or `None` if it may stop.
 pub(crate) fn reason_to_stay(seen: &Observation) -> Option<&'static str> {
@@ -17,6 +18,7 @@ pub(crate) fn reason_to_stay(seen: &Observation) -> Option<&'static str> {
     }
     if let Some(declaration) = seen.declaration()
         && view.voters().any(|voter| !voter.is_declared_in(declaration))
+        && !is_outvoted(seen, view, declaration)
     {
         return Some("the members that are no longer declared must be removed first");
     }
@@ -32,6 +34,18 @@ pub(crate) fn reason_to_stay(seen: &Observation) -> Option<&'static str> {
     let keeps_quorum = is_quorum(&view.configuration, &remaining);
     (is_redundant && any_continues && !keeps_quorum)
         .then_some("the other members that are up would have no quorum")
+}
+
+/// Whether a quorum that will stay up has read other members, so that no removal is to be expected.
+fn is_outvoted(seen: &Observation, view: &View, declaration: &Declaration) -> bool {
+    let disagrees = |peer: &&Status| {
+        peer.declaration.as_ref().is_some_and(|other| !other.has_same_members(declaration))
+            && peer.has_quorum()
+            && peer.shutdown.is_none()
+    };
+    let peers = seen.contacts().filter(disagrees);
+    let ids: Vec<_> = peers.filter_map(|peer| Some(view.find(&peer.process)?.id)).collect();
+    declaration.contains(&seen.own.process.name) && is_quorum(&view.configuration, &ids)
 }
 
 /// Whether a peer is up, and will stay up if this process exits.

@@ -97,11 +97,11 @@ fn a_volume_of_another_installation_neither_displaces_the_cluster_nor_is_discard
     statuses[2].view = None;
     assert_eq!(next_action(&seen_by(0, &statuses)), Action::Run);
     assert_eq!(needed_changes(&seen_by(0, &statuses)), []);
-    assert_waits(&seen_by(2, &statuses), "serves another cluster");
+    assert_waits(&seen_by(2, &statuses), "belongs to another cluster");
 }
 
 #[test]
-fn a_recovery_does_not_choose_between_two_clusters() {
+fn a_recovery_chooses_neither_a_corrupt_state_nor_between_two_clusters() {
     let mut statuses = healthy();
     for status in &mut statuses {
         declare_recovery(status);
@@ -112,6 +112,8 @@ fn a_recovery_does_not_choose_between_two_clusters() {
     replaced.replace(&history(100));
     let forces = Action::Create { origin: Origin::OwnLog, replaced };
     assert_eq!(next_action(&seen_by(2, &statuses)), forces);
+    data(&mut statuses[2]).log.as_mut().unwrap().is_disputed = true;
+    assert_eq!(next_action(&seen_by(1, &statuses)), forces);
     data(&mut statuses[0]).history = history(200);
     assert_waits(&seen_by(2, &statuses), "each survivor lacks writes");
 }
@@ -159,7 +161,7 @@ fn a_voter_is_not_removed_before_its_successor_votes() {
 fn of_two_clusters_with_a_quorum_the_smaller_stops() {
     let mut statuses = healthy();
     data(&mut statuses[0]).history = history(200);
-    assert_waits(&seen_by(0, &statuses), "serves another cluster");
+    assert_waits(&seen_by(0, &statuses), "belongs to another cluster");
     assert_eq!(next_action(&seen_by(1, &statuses)), Action::Run);
 }
 
@@ -290,4 +292,34 @@ fn a_silent_peer_neither_seconds_a_recovery_nor_prolongs_a_withdrawn_restore() {
     assert_waits(&seen(&statuses), "needs all members");
     statuses[1].declaration = None;
     assert_eq!(next_action(&seen(&statuses)), Action::Run);
+}
+
+#[test]
+fn a_foreign_volume_does_not_start_while_the_cluster_restarts() {
+    let mut statuses = healthy();
+    data(&mut statuses[2]).history = history(200);
+    statuses[2].view = None;
+    statuses[1].view.as_mut().unwrap().has_quorum = false;
+    assert_waits(&seen_by(1, &statuses[1..]), "belongs to another cluster");
+    statuses[0].view = None;
+    statuses[1].view = None;
+    assert_waits(&seen_by(2, &statuses), "belongs to another cluster");
+    assert_eq!(next_action(&seen_by(0, &statuses)), Action::Run);
+}
+
+#[test]
+fn a_member_with_a_stale_file_may_stop() {
+    let mut statuses = healthy();
+    shrink(&mut statuses[..1]);
+    assert_eq!(reason_to_stay(&seen_by(0, &statuses)), None);
+    shrink(&mut statuses[1..2]);
+    assert!(reason_to_stay(&seen_by(0, &statuses)).is_some());
+}
+
+#[test]
+fn a_survivor_without_a_quorum_says_why_its_recovery_waits() {
+    let mut statuses = healthy();
+    declare_recovery(&mut statuses[0]);
+    statuses[0].view = Some(View::default());
+    assert!(warning(&seen_by(0, &statuses)).unwrap().contains("recovery 1 waits: n2"));
 }
