@@ -11,8 +11,10 @@ use tempfile::TempDir;
 use tenure_launcher::Signal;
 
 use crate::client::Client;
+use crate::members::ask;
 use crate::ports::free_ports;
 use crate::process::{Process, tenure};
+use crate::rollback::copy;
 use crate::{eventually, http};
 
 /// Up to three members on the hosts 127.0.0.1 to 127.0.0.3, each with its own declaration file.
@@ -53,6 +55,15 @@ impl Deployment {
 
     fn start(&self, number: u16) -> Process {
         self.start_with(tenure(), number)
+    }
+
+    async fn start_three(&self) -> [Process; 3] {
+        self.declare(3, &Value::Null);
+        let processes = [1, 2, 3].map(|number| self.start(number));
+        for process in &processes {
+            await_log(process, "ready to serve").await;
+        }
+        processes
     }
 
     fn start_with(&self, command: Command, number: u16) -> Process {
@@ -160,11 +171,7 @@ async fn a_cluster_is_restored_once_and_then_shrinks() {
 #[ignore = "slow"]
 async fn a_stale_file_harms_no_member_and_only_redundant_data_is_deleted() {
     let deployment = Deployment::new();
-    deployment.declare(3, &Value::Null);
-    let [first, second, third] = [1, 2, 3].map(|number| deployment.start(number));
-    for process in [&second, &third] {
-        await_log(process, "ready to serve").await;
-    }
+    let [first, _second, third] = deployment.start_three().await;
     deployment.declare_at(1, 1, &Value::Null);
     await_log(&first, "has read another declaration").await;
 
@@ -187,11 +194,7 @@ async fn a_stale_file_harms_no_member_and_only_redundant_data_is_deleted() {
 #[ignore = "slow"]
 async fn members_that_a_forced_cluster_has_left_behind_keep_their_writes() {
     let deployment = Deployment::new();
-    deployment.declare(3, &Value::Null);
-    let [first, second, third] = [1, 2, 3].map(|number| deployment.start(number));
-    for process in [&second, &third] {
-        await_log(process, "ready to serve").await;
-    }
+    let [first, second, third] = deployment.start_three().await;
     deployment.put(1, "earlier").await;
     first.kill();
     deployment.put(2, "later").await;
@@ -210,4 +213,64 @@ async fn members_that_a_forced_cluster_has_left_behind_keep_their_writes() {
     fs::rename(member.with_extension("kept-1"), &member).unwrap();
     let _forced = deployment.launch(tenure(), 2, "--force-new-cluster");
     deployment.await_value(2, "later").await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_recovery_does_not_prefer_rolled_back_data_for_its_later_term() {
+    let deployment = Deployment::new();
+    let data = |number| deployment.path(&format!("n{number}.etcd"));
+    deployment.start_three().await.into_iter().for_each(Process::kill);
+    for number in [2, 3] {
+        copy(&data(number), &data(number).with_extension("older"));
+    }
+    let processes = [1, 2, 3].map(|number| deployment.start(number));
+    for number in 1..=3 {
+        deployment.put(number, "only in n1").await;
+    }
+    deployment.put(1, "only in n1").await;
+    processes.into_iter().for_each(Process::kill);
+    for number in [2, 3] {
+        fs::remove_dir_all(data(number)).unwrap();
+        fs::rename(data(number).with_extension("older"), data(number)).unwrap();
+    }
+    for _ in 0..2 {
+        let copies = [2, 3].map(|number| deployment.start(number));
+        deployment.put(2, "in the copies").await;
+        deployment.put(3, "in the copies").await;
+        copies.into_iter().for_each(Process::kill);
+    }
+
+    deployment.declare(3, &json!({"number": 1, "from": "survivors"}));
+    let processes = [1, 2, 3].map(|number| deployment.start(number));
+    await_log(&processes[0], "each survivor lacks writes").await;
+    deployment.declare(3, &json!({"number": 1, "from": "survivors", "survivor": "n1"}));
+    deployment.await_value(2, "only in n1").await;
+    assert!(data(2).join("member.kept-1").exists());
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn an_empty_voter_does_not_bootstrap_beside_a_read_replica_but_may_restore() {
+    let deployment = Deployment::new();
+    deployment.declare(1, &Value::Null);
+    let voter = deployment.start(1);
+    deployment.put(1, "saved").await;
+    let at = format!("127.0.0.1:{}", deployment.client_port(1));
+    let [voter_url, replica_url] = [1, 2].map(|number| deployment.peer_url(number));
+    ask(&at, &["member", "add", "n2", "--read-replica", "--peer-urls", &replica_url])
+        .await
+        .unwrap();
+    let mut command = tenure();
+    command.env("ETCD_INITIAL_CLUSTER", format!("n1={voter_url},n2={replica_url}"));
+    let _replica = deployment.launch(command, 2, "--initial-cluster-state=existing");
+    deployment.await_value(2, "saved").await;
+    ask(&at, &["snapshot", "save", deployment.path("saved.db").to_str().unwrap()]).await.unwrap();
+
+    voter.kill();
+    fs::remove_dir_all(deployment.path("n1.etcd")).unwrap();
+    let voter = deployment.start(1);
+    await_log(&voter, "an earlier cluster still runs").await;
+    deployment.declare(1, &json!({"number": 1, "from": "snapshot", "args": ["saved.db"]}));
+    deployment.await_value(1, "saved").await;
 }

@@ -13,7 +13,7 @@ use crate::eventually;
 const PUTS: usize = 50;
 const ROLLED_BACK: &str = "rolled back to an older copy";
 
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a directory");
     for entry in fs::read_dir(from).expect("a directory") {
         let entry = entry.expect("an entry");
