@@ -27,6 +27,15 @@ fn empty(directory: &Path) {
 }
 
 #[tokio::test]
+async fn a_member_directory_is_not_mistaken_for_an_empty_data_directory() {
+    let mut cluster = Cluster::with_flags(1, &[]).await;
+    cluster.members[0].kill();
+    cluster.members[0].data_dir.push("member");
+    let said = refused(&mut cluster, 0).await;
+    assert!(said.contains("Copy it to DIRECTORY/member"), "{said}");
+}
+
+#[tokio::test]
 async fn a_directory_of_a_later_version_is_refused() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     assert!(cluster.members[0].terminate().await.success());

@@ -84,9 +84,16 @@ impl Layout {
     ///
     /// # Errors
     ///
-    /// Fails if the data directory is missing, or if an existing directory cannot be listed.
+    /// Fails if the data directory is missing, if it is the subdirectory `member` of a data
+    /// directory or a copy of that, or if an existing directory cannot be listed.
     pub fn check_access(&self) -> Result<(), MigrateError> {
         fs::read_dir(&self.data_dir).map_err(failed("read", &self.data_dir))?;
+        let has = |name| self.data_dir.join(name).exists();
+        if has(IDENTITY_FILE) && has(CHECKPOINT_DIR) && !has(MEMBER_DIR) {
+            let why = "it has a member's files, which belong in the subdirectory `member` of a \
+                data directory. Copy it to DIRECTORY/member, and name DIRECTORY instead";
+            return Err(failed("use", &self.data_dir)(io::Error::other(why)));
+        }
         for directory in [self.snap_dir(), self.log_dir.clone()] {
             if let Some(error) =
                 fs::read_dir(&directory).err().filter(|it| it.kind() != io::ErrorKind::NotFound)
