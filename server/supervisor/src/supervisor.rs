@@ -399,7 +399,9 @@ impl Supervisor {
         // The errors' own advice, to replace the member by hand, does not apply here.
         match result {
             Err(ServeError::Stopped(StopError::Removed { .. })) => {
-                tracing::info!("this member was removed from the cluster");
+                tracing::warn!(
+                    "this member was removed from the cluster, or a recovery replaced it"
+                );
             }
             Err(
                 ServeError::Stopped(StopError::Refused { fault, .. })

@@ -76,8 +76,8 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
         if listings.is_empty() {
             tracing::info!(
                 index = mark.index(),
-                "the backup's URL has no objects of this cluster: earlier states cannot be \
-                 restored from it"
+                "the backup's URL has no objects since this cluster's bootstrap or last recovery, \
+                 so a new timeline begins at this index"
             );
             return Start { directory: own, tail: None, uptime_ms: 0 };
         }

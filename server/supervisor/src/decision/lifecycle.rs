@@ -60,7 +60,7 @@ fn run(seen: &Observation, data: &Data) -> Result<Action, String> {
     }
     if data.is_rejected {
         seen.own_declaration()?;
-        return Err(format!("the cluster has rejected this member's data. {}", needs_quorum(seen)));
+        return Err(format!("the cluster has rejected this member's data. {}", prospect(seen)));
     }
     if seen.own.view.is_none() && is_copied(seen, data) {
         return Err(format!(
@@ -113,12 +113,23 @@ fn is_copied(seen: &Observation, data: &Data) -> bool {
         && !declared_hosts.any(|host| hosts.contains(&host))
 }
 
-fn needs_quorum(seen: &Observation) -> String {
-    format!(
-        "The leader will add this process as a new member. If the quorum is lost permanently, \
-         declare a recovery with a number above {}",
-        seen.spent_recovery()
-    )
+/// Describes what has to happen before this process can join as a new member.
+fn prospect(seen: &Observation) -> String {
+    let serving = || seen.contacts().filter(|peer| peer.has_quorum());
+    let omits_process = |peer: &&Status| {
+        peer.declaration.as_ref().is_some_and(|it| !it.contains(&seen.own.process.name))
+    };
+    if let Some(peer) = serving().find(omits_process) {
+        format!("{} serves, but its declaration lacks this process", peer.process.name)
+    } else if serving().next().is_some() {
+        "The leader will add this process as a new member".to_owned()
+    } else {
+        format!(
+            "No member reports a quorum. If the quorum is lost permanently, declare a recovery \
+             with a number above {}",
+            seen.spent_recovery()
+        )
+    }
 }
 
 fn join(seen: &Observation) -> Result<Action, String> {
@@ -143,7 +154,7 @@ fn join(seen: &Observation) -> Result<Action, String> {
         })
     };
     let action = seen.contacts().find_map(offer);
-    action.ok_or_else(|| format!("the cluster exists. {}", needs_quorum(seen)))
+    action.ok_or_else(|| format!("the cluster exists. {}", prospect(seen)))
 }
 
 fn bootstrap(seen: &Observation) -> Result<Action, String> {

@@ -61,8 +61,8 @@ pub(crate) fn warning(seen: &Observation) -> Option<String> {
         let refused = seen.own.recoveries.refused;
         if number <= refused {
             return Some(format!(
-                "recovery {number} was refused, and has changed nothing. Remove it from the \
-                 declaration, or give it a number above {refused}"
+                "recovery {number} was refused, so only the declared members apply. Remove it from \
+                 the declaration, or give it a number above {refused}"
             ));
         }
         return seen.unanimous().err().map(|why| format!("recovery {number} waits: {why}"));

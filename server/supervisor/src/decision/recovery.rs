@@ -176,7 +176,7 @@ pub(super) fn create_at(
     origin: Origin,
 ) -> Result<Action, String> {
     if creator != seen.own.process.name {
-        return Err(format!("{creator} is creating the cluster"));
+        return Err(format!("{creator} is creating the cluster, and logs any failure"));
     }
     let recovery = declaration.recovery.as_ref().map_or(0, |recovery| recovery.number);
     let mut replaced = History { recovery, ..History::default() };
