@@ -1,5 +1,6 @@
 //! Rollbacks that give one history two logs, because no member that could detect them is reachable.
 
+use std::future::pending;
 use std::rc::Rc;
 use std::slice::from_ref;
 
@@ -9,7 +10,9 @@ use tokio::time::{Instant, sleep};
 use super::recovery::{BOOTSTRAP_TIME, Recovery};
 use super::{OBSERVATION_TIME, await_rejection, declaration, partition, remove, start, stop};
 use crate::cluster::{LIVENESS_BOUND, RETRY_DELAY};
+use crate::coverage::Event;
 use crate::faults;
+use crate::plan::Feature;
 use crate::server::Server;
 
 /// The parts that the servers play in a fork.
@@ -60,11 +63,15 @@ impl Recovery {
             server.replace_data(Some(copy));
         }
         start(cluster, &majority).await;
-        self.grow_log("second").await;
-        if cluster.percent(50) {
+        let serves = tokio::select! {
+            biased;
+            () = self.grow_log("second") => true,
+            () = self.await_stall_by_damage(&copied[0]) => false,
+        };
+        if serves && cluster.percent(50) {
             self.kept.write_marker().await;
         }
-        let is_removed = cluster.percent(20);
+        let is_removed = serves && cluster.percent(20);
         if is_removed {
             let removal = remove(cluster, &intact[0]);
             cluster.report.within(LIVENESS_BOUND, "advice-works", "a removal", removal).await;
@@ -91,6 +98,20 @@ impl Recovery {
         for _ in 0..if self.cluster.percent(40) { 150 } else { 1 } {
             self.write_history(name).await;
         }
+    }
+
+    /// Returns, shortly before liveness is due, if values were damaged and `copy` does not serve.
+    ///
+    /// A leader sends no snapshot while an unreachable voter may have a value that it lacks. So a
+    /// majority that needs a snapshot cannot commit until the partition ends.
+    async fn await_stall_by_damage(&self, copy: &Server) {
+        if self.cluster.has_occurred(Event::Feature(Feature::DamagedValues)) {
+            sleep(LIVENESS_BOUND * 3 / 4).await;
+            if !self.cluster.serves(copy).await {
+                return;
+            }
+        }
+        pending::<()>().await;
     }
 
     /// Checks that `intact` serves no linearizable read from its own log under a leader that has
