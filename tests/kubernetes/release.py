@@ -103,8 +103,14 @@ class Release(Namespace):
     def delete(self, *ordinals, kill=False):
         """Deletes pods, and waits until they are gone. `kill` cuts the grace period short."""
         flags = ["--grace-period=1"] if kill else []
-        self.keep_logs()
-        self.kubectl("delete", "--timeout=90s", *flags, *(f"pod/{NAME}-{at}" for at in ordinals))
+
+        def uids():
+            return {pod["metadata"]["uid"] for at, pod in self.pods().items() if at in ordinals}
+
+        old = uids()
+        # kubectl's own wait can go on after a pod was replaced by one with the same name.
+        self.kubectl("delete", "--wait=false", *flags, *(f"pod/{NAME}-{at}" for at in ordinals))
+        wait("the pods to be deleted", lambda: not old & uids(), 90)
 
     def lose_volumes(self, *ordinals):
         self.kubectl("delete", "--wait=false", *(f"pvc/data-{NAME}-{at}" for at in ordinals))
