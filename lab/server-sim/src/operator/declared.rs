@@ -283,15 +283,12 @@ impl DeclaredOperator {
         start(cluster, &survivors[1..]).await;
         cluster.pause(6000).await;
         despite_faults(cluster, start(cluster, survivors)).await;
-        // Two survivors can form a quorum before they read the declaration. The second one then
-        // catches up, so either may be the one that keeps its id.
+        // Two survivors can form a quorum before they read the declaration. The others then catch
+        // up, so the recovery may continue from any server.
         let old = self.ids.borrow().clone();
         let kept_count = |ids: &[u64]| old.values().filter(|id| ids.contains(id)).count();
-        let new = self.await_members(|ids| kept_count(ids) <= 1).await;
-        let kept = survivors.iter().position(|it| old[&it.name()] == new[&it.name()]);
-        let mut replaced = servers.clone();
-        replaced.remove(kept.unwrap_or(0));
-        self.converge(&replaced).await;
+        self.await_members(|ids| kept_count(ids) <= 1).await;
+        self.converge(if survivor_count == 1 { lost } else { &servers }).await;
         recovery.end(checkers).await;
     }
 

@@ -69,6 +69,7 @@ impl DeclaredOperator {
             // The quorum may have removed the others, but must not have lost a write.
             let indexes = others.iter().map(|server| server.index);
             cluster.control_plane.replaceable.borrow_mut().extend(indexes);
+            cluster.control_plane.may_raise_level_early.set(true);
         }
         self.correct_copies().await;
     }
