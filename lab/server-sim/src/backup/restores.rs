@@ -9,7 +9,7 @@ use super::history::Head;
 use super::view::{Restored, View};
 use super::{Backup, SHORT_RETENTION};
 use crate::coverage::Event;
-use crate::plan::{Feature, Mistake, Step};
+use crate::plan::{Disaster, Feature, Mistake, Step};
 
 /// The allowed error in the timestamp of a backed-up log entry, in microseconds. The timestamp is
 /// derived from two clocks, which are not read at the same instant.
@@ -52,9 +52,11 @@ impl Backup {
 
     /// Checks that the backup does not hold two diverging Raft logs under the same id, `timeline`.
     /// A cluster that was rolled back must switch to a new id. Divergence is tolerated in runs with
-    /// an unreliable or misconfigured bucket, or with a cloned member.
+    /// an unreliable or misconfigured bucket, or in which two leaders can upload at once.
     fn check_fork(&self, view: &View<'_>, timeline: Timeline) {
+        let forks = [Disaster::Split, Disaster::MajorityRolledBack].map(Step::Disaster);
         let may_fork = self.cluster.has_occurred(Event::Mistake(Mistake::CopyToSpare))
+            || self.cluster.plan.steps.iter().any(|step| forks.contains(step))
             || self.has_any(&[
                 Feature::BucketFlaky,
                 Feature::BucketTearing,
