@@ -10,6 +10,7 @@ use std::io;
 use std::time::Duration;
 
 use tenure_disk::{AnyDisk, Disk, lacks_space};
+use tenure_net::ReasonThrottle;
 use tenure_replica::{
     ApplyDone, ApplyJob, CheckpointDone, CheckpointJob, CheckpointOutcome, CheckpointWorker,
     Garbage, Identity, IdentityError, LogDone, LogJob, LogWorker, MemberRecord, StateMachine,
@@ -256,6 +257,7 @@ async fn run_checkpoints<M: StateMachine>(
     host: Host,
     metrics: Metrics,
 ) -> Result<(), String> {
+    let mut failures = ReasonThrottle::default();
     while let Some(job) = queue.recv().await {
         let started = Instant::now();
         host.disk_latency().await;
@@ -263,7 +265,11 @@ async fn run_checkpoints<M: StateMachine>(
         if let CheckpointDone::Taken { .. } = outcome.done {
             metrics.snapshot_seconds.observe(started.elapsed().as_secs_f64());
         }
-        log_failure(&outcome.done);
+        if let Some(failure) = failure_of(&outcome.done)
+            && let Some(times) = failures.record(failure.clone())
+        {
+            tracing::warn!(times, "{failure}");
+        }
         if returns.send(Returned::Checkpoint(outcome)).is_err() {
             break;
         }
@@ -271,18 +277,18 @@ async fn run_checkpoints<M: StateMachine>(
     Ok(())
 }
 
-/// Logs a warning if a checkpoint job has failed in a way that does not stop the member.
-fn log_failure(done: &CheckpointDone) {
+/// Returns the warning for a checkpoint job that has failed in a way that does not stop the member.
+fn failure_of(done: &CheckpointDone) -> Option<String> {
     match done {
         CheckpointDone::NotTaken { why, .. } => {
-            tracing::warn!("no disk space for a checkpoint; will retry: {why}");
+            Some(format!("no disk space for a checkpoint; will retry: {why}"))
         }
         CheckpointDone::NotKept { why, .. } => {
-            tracing::warn!("no disk space for the leader's snapshot: {why}");
+            Some(format!("no disk space for the leader's snapshot: {why}"))
         }
         CheckpointDone::Unavailable { unreadable: Some(why), .. }
         | CheckpointDone::Scrubbed { damage: Some(why), .. } => {
-            tracing::warn!("cannot read a checkpoint; will rewrite it: {why}");
+            Some(format!("cannot read a checkpoint; will rewrite it: {why}"))
         }
         CheckpointDone::Taken { .. }
         | CheckpointDone::Loaded { .. }
@@ -293,7 +299,7 @@ fn log_failure(done: &CheckpointDone) {
         | CheckpointDone::CannotFollow { .. }
         | CheckpointDone::Scrubbed { damage: None, .. }
         | CheckpointDone::RepairServed { .. }
-        | CheckpointDone::Reserved { .. } => {}
+        | CheckpointDone::Reserved { .. } => None,
     }
 }
 
