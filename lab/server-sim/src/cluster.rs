@@ -68,6 +68,8 @@ pub(crate) struct Cluster {
     /// The number of times that all members were rolled back to older copies of their data
     /// directories.
     pub(crate) rollbacks: Cell<u32>,
+    /// Whether both sides of a fork have run at the same time, each possibly with a leader.
+    pub(crate) has_run_both_forks: Cell<bool>,
     pub(crate) events: RefCell<BTreeSet<Event>>,
     /// Whether the run is ending, which tells the clients and faults that last for the whole run to
     /// stop.
@@ -179,6 +181,7 @@ impl Cluster {
             recoveries: 0.into(),
             forced_clusters: 0.into(),
             rollbacks: 0.into(),
+            has_run_both_forks: false.into(),
             events: RefCell::default(),
             is_over: false.into(),
             random: random.into(),

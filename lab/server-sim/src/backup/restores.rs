@@ -9,7 +9,7 @@ use super::history::Head;
 use super::view::{Restored, View};
 use super::{Backup, SHORT_RETENTION};
 use crate::coverage::Event;
-use crate::plan::{Disaster, Feature, Mistake, Step};
+use crate::plan::{Feature, Mistake, Step};
 
 /// The allowed error in the timestamp of a backed-up log entry, in microseconds. The timestamp is
 /// derived from two clocks, which are not read at the same instant.
@@ -54,9 +54,8 @@ impl Backup {
     /// A cluster that was rolled back must switch to a new id. Divergence is tolerated in runs with
     /// an unreliable or misconfigured bucket, or in which two leaders can upload at once.
     fn check_fork(&self, view: &View<'_>, timeline: Timeline) {
-        let forks = [Disaster::Split, Disaster::MajorityRolledBack].map(Step::Disaster);
         let may_fork = self.cluster.has_occurred(Event::Mistake(Mistake::CopyToSpare))
-            || self.cluster.plan.steps.iter().any(|step| forks.contains(step))
+            || self.cluster.has_run_both_forks.get()
             || self.has_any(&[
                 Feature::BucketFlaky,
                 Feature::BucketTearing,

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::recovery::{BOOTSTRAP_TIME, Recovery};
 use super::{OBSERVATION_TIME, await_rejection, declaration, partition, remove, start, stop};
+use crate::clients::scrape;
 use crate::cluster::{LIVENESS_BOUND, RETRY_DELAY};
 use crate::coverage::Event;
 use crate::faults;
@@ -54,6 +55,8 @@ impl Recovery {
         partition(cluster, intact, &majority);
         if cluster.percent(50) {
             stop(intact).await;
+        } else {
+            cluster.has_run_both_forks.set(true);
         }
         stop(copied).await;
         for server in intact {
@@ -66,7 +69,7 @@ impl Recovery {
         let serves = tokio::select! {
             biased;
             () = self.grow_log("second") => true,
-            () = self.await_stall_by_damage(&copied[0]) => false,
+            () = self.await_stall_by_damage(&majority) => false,
         };
         if serves && cluster.percent(50) {
             self.kept.write_marker().await;
@@ -100,18 +103,39 @@ impl Recovery {
         }
     }
 
-    /// Returns, shortly before liveness is due, if values were damaged and `copy` does not serve.
+    /// Returns, shortly before liveness is due, if values were damaged and a member of `majority`
+    /// lacks entries that its leader has compacted.
     ///
     /// A leader sends no snapshot while an unreachable voter may have a value that it lacks. So a
     /// majority that needs a snapshot cannot commit until the partition ends.
-    async fn await_stall_by_damage(&self, copy: &Server) {
+    async fn await_stall_by_damage(&self, majority: &[Rc<Server>]) {
         if self.cluster.has_occurred(Event::Feature(Feature::DamagedValues)) {
             sleep(LIVENESS_BOUND * 3 / 4).await;
-            if !self.cluster.serves(copy).await {
+            if self.awaits_snapshot(majority).await == Some(true) {
                 return;
             }
         }
         pending::<()>().await;
+    }
+
+    /// Whether `servers` agree on a leader, and one of them is too far behind for its log.
+    async fn awaits_snapshot(&self, servers: &[Rc<Server>]) -> Option<bool> {
+        let mut applied = Vec::new();
+        let mut of_leader = None;
+        for server in servers {
+            // Unlike a status request, this needs no token, and so no quorum.
+            let samples = scrape(&self.cluster, server.index).await?;
+            let metric = |name: &str| samples.get(name).map(|&value| value as u64);
+            let index = metric("etcd_server_proposals_applied_total")?;
+            if metric("etcd_server_has_leader")? == 0 {
+                return Some(false);
+            }
+            if metric("etcd_server_is_leader")? == 1 {
+                of_leader = Some(index.saturating_sub(server.config().snapshot_catchup_entries));
+            }
+            applied.push(index);
+        }
+        Some(applied.into_iter().min()? < of_leader?)
     }
 
     /// Checks that `intact` serves no linearizable read from its own log under a leader that has
