@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::plan::{Bootstrap, Disaster, Fault, Feature, Mistake, Operation};
+use crate::plan::{Bootstrap, Disaster, Fault, Feature, Mistake, Operation, Plan, Step};
 
 /// A feature, fault or other choice that a seed can draw. A run records the event when it takes
 /// effect, not when it is planned.
@@ -17,6 +17,20 @@ pub(crate) enum Event {
     Disaster(Disaster),
     Declared(Operation),
     Fault(Fault),
+}
+
+impl Event {
+    fn is_planned_by(self, plan: &Plan) -> bool {
+        match self {
+            Event::SingleMember => plan.members == 1,
+            Event::Bootstrap(bootstrap) => plan.bootstrap == bootstrap,
+            Event::Feature(feature) => plan.has(feature),
+            Event::Mistake(mistake) => plan.steps.contains(&Step::Mistake(mistake)),
+            Event::Disaster(disaster) => plan.steps.contains(&Step::Disaster(disaster)),
+            Event::Declared(operation) => plan.steps.contains(&Step::Declared(operation)),
+            Event::Fault(fault) => plan.faults.contains(&fault),
+        }
+    }
 }
 
 /// The pairs of events, such as features and faults, that have occurred together in at least one
@@ -42,6 +56,11 @@ impl Coverage {
     /// Adds the pairs of features and faults that have occurred together in the runs of `other`.
     pub fn merge(&mut self, other: &Coverage) {
         self.0.extend(&other.0);
+    }
+
+    /// Whether the two halves of `missing` have by now occurred together.
+    pub fn contains(&self, missing: &MissingPair) -> bool {
+        self.0.contains(&missing.pair)
     }
 
     /// Returns the pairs of features, faults and other choices that have not occurred together in
@@ -74,6 +93,13 @@ fn reason(pair: (Event, Event)) -> Option<&'static str> {
     }
     matches!(pair, (Event::Bootstrap(_), Event::Bootstrap(_)))
         .then_some("a cluster begins only once")
+}
+
+impl MissingPair {
+    /// Whether `plan` has drawn both halves of the pair. They may still not take effect in its run.
+    pub fn is_planned_by(&self, plan: &Plan) -> bool {
+        self.pair.0.is_planned_by(plan) && self.pair.1.is_planned_by(plan)
+    }
 }
 
 impl fmt::Display for MissingPair {

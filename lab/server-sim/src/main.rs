@@ -34,8 +34,8 @@ struct Arguments {
     /// Play each seed twice, and fail if the two runs differ
     #[arg(long)]
     twice: bool,
-    /// List the pairs of features and faults that never occurred together; fail if one has no
-    /// reason
+    /// Also play later seeds with the pairs of features and faults that have not occurred together;
+    /// fail if a pair remains without a reason
     #[arg(long)]
     pairs: bool,
     /// Print the plan, and the log of the servers, the faults and the operator
@@ -87,14 +87,36 @@ fn main() -> ExitCode {
         simulated_ms.into_inner() / 1000,
         began.elapsed().as_secs_f64()
     );
-    let mut is_covered = true;
-    if arguments.pairs {
-        for pair in coverage.into_inner().expect("no thread panics").missing() {
-            println!("never together: {pair}");
-            is_covered &= pair.reason.is_some();
+    let coverage = coverage.into_inner().expect("no thread panics");
+    let is_covered = !arguments.pairs || cover_pairs(coverage, &arguments);
+    if failed == 0 && played > 0 && is_covered { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Plays the next seeds whose plans have a pair that `coverage` lacks, and prints the pairs that
+/// remain. Returns whether those seeds pass, and each remaining pair has a reason.
+///
+/// Only one in thousands of seeds draws two given steps of the operator, so consecutive seeds would
+/// take a day to cover all pairs.
+fn cover_pairs(mut coverage: Coverage, arguments: &Arguments) -> bool {
+    const MAX_PLANS: usize = 1_000_000;
+    const MAX_RUNS: usize = 30;
+    let mut has_passed = true;
+    for pair in coverage.missing().into_iter().filter(|pair| pair.reason.is_none()) {
+        let plans = (arguments.from + arguments.seeds..).take(MAX_PLANS).map(Plan::from_seed);
+        let mut plans = plans.filter(|plan| pair.is_planned_by(plan)).take(MAX_RUNS);
+        while !coverage.contains(&pair)
+            && let Some(plan) = plans.next()
+        {
+            let (outcome, is_ok) = check(&plan, arguments);
+            coverage.merge(&outcome.coverage);
+            has_passed &= is_ok;
         }
     }
-    if failed == 0 && played > 0 && is_covered { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    for pair in coverage.missing() {
+        println!("never together: {pair}");
+        has_passed &= pair.reason.is_some();
+    }
+    has_passed
 }
 
 /// Runs a plan, and prints the reason if it fails. Returns the outcome, and whether the plan

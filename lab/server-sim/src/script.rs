@@ -114,11 +114,9 @@ async fn bootstrap(
     if plan.members == 1 {
         cluster.note(Event::SingleMember);
     }
-    if plan.has(Feature::DifferingSnapshots) {
-        cluster.note(Event::Feature(Feature::DifferingSnapshots));
-    }
-    if plan.has(Feature::OneWayLinks) {
-        cluster.note(Event::Feature(Feature::OneWayLinks));
+    // These are settings, which take effect with the first start.
+    for feature in [Feature::DifferingSnapshots, Feature::OneWayLinks, Feature::EarlyCommit] {
+        cluster.uses(feature);
     }
     if plan.bootstrap == Bootstrap::WithSecondCluster {
         during_disaster(cluster, recovery.bootstrap_two_clusters()).await;
