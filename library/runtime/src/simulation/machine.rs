@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_disk::{Crash, MemoryDisk};
+use tokio::time::Instant;
 
 use super::process::Process;
-use super::world::{Filter, LinkFault, MachineState, World, sorted};
+use super::world::{Filter, LimitedLink, LinkFault, LinkLimits, MachineState, World, sorted};
 
 /// A simulated network of machines. Clones refer to the same network.
 #[derive(Clone)]
@@ -66,6 +67,18 @@ impl SimulatedWorld {
             Some(fault) => state.link_faults.insert(ends, fault),
             None => state.link_faults.remove(&ends),
         });
+    }
+
+    /// Sets the limits of the link from `from` to `to`. The opposite direction has its own, and
+    /// [`Self::heal`] keeps both.
+    pub fn set_link_limits(&self, from: &Machine, to: &Machine, limits: LinkLimits) {
+        let link = LimitedLink { limits, idle_at: Instant::now() };
+        self.0.change(|state| state.links.insert([from.address, to.address], link));
+    }
+
+    /// Removes the limits of all links.
+    pub fn clear_link_limits(&self) {
+        self.0.change(|state| state.links.clear());
     }
 
     /// Heals all network partitions.

@@ -15,4 +15,4 @@ pub use tenure_disk::{Crash, MemoryDisk};
 
 pub use self::machine::{DirectoryCopy, Machine, SimulatedWorld};
 pub(crate) use self::process::Process;
-pub use self::world::{Filter, LinkFault};
+pub use self::world::{Filter, LinkFault, LinkLimits};

@@ -15,7 +15,7 @@ use tenure_disk::MemoryDisk;
 use tenure_net::Url;
 use tenure_net::socket::{self, RemoteAddr, Socket, SocketListener};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::world::{Filter, LinkFault, State, World};
@@ -24,6 +24,10 @@ use super::world::{Filter, LinkFault, State, World};
 const EPOCH: Duration = Duration::from_hours(500_000);
 const SOCKET_BUFFER_BYTES: usize = 32 << 10;
 const MAX_PACKET_BYTES: usize = 16 << 10;
+/// The packet size on a link with limited bandwidth, so that large messages arrive gradually.
+const SLOW_PACKET_BYTES: usize = 1448;
+/// The queueing delay that one connection can cause on a link with limited bandwidth.
+const QUEUE_TIME: Duration = Duration::from_millis(250);
 /// The time after which a connection breaks if packets cannot pass between its machines.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -160,7 +164,9 @@ impl Process {
             return Err(ErrorKind::ConnectionRefused.into());
         }
         let epochs = ends.map(|end| epoch(&mut state, end));
-        tokio::spawn(Connection { world: self.world.clone(), ends, epochs }.run(near, far));
+        let connection =
+            Connection { world: self.world.clone(), ends, epochs, timed_out: Notify::new() };
+        tokio::spawn(connection.run(near, far));
         Ok(socket::other(client))
     }
 }
@@ -177,6 +183,8 @@ struct Connection {
     world: Arc<World>,
     ends: [IpAddr; 2],
     epochs: [u64; 2],
+    /// Notified when one end gives up on a packet that is too large for the link.
+    timed_out: Notify,
 }
 
 impl Connection {
@@ -187,6 +195,7 @@ impl Connection {
         tokio::select! {
             biased;
             () = self.broken() => {}
+            () = self.timed_out.notified() => {}
             _ = async {
                 tokio::join!(
                     self.carry([client, server], from_near, to_far),
@@ -217,16 +226,33 @@ impl Connection {
     /// stream. Cancel safe.
     async fn next_packet(
         &self,
+        direction: [IpAddr; 2],
         from: &mut ReadHalf<DuplexStream>,
     ) -> io::Result<(Instant, Vec<u8>)> {
+        let is_slow = self.world.lock().limits(direction).bytes_per_s.is_some();
         // Occasionally send a short packet, so that frames are split at arbitrary bytes.
         let max_bytes = match self.world.lock().random.u64(..1024) {
             short @ 1..32 => short,
+            _ if is_slow => SLOW_PACKET_BYTES as u64,
             _ => MAX_PACKET_BYTES as u64,
         };
         let mut packet = Vec::with_capacity(MAX_PACKET_BYTES);
         from.take(max_bytes).read_buf(&mut packet).await?;
-        Ok((Instant::now() + self.world.lock().latency(self.ends), packet))
+        let mut state = self.world.lock();
+        Ok((state.transmit(direction, packet.len()) + state.latency(self.ends), packet))
+    }
+
+    /// Returns the number of bytes that may follow a packet before that packet has arrived.
+    fn window_bytes(&self, direction: [IpAddr; 2]) -> usize {
+        let mut state = self.world.lock();
+        let delay = state.link_delay(self.ends);
+        match state.limits(direction).bytes_per_s {
+            Some(rate) => rate.get() as usize * (delay + QUEUE_TIME).as_millis() as usize / 1000,
+            None if delay.is_zero() => 0,
+            // If each packet waited for the one before it, its latency would be up to twice the
+            // delay.
+            None => usize::MAX,
+        }
     }
 
     /// Forwards packets in one direction, until the sender closes its end.
@@ -237,22 +263,29 @@ impl Connection {
         mut to: WriteHalf<DuplexStream>,
     ) -> io::Result<()> {
         const MAX_IN_FLIGHT: usize = 64;
-        let mut in_flight = VecDeque::new();
+        let mut in_flight = VecDeque::<(Instant, Vec<u8>)>::new();
         loop {
             let (arrival, packet) = match in_flight.pop_front() {
                 Some(next) => next,
-                None => self.next_packet(&mut from).await?,
+                None => self.next_packet(direction, &mut from).await?,
             };
-            // A long link carries many packets at once. If each waited for the one before it, its
-            // latency would be up to twice the delay.
-            let is_long = !self.world.lock().link_delay(self.ends).is_zero();
-            while is_long
+            let window_bytes = self.window_bytes(direction);
+            while in_flight.iter().map(|(_, it)| it.len()).sum::<usize>() < window_bytes
                 && in_flight.len() < MAX_IN_FLIGHT
-                && let Ok(next) = timeout_at(arrival, self.next_packet(&mut from)).await
+                && let Ok(next) = timeout_at(arrival, self.next_packet(direction, &mut from)).await
             {
                 in_flight.push_back(next?);
             }
             sleep_until(arrival).await;
+            let fits = |state: &mut State| {
+                state.limits(direction).max_packet_bytes.is_none_or(|max| packet.len() <= max)
+            };
+            if !fits(&mut self.world.lock())
+                && timeout(SILENCE_TIMEOUT, self.world.until(fits)).await.is_err()
+            {
+                self.timed_out.notify_one();
+                return Err(ErrorKind::TimedOut.into());
+            }
             let is_stalled =
                 |state: &State| state.link_faults.get(&direction) == Some(&LinkFault::Stalled);
             self.world.until(|state| state.is_linked(self.ends) && !is_stalled(state)).await;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -28,6 +29,8 @@ pub(super) struct State {
     pub(super) firewall: BTreeMap<[IpAddr; 2], Filter>,
     /// The lasting faults of links, by sender and receiver.
     pub(super) link_faults: BTreeMap<[IpAddr; 2], LinkFault>,
+    /// The links that have limits, by sender and receiver.
+    pub(super) links: BTreeMap<[IpAddr; 2], LimitedLink>,
     trace: DefaultHasher,
 }
 
@@ -50,6 +53,24 @@ pub enum LinkFault {
     /// Data is held back in this direction only, as by a hung proxy. Connections can be opened, and
     /// TCP does not time out.
     Stalled,
+}
+
+/// The limits of the link from one machine to another. By default there are none.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct LinkLimits {
+    /// The bandwidth, in bytes per second. All connections share one FIFO queue, which a busy
+    /// connection fills with a quarter of a second of data.
+    pub bytes_per_s: Option<NonZeroU64>,
+    /// The size above which packets are silently dropped, as by an MTU black hole. A connection
+    /// that writes more at once stalls, and breaks after 3 s.
+    pub max_packet_bytes: Option<usize>,
+}
+
+/// One direction of a link that has limits.
+pub(super) struct LimitedLink {
+    pub(super) limits: LinkLimits,
+    /// The time at which the last queued packet has been transmitted.
+    pub(super) idle_at: Instant,
 }
 
 #[derive(Default)]
@@ -79,6 +100,7 @@ impl World {
             machines: BTreeMap::new(),
             cuts: BTreeSet::new(),
             link_faults: BTreeMap::new(),
+            links: BTreeMap::new(),
             firewall: BTreeMap::new(),
             trace: DefaultHasher::new(),
         };
@@ -133,6 +155,22 @@ impl State {
         [[first, second], [second, first]]
             .iter()
             .any(|way| self.link_faults.get(way) == Some(&fault))
+    }
+
+    pub(super) fn limits(&self, direction: [IpAddr; 2]) -> LinkLimits {
+        self.links.get(&direction).map(|link| link.limits).unwrap_or_default()
+    }
+
+    /// Queues a packet with a payload of `bytes`, and returns the time at which it has left.
+    pub(super) fn transmit(&mut self, direction: [IpAddr; 2], bytes: usize) -> Instant {
+        /// The size of the headers of IP and TCP, with timestamps.
+        const HEADER_BYTES: u64 = 52;
+        let now = Instant::now();
+        let Some(link) = self.links.get_mut(&direction) else { return now };
+        let Some(rate) = link.limits.bytes_per_s else { return now };
+        let duration = Duration::from_micros((HEADER_BYTES + bytes as u64) * 1_000_000 / rate);
+        link.idle_at = link.idle_at.max(now) + duration;
+        link.idle_at
     }
 
     /// The fixed part of the latency between two machines.
