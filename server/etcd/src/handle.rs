@@ -48,8 +48,9 @@ impl Handle {
     }
 
     /// Returns this member's current state, after checking in that state that the caller has the
-    /// role `root`.
+    /// role `root`. On the leader it includes all acknowledged writes, which backup tools expect.
     pub(crate) async fn state_for_root(&self) -> Result<(Snapshot, Responder), Status> {
+        self.service.await_announced().await;
         let (state, responder) = self.state().await?;
         self.permit(&state, Access::Root)?;
         Ok((state, responder))

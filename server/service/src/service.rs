@@ -12,6 +12,7 @@ use tenure_store::{
     SessionCommand, Snapshot, Users,
 };
 use tokio::sync::{mpsc, watch};
+use tokio::time::{Duration, timeout};
 
 use crate::admission::blocking_pool::BlockingPool;
 use crate::admission::connections::Connections;
@@ -365,6 +366,16 @@ impl Service {
             state
         };
         Ok(self.shared.member.inspect(publish).await?.ok_or(Failure::NotCaughtUp)?)
+    }
+
+    /// Waits until this member, if it leads, has applied the writes that its followers may already
+    /// have acknowledged by early commit. The wait is bounded, because the quorum may be lost.
+    pub async fn await_announced(&self) {
+        const MAX_WAIT: Duration = Duration::from_secs(2);
+        let member = self.member();
+        if let Ok(index) = member.inspect(|replica| replica.node().announced_index()).await {
+            let _ = timeout(MAX_WAIT, member.wait_applied(index)).await;
+        }
     }
 
     /// Returns this member's status. The status comes from the event loop, so a response also shows

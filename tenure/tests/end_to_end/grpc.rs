@@ -10,6 +10,8 @@ use http::{HeaderMap, Request, Response};
 use prost::Message;
 use tenure_api::pb::etcdserverpb::kv_client::KvClient;
 use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest};
+use tenure_runtime::simulation::LinkLimits;
+use tenure_server::EarlyCommit;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 use tonic::codec::CompressionEncoding;
@@ -18,6 +20,7 @@ use tonic::{Code, Status};
 use crate::TIME_LIMIT;
 use crate::client::stream_channel;
 use crate::cluster::Cluster;
+use crate::in_process;
 use crate::in_process::dial;
 
 /// An encoded `RangeRequest` for the key `k`.
@@ -231,6 +234,23 @@ async fn the_hash_of_a_compaction_is_remembered_until_the_member_stops() {
     let (hash, compact_revision) = cluster.members[0].client().hash_kv(4).await.expect("a hash");
     assert_eq!(compact_revision, 4, "it is gone");
     assert_ne!(hash, remembered.0);
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn the_leader_hashes_a_write_that_a_follower_has_committed_before_it() {
+    let cluster = Cluster::in_process(3, |it| it.early_commit = EarlyCommit::Always).await;
+    let position = cluster.leader().await;
+    let [leader, first, second] = [0, 1, 2].map(|step| &cluster.members[(position + step) % 3]);
+    let (network, to) = in_process::machine(leader.client_port);
+    for follower in [first, second] {
+        // An acknowledgement now takes longer than the client's next request.
+        let limits = LinkLimits { bytes_per_s: 3000.try_into().ok(), ..LinkLimits::default() };
+        network.set_link_limits(&in_process::machine(follower.client_port).1, &to, limits);
+    }
+    for revision in 2..7 {
+        first.client().put("k", "v").await.expect("a put");
+        leader.client().hash_kv(revision).await.expect("the leader has the revision");
+    }
 }
 
 /// Calls the method at `path` with an empty message and no metadata, and returns the status.

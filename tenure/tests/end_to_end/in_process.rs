@@ -65,6 +65,11 @@ fn address(port: u16) -> Ipv4Addr {
     }
 }
 
+/// Returns the simulated network, and the machine that has `port`.
+pub(crate) fn machine(port: u16) -> (SimulatedWorld, Machine) {
+    with_world(|world| (world.simulation.clone(), world.simulation.machine(address(port))))
+}
+
 /// Connects to `port`, which is on a simulated machine if it is below 1024, and otherwise on
 /// localhost.
 pub(crate) async fn dial(port: u16) -> io::Result<Socket> {

@@ -1,7 +1,7 @@
 //! The leader's part of early commit: announcing how far its log is durable.
 
 use crate::replication::leading::Leading;
-use crate::replication::progress::ProgressState;
+use crate::replication::progress::Progress;
 use crate::{Index, Message, Node, Time};
 
 impl Node {
@@ -33,13 +33,14 @@ impl Leading<'_> {
         if !self.has_early_commit || durable <= known {
             return;
         }
-        // Reads wait for the announced entries, and should not wait for a follower to catch up.
-        let sent = self.leader.reached_by_quorum(self.configuration(), self.id, durable, |it| {
-            match it.state {
-                ProgressState::Replicate { .. } => it.next_index.previous(),
-                ProgressState::Probe { .. } | ProgressState::Snapshot(_) => it.match_index,
-            }
-        });
+        // Reads wait for the announced entries, and should wait neither for a follower to catch up,
+        // nor for a queue on a slow link.
+        let sent = self.leader.reached_by_quorum(
+            self.configuration(),
+            self.id,
+            durable,
+            Progress::expected_index,
+        );
         let index = durable.min(sent);
         if index > known {
             self.leader.announced_index = index;

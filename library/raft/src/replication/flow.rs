@@ -45,6 +45,8 @@ const PERIOD_US: u64 = 1_000_000;
 /// The length of one period over which the shortest round-trip time to a follower is measured, in
 /// microseconds. A measured time is remembered for one to two periods.
 const ROUND_TRIP_PERIOD_US: u64 = 30_000_000;
+/// The bytes in flight that always count as a short queue: an eighth of a second at 1 Mbit/s.
+const MIN_SHORT_QUEUE_BYTES: u64 = 16 << 10;
 
 /// The send time of an append, and how much the follower had acknowledged by then. When the append
 /// is acknowledged, the delivery rate and the round-trip time are computed from these values.
@@ -88,6 +90,9 @@ pub(crate) struct Flow {
     delivered_at: Time,
     /// The highest recent delivery rate, in bytes per second.
     rate: WindowedExtreme,
+    /// The delivery rate that the link has shown most recently, in bytes per second.
+    latest_rate: u64,
+    latest_rate_at: Time,
     round_trip_us: WindowedExtreme,
     /// Whether sending is held up by the limit on data in flight, rather than by a lack of entries.
     is_limited: bool,
@@ -127,7 +132,14 @@ impl Flow {
         self.count_round_trip(now, round_trip_us);
         let sample_bytes = self.delivered_bytes - newest.delivered_bytes;
         let rate = u128::from(sample_bytes) * 1_000_000 / u128::from(elapsed_us);
-        self.count_rate(now, u64::try_from(rate).unwrap_or(u64::MAX));
+        let rate = u64::try_from(rate).unwrap_or(u64::MAX);
+        self.count_rate(now, rate);
+        // A prompt acknowledgement shows only a lower bound on the rate.
+        let is_slow = round_trip_us > QUEUE_US.max(2 * self.round_trip_us());
+        if is_slow || rate >= self.latest_rate || now.since_us(self.latest_rate_at) >= PERIOD_US {
+            self.latest_rate = rate;
+            self.latest_rate_at = now;
+        }
     }
 
     fn count_round_trip(&mut self, now: Time, sample_us: u64) {
@@ -175,12 +187,22 @@ impl Flow {
         known.before.into_iter().chain(known.now).min().unwrap_or(0)
     }
 
+    /// Whether `bytes` in flight will be acknowledged soon, at the latest delivery rate.
+    pub(crate) fn delivers_soon(&self, bytes: usize) -> bool {
+        bytes as u64 <= self.short_queue_bytes(self.latest_rate).max(MIN_SHORT_QUEUE_BYTES)
+    }
+
+    /// The bytes that are delivered at `rate` in two round trips, or in `QUEUE_US` if that is more.
+    fn short_queue_bytes(&self, rate: u64) -> u64 {
+        rate.saturating_mul(QUEUE_US.max(2 * self.round_trip_us())) / 1_000_000
+    }
+
     /// The size of the window: the number of bytes that may be in flight, at most `max_bytes`.
     pub(crate) fn window_bytes(&self, max_bytes: usize) -> usize {
         let Some(rate) = self.rate.before.max(self.rate.now) else {
             return INITIAL_WINDOW_BYTES.min(max_bytes);
         };
-        let bytes = rate.saturating_mul(QUEUE_US.max(2 * self.round_trip_us())) / 1_000_000;
+        let bytes = self.short_queue_bytes(rate);
         usize::try_from(bytes).unwrap_or(usize::MAX).max(MIN_WINDOW_BYTES).min(max_bytes)
     }
 
@@ -260,6 +282,17 @@ mod tests {
             let full_at =
                 |is_behind| (0..1024).find(|mib| !flow.has_space(mib << 20, 1 << 30, is_behind));
             assert_eq!([false, true].map(full_at), [Some(usual_mib), Some(behind_mib)]);
+        }
+    }
+
+    #[test]
+    fn a_short_queue_is_measured_at_the_latest_rate() {
+        let mut flow = Flow::default();
+        assert!(flow.delivers_soon(10_000) && !flow.delivers_soon(1_000_000));
+        for (at_us, takes_us, is_soon) in [(0, 20_000, true), (50_000, 8_000_000, false)] {
+            let sample = flow.sent(Time(at_us), true);
+            flow.delivered(Time(at_us + takes_us), 1_000_000, sample);
+            assert_eq!(flow.delivers_soon(1_000_000), is_soon);
         }
     }
 

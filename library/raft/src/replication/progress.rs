@@ -205,6 +205,15 @@ impl Progress {
         self.match_index > Index(0) && now.since_us(self.last_heard) < limit_us
     }
 
+    /// The last index that the follower has acknowledged, or is expected to acknowledge soon.
+    pub(crate) fn expected_index(&self) -> Index {
+        let is_streaming = matches!(
+            &self.state,
+            ProgressState::Replicate { inflights, .. } if self.flow.delivers_soon(inflights.bytes)
+        );
+        if is_streaming { self.next_index.previous() } else { self.match_index }
+    }
+
     /// The start time of the pending read of log entries for the follower, if there is one.
     pub(crate) fn loading_since(&self) -> Option<Time> {
         match self.loading {
