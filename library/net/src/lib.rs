@@ -5,6 +5,7 @@
 #![warn(missing_docs)]
 
 mod connection_limiter;
+mod delay_control;
 pub mod dns;
 mod listener;
 mod log_throttle;
@@ -17,6 +18,7 @@ mod tls_settings;
 mod url;
 
 pub use connection_limiter::{ConnectionLimiter, ConnectionSlot};
+pub use delay_control::{DelayControl, DelaySample};
 pub use listener::Listener;
 pub use log_throttle::{LogThrottle, ReasonThrottle};
 pub use url::{Url, UrlError};

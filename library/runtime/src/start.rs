@@ -167,8 +167,10 @@ impl<M: StateMachine> Recovered<M> {
         let bulk = host.executor(Work::Bulk, BULK_THREAD)?;
         let (publish_leadership, leadership) = watch::channel(Leadership::default());
         let (publish_member_list, member_list) = watch::channel(MemberList::from_replica(&replica));
-        let (urgent_mesh, urgent_tunnels) = Mesh::new(identity.member_id, options.peer_relay);
-        let (bulk_mesh, bulk_tunnels) = Mesh::new(identity.member_id, options.peer_relay);
+        let (urgent_mesh, urgent_tunnels) =
+            Mesh::new(identity.member_id, Lane::Urgent, options.peer_relay);
+        let (bulk_mesh, bulk_tunnels) =
+            Mesh::new(identity.member_id, Lane::Bulk, options.peer_relay);
         let transport = Arc::new(TransportContext {
             host: host.clone(),
             inputs: inputs.clone(),

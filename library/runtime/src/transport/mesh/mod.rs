@@ -2,17 +2,18 @@
 //! provides tunnels through them.
 //!
 //! Only direct connections are part of the mesh, so a path has at most one relay. The mesh does not
-//! know sockets, time, or what a tunnel carries: the tasks of the connections drive it, through an
+//! know sockets, or what a tunnel carries: the tasks of the connections drive it, through an
 //! [`Outlet`] or an [`Inlet`].
 
 mod links;
 mod router;
 mod tunnel;
+mod window;
 
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use tenure_peer::{RelayFrame, encode_relay_frame};
+use tenure_peer::{Lane, RelayFrame, encode_relay_frame};
 use tenure_raft::NodeId;
 use tokio::sync::{mpsc, watch};
 
@@ -36,9 +37,13 @@ pub(crate) struct Mesh {
 impl Mesh {
     /// Creates a mesh, and the queue of the tunnels that peers open, whose number the mesh limits.
     /// If it is not enabled, it has no links.
-    pub(crate) fn new(own_id: NodeId, is_enabled: bool) -> (Mesh, mpsc::UnboundedReceiver<Tunnel>) {
+    pub(crate) fn new(
+        own_id: NodeId,
+        lane: Lane,
+        is_enabled: bool,
+    ) -> (Mesh, mpsc::UnboundedReceiver<Tunnel>) {
         let (opened, tunnels) = mpsc::unbounded_channel();
-        (Mesh { router: SharedRouter::new(own_id), is_enabled, opened }, tunnels)
+        (Mesh { router: SharedRouter::new(own_id, lane), is_enabled, opened }, tunnels)
     }
 
     fn includes(&self, connection: &PeerConnection) -> bool {

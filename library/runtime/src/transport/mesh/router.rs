@@ -10,13 +10,14 @@ use std::task::{Poll, Waker};
 
 use bytes::{Buf, Bytes, BytesMut};
 use tenure_peer::{
-    MAX_LINKS, MAX_PACKET_BYTES, Packet, PacketBody, RelayFrame, TUNNEL_WINDOW_BYTES,
+    Lane, MAX_LINKS, MAX_PACKET_BYTES, Packet, PacketBody, RelayFrame, TUNNEL_WINDOW_BYTES,
 };
 use tenure_raft::NodeId;
 use tokio::io::ReadBuf;
 use tokio::sync::watch;
 
 use super::links::{ConnectionId, Links, Routes};
+use super::window::{self, SendWindow};
 
 /// The maximum number of inbound tunnels from one peer through one relay. A peer needs one, but may
 /// open the next before the end of the last is noticed.
@@ -25,7 +26,7 @@ pub(super) const MAX_TUNNELS_PER_PATH: usize = 4;
 /// limit spans relays, because a relay can name any peer, and could lock out the others.
 pub(super) const MAX_TUNNELS_PER_RELAY: usize = MAX_LINKS;
 /// The number of bytes that an end reads before it tells the other.
-const REPORT_BYTES: u64 = TUNNEL_WINDOW_BYTES as u64 / 8;
+const REPORT_BYTES: u64 = window::MIN_BYTES as u64 / 2;
 
 /// The id of a tunnel, at one of its ends.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +37,6 @@ pub(super) struct TunnelId {
 }
 
 /// This member's end of a tunnel. Offsets count the bytes since the tunnel was opened.
-#[derive(Default)]
 struct End {
     is_inbound: bool,
     is_closed: bool,
@@ -44,14 +44,25 @@ struct End {
     read_offset: u64,
     /// The `read_offset` that the other end was last told.
     reported_offset: u64,
-    write_offset: u64,
-    /// The `read_offset` that the other end has last reported. At most `write_offset`.
-    consumed_offset: u64,
+    window: SendWindow,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
 
 impl End {
+    fn new(lane: Lane) -> End {
+        End {
+            is_inbound: false,
+            is_closed: false,
+            unread: BytesMut::new(),
+            read_offset: 0,
+            reported_offset: 0,
+            window: SendWindow::new(lane),
+            reader: None,
+            writer: None,
+        }
+    }
+
     /// Handles a packet from the other end. Returns false if the tunnel must be closed.
     fn on_packet(&mut self, body: PacketBody) -> bool {
         match body {
@@ -62,10 +73,7 @@ impl End {
                 self.unread.extend_from_slice(&bytes);
                 wake(&mut self.reader);
             }
-            PacketBody::Consumed(offset)
-                if (self.consumed_offset..=self.write_offset).contains(&offset) =>
-            {
-                self.consumed_offset = offset;
+            PacketBody::Consumed(offset) if self.window.on_consumed(offset) => {
                 wake(&mut self.writer);
             }
             PacketBody::Open
@@ -88,9 +96,10 @@ fn wake(waker: &mut Option<Waker>) {
 pub(super) struct SharedRouter(Arc<Mutex<Router>>);
 
 impl SharedRouter {
-    pub(super) fn new(own_id: NodeId) -> SharedRouter {
+    pub(super) fn new(own_id: NodeId, lane: Lane) -> SharedRouter {
         SharedRouter(Arc::new(Mutex::new(Router {
             own_id,
+            lane,
             links: Links::default(),
             is_announced: true,
             routes: watch::Sender::default(),
@@ -106,6 +115,7 @@ impl SharedRouter {
 /// The links and tunnels of one lane.
 pub(super) struct Router {
     own_id: NodeId,
+    lane: Lane,
     links: Links,
     /// Whether the current link state is queued for all peers.
     is_announced: bool,
@@ -178,7 +188,7 @@ impl Router {
         }
         let opens = body == PacketBody::Open && self.has_path(id) && self.has_room_for(id);
         if opens {
-            self.ends.insert(id, End { is_inbound: true, ..End::default() });
+            self.ends.insert(id, End { is_inbound: true, ..End::new(self.lane) });
         } else if body != PacketBody::Close {
             self.send(id, PacketBody::Close);
         }
@@ -203,7 +213,7 @@ impl Router {
 
     pub(super) fn open(&mut self, id: TunnelId) {
         let is_closed = !self.has_path(id);
-        self.ends.insert(id, End { is_closed, ..End::default() });
+        self.ends.insert(id, End { is_closed, ..End::new(self.lane) });
         if !is_closed {
             self.send(id, PacketBody::Open);
         }
@@ -240,7 +250,9 @@ impl Router {
         out.put_slice(&end.unread[..count]);
         end.unread.advance(count);
         end.read_offset += count as u64;
-        if end.read_offset - end.reported_offset >= REPORT_BYTES {
+        // The first report measures the round trip, before the tunnel has filled any queue.
+        let unreported = end.read_offset - end.reported_offset;
+        if unreported >= REPORT_BYTES || unreported > 0 && end.reported_offset == 0 {
             end.reported_offset = end.read_offset;
             let report = PacketBody::Consumed(end.read_offset);
             self.send(id, report);
@@ -258,14 +270,13 @@ impl Router {
         let Some(end) = self.ends.get_mut(&id).filter(|end| !end.is_closed) else {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         };
-        let offset = end.write_offset;
-        let window = TUNNEL_WINDOW_BYTES - (offset - end.consumed_offset) as usize;
+        let window = end.window.free_bytes();
         if window == 0 {
             end.writer = Some(waker.clone());
             return Poll::Pending;
         }
         let count = data.len().min(window).min(MAX_PACKET_BYTES);
-        end.write_offset += count as u64;
+        let offset = end.window.on_sent(count);
         self.send(id, PacketBody::Data { offset, bytes: Bytes::copy_from_slice(&data[..count]) });
         Poll::Ready(Ok(count))
     }

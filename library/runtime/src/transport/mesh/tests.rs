@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use tenure_peer::{
     Frame, FrameDecoder, Lane, MAX_PACKET_BYTES, Packet, PacketBody, TUNNEL_WINDOW_BYTES, VERSIONS,
@@ -67,7 +68,8 @@ struct Chain {
 
 impl Chain {
     fn new() -> Chain {
-        let members = (1..=4).map(|number| (number, Mesh::new(id(number), true))).collect();
+        let members =
+            (1..=4).map(|number| (number, Mesh::new(id(number), Lane::Bulk, true))).collect();
         let mut chain = Chain { members, wires: BTreeMap::new() };
         for (from, to) in (1..4).flat_map(|low| [(low, low + 1), (low + 1, low)]) {
             let outlet = chain.mesh(from).outlet(&connection(from, to, 1)).unwrap();
@@ -118,19 +120,23 @@ impl Chain {
     }
 }
 
-#[test]
-fn a_writer_waits_for_the_reader_after_one_window() {
+#[tokio::test(start_paused = true)]
+async fn the_window_grows_while_the_path_is_idle_and_shrinks_behind_a_queue() {
     let mut chain = Chain::new();
     let [mut near, mut far] = chain.tunnel();
-    for round in 0..3 {
-        let data = vec![round; TUNNEL_WINDOW_BYTES];
-        now(near.write_all(&data)).unwrap().unwrap();
-        chain.settle();
-        assert!(now(near.write_u8(0)).is_none());
-        let mut read = vec![9; data.len()];
-        now(far.read_exact(&mut read)).unwrap().unwrap();
-        assert_eq!(read, data);
-        chain.settle();
+    for (round_trip_ms, last_bytes) in [(200, TUNNEL_WINDOW_BYTES), (600, window::MIN_BYTES)] {
+        let mut bytes = 0;
+        for round in 0..10 {
+            let data = vec![round; MAX_PACKET_BYTES];
+            bytes = std::iter::from_fn(|| now(near.write(&data))).map(Result::unwrap).sum();
+            chain.settle();
+            tokio::time::advance(Duration::from_millis(round_trip_ms)).await;
+            let mut read = vec![99; bytes];
+            now(far.read_exact(&mut read)).unwrap().unwrap();
+            assert_eq!(read, vec![round; bytes]);
+            chain.settle();
+        }
+        assert_eq!(bytes, last_bytes);
     }
 }
 

@@ -45,8 +45,8 @@ fn transport() -> Arc<TransportContext> {
         tls: Tls::for_urls(&TlsSettings::default(), &TlsProtocol::default(), &[]).unwrap(),
         listen_urls: Vec::new(),
         connections: Connections::new(VERSIONS),
-        urgent_mesh: Mesh::new(id(1), true).0,
-        bulk_mesh: Mesh::new(id(1), true).0,
+        urgent_mesh: Mesh::new(id(1), Lane::Urgent, true).0,
+        bulk_mesh: Mesh::new(id(1), Lane::Bulk, true).0,
         was_dialed: false.into(),
         standing: Mutex::default(),
     })

@@ -1,0 +1,90 @@
+//! The send window of a tunnel, which makes relayed entries yield to all other traffic.
+//!
+//! A priority in the sender's own queue would not suffice: the queue of a full link is in the
+//! kernel and in the routers, and may be on either link of the path.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tenure_net::{DelayControl, DelaySample};
+use tenure_peer::{Lane, TUNNEL_WINDOW_BYTES};
+use tokio::time::Instant;
+
+/// The queueing delay that a tunnel may cause. It is well below the delay that limits clients'
+/// writes.
+const TARGET_DELAY: Duration = Duration::from_millis(150);
+/// The window of a bulk tunnel at its start, which has room for a TLS handshake.
+const INITIAL_BYTES: usize = 8 << 10;
+/// The window of a bulk tunnel on a link that other traffic fills.
+pub(super) const MIN_BYTES: usize = 2 << 10;
+
+/// The bytes that one end of a tunnel has written, and the other end has not read.
+pub(super) struct SendWindow {
+    control: DelayControl,
+    size_bytes: usize,
+    write_offset: u64,
+    /// The offset up to which the other end has read. At most `write_offset`.
+    consumed_offset: u64,
+    /// The end offset and the send time of each packet that the other end has not read in full.
+    packets: VecDeque<(u64, Instant)>,
+    /// The shortest round trip, which is taken to include no queueing.
+    base_delay: Duration,
+}
+
+impl SendWindow {
+    pub(super) fn new(lane: Lane) -> SendWindow {
+        let min_bytes = match lane {
+            Lane::Bulk => MIN_BYTES,
+            // Heartbeats and votes wait for nothing.
+            Lane::Urgent => TUNNEL_WINDOW_BYTES,
+        };
+        SendWindow {
+            control: DelayControl {
+                target: TARGET_DELAY,
+                min_bytes,
+                max_bytes: TUNNEL_WINDOW_BYTES,
+            },
+            size_bytes: min_bytes.max(INITIAL_BYTES),
+            write_offset: 0,
+            consumed_offset: 0,
+            packets: VecDeque::new(),
+            base_delay: Duration::MAX,
+        }
+    }
+
+    fn in_flight_bytes(&self) -> usize {
+        (self.write_offset - self.consumed_offset) as usize
+    }
+
+    pub(super) fn free_bytes(&self) -> usize {
+        self.size_bytes.saturating_sub(self.in_flight_bytes())
+    }
+
+    /// Records that a packet is sent, and returns its offset.
+    pub(super) fn on_sent(&mut self, bytes: usize) -> u64 {
+        let offset = self.write_offset;
+        self.write_offset += bytes as u64;
+        self.packets.push_back((self.write_offset, Instant::now()));
+        offset
+    }
+
+    /// Records that the other end has read up to `offset`. Returns false if that is impossible.
+    pub(super) fn on_consumed(&mut self, offset: u64) -> bool {
+        if !(self.consumed_offset..=self.write_offset).contains(&offset) {
+            return false;
+        }
+        if let Some((_, sent_at)) = self.packets.iter().find(|&&(end, _)| end >= offset) {
+            let round_trip = sent_at.elapsed();
+            self.base_delay = self.base_delay.min(round_trip);
+            let sample = DelaySample {
+                bytes: (offset - self.consumed_offset) as usize,
+                in_flight_bytes: self.in_flight_bytes(),
+                delay: round_trip.saturating_sub(self.base_delay),
+            };
+            self.size_bytes = self.control.next_window(self.size_bytes, sample);
+        }
+        self.packets.drain(..self.packets.partition_point(|&(end, _)| end <= offset));
+        self.consumed_offset = offset;
+        true
+    }
+}
