@@ -204,6 +204,26 @@ impl Node {
         self.leader().map_or(Index(0), |leader| leader.announced_index)
     }
 
+    /// The age of the oldest uncommitted entry of this leader's term, in microseconds. Zero if
+    /// there is none, or this server is not the leader.
+    pub fn commit_delay_us(&self, now: Time) -> u64 {
+        let Some(leader) = self.leader() else { return 0 };
+        let oldest = leader.first_index_of_term.max(self.log.commit_index.next());
+        self.log
+            .time_at(oldest)
+            .map_or(0, |time| self.cluster_time_at(now).0.saturating_sub(time.0))
+    }
+
+    /// The cluster time, in microseconds, from the last entry that this leader has from earlier
+    /// terms to its own first entry. Zero once that is applied, or if this server does not lead.
+    pub fn inherited_gap_us(&self) -> u64 {
+        let first = self.leader().map(|leader| leader.first_index_of_term);
+        let Some(first) = first.filter(|&first| first > self.log.last_applied) else { return 0 };
+        self.log
+            .time_at(first)
+            .map_or(0, |time| time.0.saturating_sub(self.log.time_before(first).0))
+    }
+
     /// The match index of each follower. Empty unless this server is the leader.
     pub fn match_indexes(&self) -> impl Iterator<Item = (NodeId, Index)> + '_ {
         self.followers().map(|(id, progress)| (id, progress.match_index))

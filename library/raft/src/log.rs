@@ -287,9 +287,15 @@ impl RaftLog {
         self.recent.back().map_or(self.applied_time, |entry| entry.time.max(self.applied_time))
     }
 
+    /// The timestamp of the entry at `index`, which must not have been applied; `None` if the log
+    /// ends before it.
+    pub(crate) fn time_at(&self, index: Index) -> Option<ClusterTime> {
+        self.recent_from(index).next().map(|entry| entry.time)
+    }
+
     /// The timestamp of the entry that precedes `index`. The entry at `index` must not have been
     /// applied.
-    fn time_before(&self, index: Index) -> ClusterTime {
+    pub(crate) fn time_before(&self, index: Index) -> ClusterTime {
         let before = self.recent_from(index.previous()).next();
         let known =
             before.filter(|entry| entry.id.index < index && entry.id.index > self.last_applied);

@@ -116,6 +116,9 @@ pub trait StateMachine: Send + Sized + 'static {
     ///
     /// While a timer is set, the leader appends an entry at least every second, so that a restart
     /// of all members sets the cluster time back by at most a second.
+    ///
+    /// While commands wait in a queue, the timer fires late by that wait, up to 40 minimum election
+    /// timeouts, so that it does not overtake a command that postpones it.
     fn next_timer(&self) -> Option<ClusterTime> {
         None
     }

@@ -231,6 +231,16 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
+    /// Reports that more bytes of a [bulk](PeerMessage::is_bulk) message from `peer` have arrived,
+    /// whose first bytes came `duration_us` ago. Call it several times per election timeout while
+    /// such a message is incomplete, so that a slow link is not taken for a silent one.
+    pub fn on_receiving(&mut self, now: Time, peer: NodeId, duration_us: u64) {
+        self.shared.observe(now);
+        if self.shared.node.knows(peer) {
+            self.requests.on_forward_wait(&self.shared, duration_us);
+        }
+    }
+
     /// Reports that the connection to a peer has broken.
     pub fn on_unreachable(&mut self, now: Time, peer: NodeId) {
         self.shared.observe(now);

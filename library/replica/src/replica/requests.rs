@@ -287,6 +287,11 @@ impl Requests {
         self.timers.propose_leader_command(shared, slot, rules)
     }
 
+    /// Records that a peer's forwarded writes have been waiting behind one message for `wait_us`.
+    pub(super) fn on_forward_wait<M: StateMachine>(&mut self, shared: &Shared<M>, wait_us: u64) {
+        self.timers.on_wait(shared, wait_us);
+    }
+
     pub(super) fn take_timer_delay_us(&mut self) -> Option<u64> {
         self.timers.take_delay_us()
     }

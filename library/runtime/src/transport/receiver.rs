@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use tenure_net::Url;
 use tenure_net::tls::Stream;
-use tenure_peer::{Frame, FrameDecoder, decode_frame};
+use tenure_peer::{Frame, FrameDecoder, Lane, decode_frame};
 use tokio::io::{ReadHalf, split};
+use tokio::time::{Duration, Instant};
 
 use super::connection::{invalid, is_end};
 use super::keepalive::{Keepalive, RECEIVER_INTERVAL, SENDER_INTERVAL, write_keepalive};
@@ -18,6 +19,29 @@ use crate::input::Input;
 const READ_BYTES: usize = 64 << 10;
 /// The maximum frame size from a peer that this member knows neither as a member nor as its leader.
 const MAX_UNKNOWN_PEER_FRAME_BYTES: usize = 2 << 20;
+/// The minimum time between two reports of a frame that is still arriving.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A frame of which only a part has arrived.
+struct PartialFrame {
+    began: Instant,
+    reported_at: Instant,
+}
+
+impl PartialFrame {
+    fn new() -> PartialFrame {
+        let now = Instant::now();
+        PartialFrame { began: now, reported_at: now }
+    }
+
+    /// Returns the time since the frame began, if a report is due.
+    fn take_report(&mut self) -> Option<Duration> {
+        (self.reported_at.elapsed() >= PROGRESS_INTERVAL).then(|| {
+            self.reported_at = Instant::now();
+            self.began.elapsed()
+        })
+    }
+}
 
 /// The state of the task that reads one connection.
 pub(super) struct Receiver {
@@ -90,6 +114,7 @@ impl Receiver {
         let mut keepalive = Keepalive::new(connection, SENDER_INTERVAL);
         let mut inlet = transport.mesh(connection.lane).inlet(connection);
         let mut is_trusted = false;
+        let mut partial = None;
         decoder.accept_up_to(MAX_UNKNOWN_PEER_FRAME_BYTES);
         loop {
             // Check on every read: this member may have been behind, and may learn of the peer only
@@ -101,6 +126,7 @@ impl Receiver {
             let mut messages = Vec::new();
             let mut bytes = 0;
             while let Some(frame) = decoder.next_frame().map_err(invalid)? {
+                partial = None;
                 let frame_bytes = size_of::<u32>() + frame.len();
                 match decode_frame(frame).map_err(invalid)? {
                     Frame::Message(message) => {
@@ -132,6 +158,13 @@ impl Receiver {
                 if transport.inputs.send(input).await.is_err() {
                     return Ok(());
                 }
+            }
+            if connection.lane == Lane::Bulk
+                && !decoder.buffer().is_empty()
+                && let Some(duration) = partial.get_or_insert_with(PartialFrame::new).take_report()
+            {
+                // If the queue is full, the next report takes the place of this one.
+                let _ = transport.inputs.try_send(Input::Receiving { peer, duration });
             }
             decoder.buffer().reserve(READ_BYTES);
             let set_silent = |is_silent| {
