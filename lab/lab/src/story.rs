@@ -76,17 +76,18 @@ pub(crate) fn describe_event(member: NodeId, event: &Event) -> Option<(&'static 
 /// Describes why the leader `member` has started a transfer by itself.
 pub(crate) fn describe_transfer(member: NodeId, transfer: AutomaticTransfer) -> String {
     let AutomaticTransfer { target, reason, latency_us, target_latency_us } = transfer;
-    if reason == TransferReason::Priority {
-        return format!("{member} finds that {target} has a higher priority");
+    match reason {
+        TransferReason::Priority => format!("{member} finds that {target} has a higher priority"),
+        TransferReason::Connectivity => format!("{member} finds that {target} reaches more voters"),
+        TransferReason::Impeded => format!("{member} cannot lead, and gives way to {target}"),
+        TransferReason::SlowNetwork
+        | TransferReason::SlowDisk
+        | TransferReason::SchedulingDelay => format!(
+            "{member} needs {} ms for a write, and finds that {target} would need {} ms",
+            latency_us / 1_000,
+            target_latency_us / 1_000
+        ),
     }
-    if reason == TransferReason::Connectivity {
-        return format!("{member} finds that {target} reaches more voters");
-    }
-    format!(
-        "{member} needs {} ms for a write, and finds that {target} would need {} ms",
-        latency_us / 1_000,
-        target_latency_us / 1_000
-    )
 }
 
 /// Replaces the operating system's messages for simulated disk errors in `text` with fixed ones.

@@ -62,8 +62,8 @@ pub use message::{
 };
 pub use options::{EarlyCommit, OptionNames, Options};
 pub use placement::types::{
-    AutomaticTransfer, LatencyReport, LeaderPlacement, PlacementMessage, ProbeId, TransferNotice,
-    TransferReason,
+    AutomaticTransfer, Impediment, LatencyReport, LeaderPlacement, PlacementMessage, ProbeId,
+    TransferNotice, TransferReason,
 };
 pub use proposal::command::{CommandError, Conditions, ProposalId, command_bytes};
 pub use recovery::{Recovery, RecoveryError, Start, Started, prepare_log, recover, start};

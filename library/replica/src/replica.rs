@@ -21,7 +21,7 @@
 //! | [`Integrity`] | the scrub, repairs, the comparisons of the members' states and logs |
 //! | [`Membership`] | pending membership changes, this member's published attributes |
 //! | [`Peers`] | the member's record, handshakes, the bootstrap, the failure detector |
-//! | [`Placement`] | measured latencies, automatic leadership transfers |
+//! | [`Placement`] | measured latencies and progress, all leadership transfers |
 //! | [`Levels`] | this release's feature level and schema, raising the cluster's level |
 //! | [`Takeover`] | the status of an inherited state, the members' reports of theirs |
 //!
@@ -87,7 +87,7 @@ use crate::message::BackupProgress;
 use crate::proposal::command::Conditions;
 use crate::request::{Failure, Reply, RequestId};
 use crate::state::{Slot, State};
-use crate::{MemberInfo, MemberRecord, Options};
+use crate::{Impediment, MemberInfo, MemberRecord, Options};
 
 /// One member of a cluster, without I/O. The caller passes in requests, messages and the time, and
 /// runs the jobs that [`Replica::poll_job`] returns.
@@ -293,8 +293,7 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// [Leader placement](Options::leader_placement) respects an explicit target, which may be this
     /// member: it stays the leader until a priority changes, it becomes clearly slower, or
-    /// another member reaches more voters. A member that leads for that last reason postpones a
-    /// transfer without a target until the links are repaired, unless it is shutting down.
+    /// another member reaches more voters.
     ///
     /// # Errors
     ///
@@ -305,14 +304,14 @@ impl<M: StateMachine> Replica<M> {
         target: Option<NodeId>,
     ) -> Result<(), TransferError> {
         self.shared.observe(now);
-        if target.is_none() && self.placement.postpone_transfer(&self.shared.node) {
-            return Ok(());
-        }
-        self.shared.transfer_leadership(target)?;
-        if let Some(target) = target {
-            self.placement.on_chosen(&mut self.shared, target);
-        }
-        Ok(())
+        self.placement.on_transfer_request(&mut self.shared, target)
+    }
+
+    /// Reports a reason why this member should not lead, and returns whether a transfer has begun.
+    /// The report may be repeated for as long as the reason lasts.
+    pub fn report_impediment(&mut self, now: Time, impediment: Impediment) -> bool {
+        self.shared.observe(now);
+        self.placement.on_impediment(&mut self.shared, impediment)
     }
 
     /// Marks this member as about to stop, so that leader placement no longer chooses it.

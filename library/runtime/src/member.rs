@@ -320,14 +320,21 @@ impl<M: StateMachine> Member<M> {
     ///
     /// [Leader placement](field@crate::Options::leader_placement) respects an explicit target: it
     /// stays the leader until a priority changes, it becomes clearly slower, or
-    /// another member reaches more voters. A member that leads for that last reason postpones a
-    /// transfer without a target until the links are repaired, unless it is shutting down.
+    /// another member reaches more voters.
     ///
     /// # Errors
     ///
     /// See [`TransferFailure`].
     pub async fn transfer_leadership(&self, target: Option<NodeId>) -> Result<(), TransferFailure> {
         Ok(self.request(|reply| Request::Transfer(target, reply)).await??)
+    }
+
+    /// Reports that this leader cannot continue the backup after the entry at `index`. Returns
+    /// whether leader placement has begun a transfer.
+    #[doc(hidden)]
+    pub async fn report_cannot_back_up(&self, index: Index) -> bool {
+        let impediment = tenure_replica::Impediment::CannotBackUp(index);
+        self.request(|reply| Request::Impeded(impediment, reply)).await == Ok(true)
     }
 
     /// The cluster's [feature level](StateMachine::FEATURE_LEVEL), as of the last entry that this

@@ -57,10 +57,6 @@ pub(super) struct Context<M: StateMachine> {
 #[derive(Default)]
 struct Retries {
     last_logged: Option<Instant>,
-    /// The last index in the backup at the time when this member last tried to transfer its
-    /// leadership because it could not continue the backup. Prevents a second attempt at the same
-    /// index.
-    declined_at: Option<u64>,
 }
 
 impl<M: StateMachine> Context<M> {
@@ -140,15 +136,10 @@ impl<M: StateMachine> Context<M> {
         }
     }
 
-    /// Tries to transfer the leadership, because this member cannot continue the backup after the
-    /// entry at `index`. Other members may be unable to as well, so each member tries only once per
-    /// index.
-    pub(super) async fn hand_over_leadership(&self, index: u64, why: &str) {
-        let member = &self.member;
-        let has_successor =
-            member.members().iter().any(|other| other.id != member.id() && !other.is_learner);
-        let has_tried = self.retries().declined_at.replace(index) == Some(index);
-        if has_successor && !has_tried && member.transfer_leadership(None).await.is_ok() {
+    /// Reports that this member cannot continue the backup after the entry at `index`, and waits
+    /// for the leadership transfer if one begins.
+    pub(super) async fn report_impediment(&self, index: u64, why: &str) {
+        if self.member.report_cannot_back_up(Index(index)).await {
             tracing::info!(after = index, "transferring leadership: {why}");
             // This task is dropped when the transfer succeeds.
             sleep(5 * RETRY_DELAY).await;

@@ -102,7 +102,7 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
             Err((name, why)) => {
                 context.on_unreadable(name, &why);
                 let index = listing.end().map_or(0, |(index, _)| index);
-                context.hand_over_leadership(index, "this member cannot read the backup").await;
+                context.report_impediment(index, "this member cannot read the backup").await;
                 sleep(context.settings.idle_interval()).await;
             }
         }
@@ -191,7 +191,7 @@ async fn own_timeline<'a, M: StateMachine>(
             Ancestry::Unknown => {
                 // This member may have installed a snapshot, while the others have kept the log.
                 context
-                    .hand_over_leadership(end.0, "this member lacks entries that the backup needs")
+                    .report_impediment(end.0, "this member lacks entries that the backup needs")
                     .await;
                 // If uploads to the timeline were reported to this process, its state has not been
                 // rolled back since.

@@ -24,6 +24,7 @@ fn parse_notice(notice: pb::TransferNotice) -> Result<TransferNotice, DecodeErro
         Ok(Reason::SchedulingDelay) => Some(TransferReason::SchedulingDelay),
         Ok(Reason::Priority) => Some(TransferReason::Priority),
         Ok(Reason::Connectivity) => Some(TransferReason::Connectivity),
+        Ok(Reason::Impeded) => Some(TransferReason::Impeded),
         Err(_) => return Err(DecodeError::Missing("the reason for a transfer")),
     };
     Ok(TransferNotice {

@@ -34,6 +34,7 @@ fn notice(notice: TransferNotice) -> pb::TransferNotice {
         Some(TransferReason::SchedulingDelay) => Reason::SchedulingDelay,
         Some(TransferReason::Priority) => Reason::Priority,
         Some(TransferReason::Connectivity) => Reason::Connectivity,
+        Some(TransferReason::Impeded) => Reason::Impeded,
     };
     pb::TransferNotice {
         term: notice.term.0,

@@ -1037,6 +1037,7 @@ pub mod transfer_notice {
         SchedulingDelay = 3,
         Priority = 4,
         Connectivity = 5,
+        Impeded = 6,
     }
     impl Reason {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1051,6 +1052,7 @@ pub mod transfer_notice {
                 Self::SchedulingDelay => "SCHEDULING_DELAY",
                 Self::Priority => "PRIORITY",
                 Self::Connectivity => "CONNECTIVITY",
+                Self::Impeded => "IMPEDED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1062,6 +1064,7 @@ pub mod transfer_notice {
                 "SCHEDULING_DELAY" => Some(Self::SchedulingDelay),
                 "PRIORITY" => Some(Self::Priority),
                 "CONNECTIVITY" => Some(Self::Connectivity),
+                "IMPEDED" => Some(Self::Impeded),
                 _ => None,
             }
         }

@@ -1,6 +1,6 @@
 //! The setting, messages and decisions of leader placement.
 
-use tenure_raft::{NodeId, Term, Time};
+use tenure_raft::{Index, NodeId, Term, Time};
 
 /// The part that a member takes in leader placement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,16 +29,19 @@ pub enum TransferReason {
     Priority,
     /// The target reaches voters that the leader does not, not even through a relay.
     Connectivity,
+    /// The leader has an [`Impediment`].
+    Impeded,
 }
 
 impl TransferReason {
     /// All reasons.
-    pub const ALL: [TransferReason; 5] = [
+    pub const ALL: [TransferReason; 6] = [
         Self::SlowNetwork,
         Self::SlowDisk,
         Self::SchedulingDelay,
         Self::Priority,
         Self::Connectivity,
+        Self::Impeded,
     ];
 
     /// The reason's name in logs and metrics.
@@ -49,8 +52,21 @@ impl TransferReason {
             Self::SchedulingDelay => "scheduling_delay",
             Self::Priority => "priority",
             Self::Connectivity => "connectivity",
+            Self::Impeded => "impeded",
         }
     }
+}
+
+/// A reason why a member should not lead. Other components report it, and leader placement decides
+/// whether, and to whom, the member gives way.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Impediment {
+    /// The member has repeatedly failed to apply the entry at this index.
+    CannotApply(Index),
+    /// The member cannot continue the backup after the entry at this index.
+    CannotBackUp(Index),
+    /// The cluster must continue with the state that the given member has.
+    LacksState(NodeId),
 }
 
 /// A leadership transfer that a leader has started by itself.
@@ -60,10 +76,17 @@ pub struct AutomaticTransfer {
     pub target: NodeId,
     /// The reason for the transfer.
     pub reason: TransferReason,
-    /// The estimated latency of a write with the current leader, in microseconds.
+    /// The estimated latency of a write with the current leader, in microseconds. Both latencies
+    /// are 0 if the decision was made without estimates.
     pub latency_us: u64,
     /// The estimated latency of a write with the target as the leader, in microseconds.
     pub target_latency_us: u64,
+}
+
+impl AutomaticTransfer {
+    pub(crate) fn without_estimates(target: NodeId, reason: TransferReason) -> AutomaticTransfer {
+        AutomaticTransfer { target, reason, latency_us: 0, target_latency_us: 0 }
+    }
 }
 
 /// A message with which members measure their latencies.

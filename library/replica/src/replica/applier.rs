@@ -14,13 +14,13 @@ use tenure_raft::{Entry, EntryId, Index, Node, Payload, Restored, Time};
 
 use self::catch_up::CatchUp;
 use self::pause::Pause;
+pub(super) use self::pause::Remedy;
 use super::shared::Shared;
 use crate::Options;
 use crate::apply::{self, ApplyJob, Committed, Decoded, NotUnderstood, Outcome, removed_between};
 use crate::job::Job;
 use crate::machine::{Effects, StateMachine};
 use crate::membership::cluster_state::ClusterCommand;
-use crate::message::Repair;
 use crate::proposal::command::{self, Body, ProposalId};
 use crate::state::Slot;
 
@@ -235,9 +235,8 @@ impl Applier {
     // ---- Pausing --------------------------------------------------------------------------------
 
     /// Pauses apply because the first queued entry cannot be applied, and drops the queue. Raft
-    /// hands the entries out again when the pause ends. May return a request for a snapshot, which
-    /// must be sent to the leader.
-    pub(super) fn pause<M: StateMachine>(&mut self, shared: &mut Shared<M>) -> Option<Repair> {
+    /// hands the entries out again when the pause ends. Returns a remedy if the failure persists.
+    pub(super) fn pause<M: StateMachine>(&mut self, shared: &mut Shared<M>) -> Option<Remedy> {
         assert!(!self.is_running, "Raft must not hand out the worker's entries again");
         self.entries.clear();
         self.slow_at = None;

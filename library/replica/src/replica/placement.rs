@@ -1,10 +1,13 @@
 //! Connects [leader placement](crate::placement) to Raft and to the peers: exchanges probes, gives
-//! the policy its estimates, and starts and announces transfers.
+//! the policy its estimates, and starts and announces transfers. No other component starts one.
+
+mod impediments;
 
 use std::collections::BTreeMap;
 
 use tenure_raft::{
     Configuration, Envelope, Event, Index, Message, Node, NodeId, RoleKind, Term, Time,
+    TransferError,
 };
 
 use super::shared::Shared;
@@ -16,7 +19,8 @@ use crate::placement::latency::{main_cause, write_latency_us};
 use crate::placement::monitor::Monitor;
 use crate::placement::policy::{Candidate, Estimates, MEMORY_TIMEOUTS, Policy};
 use crate::placement::types::{
-    LatencyReport, LeaderPlacement, PlacementMessage, ProbeId, TransferNotice, TransferReason,
+    Impediment, LatencyReport, LeaderPlacement, PlacementMessage, ProbeId, TransferNotice,
+    TransferReason,
 };
 use crate::{MemberInfo, Options};
 
@@ -43,8 +47,8 @@ pub(super) struct Placement {
     transfer: Option<(Term, Time)>,
     /// The latest term in which this member was made the leader because it reaches more voters.
     connectivity_term: Option<Term>,
-    /// The term in which a transfer without a target waits for the repair of links.
-    postponed_term: Option<Term>,
+    /// The latest impediment for which this member has tried to give way, and the time of that.
+    impeded: Option<(Impediment, Time)>,
 }
 
 impl Placement {
@@ -62,7 +66,7 @@ impl Placement {
             previous_term: None,
             transfer: None,
             connectivity_term: None,
-            postponed_term: None,
+            impeded: None,
         }
     }
 
@@ -178,16 +182,10 @@ impl Placement {
     // ---- Decisions ------------------------------------------------------------------------------
 
     fn transfer_if_due<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
-        if self.postponed_term.take() == Some(shared.node.current_term())
-            && !self.postpone_transfer(&shared.node)
-            && shared.transfer_leadership(None).is_ok()
-        {
-            return;
-        }
         let timeout_us = shared.options.raft.election_timeout_us;
         let Some(estimates) = self.estimates(&shared.node, timeout_us) else { return };
         if let Some(transfer) = self.policy.decide(shared.now, &estimates)
-            && shared.transfer_leadership(Some(transfer.target)).is_ok()
+            && shared.node.transfer_leadership(shared.now, transfer.target).is_ok()
         {
             // A late notice must not restart the hysteresis.
             self.previous_term = None;
@@ -253,27 +251,26 @@ impl Placement {
 
     // ---- Transfers ------------------------------------------------------------------------------
 
-    /// Postpones a transfer without a target if it could undo a transfer for connectivity, and
-    /// returns whether it has. The two would otherwise alternate, and leave a voter without
-    /// service.
-    pub(super) fn postpone_transfer(&mut self, node: &Node) -> bool {
-        let term = Some(node.current_term());
-        let reached = || {
-            let voters = node.configuration().voters.iter();
-            voters.filter_map(|(id, _)| Some((id, self.monitor.report_of(id)?)))
-        };
-        let is_needed = self.connectivity_term == term
-            && node.role() == RoleKind::Leader
-            && !self.is_shutting_down
-            && reached().any(|(from, report)| {
-                reached().any(|(to, _)| to != from && report.round_trip_us(to).is_none())
-            });
-        self.postponed_term = term.filter(|_| is_needed);
-        is_needed
+    /// Carries out an explicit request to transfer leadership to `target`, or with `None` to the
+    /// voter that can take over soonest.
+    pub(super) fn on_transfer_request<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        target: Option<NodeId>,
+    ) -> Result<(), TransferError> {
+        match target.or_else(|| shared.node.best_successor(shared.now)) {
+            Some(successor) => shared.node.transfer_leadership(shared.now, successor)?,
+            None if shared.node.role() == RoleKind::Leader => {}
+            None => return Err(TransferError::NotLeader { leader_id: shared.node.leader_id() }),
+        }
+        if let Some(target) = target {
+            self.on_chosen(shared, target);
+        }
+        Ok(())
     }
 
     /// Records that this leader has accepted a request to make `target` the leader.
-    pub(super) fn on_chosen<M: StateMachine>(&mut self, shared: &mut Shared<M>, target: NodeId) {
+    fn on_chosen<M: StateMachine>(&mut self, shared: &mut Shared<M>, target: NodeId) {
         if target == shared.node.id() {
             self.previous_term = None;
             self.policy.on_transferred_here(shared.now, None);

@@ -7,9 +7,7 @@
 use std::collections::VecDeque;
 use std::marker::PhantomData;
 
-use tenure_raft::{
-    ClusterTime, Configuration, EntryId, Node, NodeId, RoleKind, Term, Time, TransferError,
-};
+use tenure_raft::{ClusterTime, Configuration, EntryId, Node, NodeId, Term, Time};
 
 use crate::job::Job;
 use crate::machine::StateMachine;
@@ -95,19 +93,6 @@ impl<M: StateMachine> Shared<M> {
     /// `None` if it was not appended.
     pub(super) fn propose_for_cluster(&mut self, command: ClusterCommand) -> Option<EntryId> {
         self.node.propose(self.now, command::encode_for_cluster(self.own_proposal(), command)).ok()
-    }
-
-    /// Transfers leadership to `target`, or with `None` to the voter that can take over soonest.
-    pub(super) fn transfer_leadership(
-        &mut self,
-        target: Option<NodeId>,
-    ) -> Result<(), TransferError> {
-        let target = target.or_else(|| self.node.best_successor(self.now));
-        match target {
-            Some(target) => self.node.transfer_leadership(self.now, target),
-            None if self.node.role() == RoleKind::Leader => Ok(()),
-            None => Err(TransferError::NotLeader { leader_id: self.node.leader_id() }),
-        }
     }
 
     pub(super) fn cluster_time(&self) -> ClusterTime {

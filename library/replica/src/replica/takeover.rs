@@ -24,6 +24,7 @@ use super::shared::Shared;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::{ClusterCommand, ClusterState, Inheritance};
 use crate::message::{PeerMessage, StateQuery, TakeoverMessage};
+use crate::placement::types::Impediment;
 use crate::settlement::{Choice, StateReport, choose};
 use crate::state::Slot;
 
@@ -254,18 +255,18 @@ impl Takeover {
 
     /// Sends the leader the hashes of the state that this member imported from etcd or, as the
     /// leader, chooses one of the reported states for the cluster. Returns whether Raft may have
-    /// new effects.
+    /// new effects, or the reason why this leader cannot settle the state.
     pub(super) fn settle<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
         slot: &Slot<M>,
-    ) -> bool {
+    ) -> Result<bool, Impediment> {
         let origin = origin_of(slot.cluster());
         // An incremental snapshot would preserve any errors in this member's own state.
         shared.node.require_whole_snapshots(origin.is_some());
         if origin.is_none() || follows_predecessor(&shared.node) {
             self.next_at = None;
-            return false;
+            return Ok(false);
         }
         let round = (shared.node.current_term(), shared.node.leader_id());
         let log = shared.node.log();
@@ -278,19 +279,19 @@ impl Takeover {
         // earlier leader's choice.
         if log.term_at(log.last_applied()) != Some(round.0) || self.is_unusable() {
             self.next_at = None;
-            return false;
+            return Ok(false);
         }
         if self.next_at.is_some_and(|at| at > shared.now) {
-            return false;
+            return Ok(false);
         }
         self.next_at = Some(shared.now.after(shared.options.raft.heartbeat_interval_us));
-        let Some(own) = own_report(slot) else { return false };
+        let Some(own) = own_report(slot) else { return Ok(false) };
         if shared.node.role() == RoleKind::Leader {
             self.reports.insert(shared.node.id(), own);
             return self.choose_state(shared, own);
         }
         self.send_report(shared, slot.cluster(), own);
-        false
+        Ok(false)
     }
 
     fn send_report<M: StateMachine>(
@@ -311,20 +312,24 @@ impl Takeover {
     }
 
     /// As the leader, chooses which of the states imported from etcd the cluster continues with.
-    /// Proposes `Settle` if its own state is chosen, and otherwise transfers leadership to a member
-    /// with the chosen state. Returns whether it did either.
-    fn choose_state<M: StateMachine>(&mut self, shared: &mut Shared<M>, own: StateReport) -> bool {
+    /// Proposes `Settle` if its own state is chosen, and returns whether it did. Fails if another
+    /// member's state is chosen.
+    fn choose_state<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        own: StateReport,
+    ) -> Result<bool, Impediment> {
         if self.is_proposed {
-            return false;
+            return Ok(false);
         }
         let has_waited = self.wait_until <= shared.now;
         let choice =
             choose(&self.reports, shared.node.configuration(), shared.node.id(), has_waited);
-        let Some(Choice { source, is_confirmed }) = choice else { return false };
+        let Some(Choice { source, is_confirmed }) = choice else { return Ok(false) };
         if source != shared.node.id() {
             // The source may be down. If it still runs, it reports again.
             self.reports.remove(&source);
-            return shared.node.transfer_leadership(shared.now, source).is_ok();
+            return Err(Impediment::LacksState(source));
         }
         let hash = own.digest.hash;
         let data_hash = own.digest.data_hash;
@@ -334,13 +339,13 @@ impl Takeover {
             .propose_for_cluster(ClusterCommand::Settle { hash, data_hash, is_confirmed })
             .is_none()
         {
-            return false;
+            return Ok(false);
         }
         self.is_proposed = true;
         if is_disputed {
             shared.propose_for_cluster(ClusterCommand::Disagreement);
         }
-        true
+        Ok(true)
     }
 
     pub(super) fn on_state_report<M: StateMachine>(

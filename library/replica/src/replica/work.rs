@@ -5,7 +5,7 @@
 
 use tenure_raft::{Effect, Entry, Envelope, Event, Index, NodeId, Time};
 
-use super::applier::FastEntry;
+use super::applier::{FastEntry, Remedy};
 use super::proposal_rules::ProposalRules;
 use super::storage::{Installed, unsaved_limit_bytes};
 use super::{Halt, Replica};
@@ -18,6 +18,7 @@ use crate::machine::{Effects, Garbage, Notice, StateMachine, StateReplaced};
 use crate::membership::cluster_state::ClusterCommand;
 use crate::message::{PeerMessage, Repair};
 use crate::options::EarlyCommit;
+use crate::placement::types::Impediment;
 use crate::proposal::command::Body;
 use crate::request::Reply;
 use crate::state::State;
@@ -70,7 +71,7 @@ impl<M: StateMachine> Replica<M> {
                 self.offer_writes();
             }
             let has_raised = has_early_writes
-                | self.takeover.settle(&mut self.shared, &self.slot)
+                | self.settle()
                 | self.raise_level()
                 | self.propose_leader_command();
             let has_fired = self.run_timers() | self.maintain_files();
@@ -239,8 +240,12 @@ impl<M: StateMachine> Replica<M> {
 
     /// Pauses apply because the next entry cannot be applied.
     pub(super) fn pause_apply(&mut self) {
-        if let Some(request) = self.applier.pause(&mut self.shared) {
-            self.ask_leader(request);
+        match self.applier.pause(&mut self.shared) {
+            Some(Remedy::Snapshot(index)) => self.ask_leader(Repair::NeedsSnapshot(index)),
+            Some(Remedy::OtherLeader(index)) => {
+                self.placement.on_impediment(&mut self.shared, Impediment::CannotApply(index));
+            }
+            None => {}
         }
     }
 
@@ -296,6 +301,11 @@ impl<M: StateMachine> Replica<M> {
         // Reads wait for the announced entries, which a full disk might never store.
         let is_enabled = is_wanted && !self.storage.space().is_any_voter_short(&self.shared.node);
         self.shared.node.set_early_commit(self.shared.now, is_enabled);
+    }
+
+    fn settle(&mut self) -> bool {
+        let settled = self.takeover.settle(&mut self.shared, &self.slot);
+        settled.unwrap_or_else(|why| self.placement.on_impediment(&mut self.shared, why))
     }
 
     fn is_settling(&self) -> bool {

@@ -17,12 +17,13 @@ fn list(members: impl Iterator<Item = NodeId>) -> String {
 
 /// Logs the reason for a transfer that the leader `member` has started by itself.
 pub(crate) fn log_transfer(member: NodeId, transfer: &AutomaticTransfer) {
+    let known = |us| (us > 0).then(|| tracing::field::debug(Duration::from_micros(us)));
     info!(
         member = hex(member),
         to = hex(transfer.target),
         reason = transfer.reason.name(),
-        write_latency = ?Duration::from_micros(transfer.latency_us),
-        expected_latency = ?Duration::from_micros(transfer.target_latency_us),
+        write_latency = known(transfer.latency_us),
+        expected_latency = known(transfer.target_latency_us),
         "another member is better placed to lead"
     );
 }

@@ -229,6 +229,10 @@ impl<M: StateMachine> EventLoop<M> {
                 let result = self.replica.transfer_leadership(now, target);
                 self.context.callers.batch.push(Response::Other(Box::new((reply, result))));
             }
+            Request::Impeded(impediment, reply) => {
+                let has_begun = self.replica.report_impediment(now, impediment);
+                self.context.callers.batch.push(Response::Other(Box::new((reply, has_begun))));
+            }
             Request::ChangeMembers(request) => {
                 let ChangeRequest { change, force, credentials, reply } = *request;
                 self.changes

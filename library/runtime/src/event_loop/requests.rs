@@ -8,8 +8,8 @@
 use bytes::Bytes;
 use tenure_raft::{NodeId, TransferError};
 use tenure_replica::{
-    BackupProgress, ChangeApplied, ChangeFailure, Conditions, Failure, MemberChange, Replica,
-    StateMachine,
+    BackupProgress, ChangeApplied, ChangeFailure, Conditions, Failure, Impediment, MemberChange,
+    Replica, StateMachine,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -41,6 +41,7 @@ pub(crate) enum Request<M: StateMachine> {
     Entries(Box<EntriesRequest>),
     Archived(BackupProgress),
     Transfer(Option<NodeId>, oneshot::Sender<Result<(), TransferError>>),
+    Impeded(Impediment, oneshot::Sender<bool>),
     ChangeMembers(Box<ChangeRequest>),
 }
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use tenure_runtime::Member;
 use tenure_runtime::simulation::LinkFault;
 use tenure_runtime::testing::Cluster;
+use tenure_runtime::{Index, Member};
 use tokio::time::sleep;
 
 use crate::cluster::{Counter, leader};
@@ -68,7 +68,7 @@ async fn a_restart_does_not_bring_back_a_backoff_that_was_reset() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transfer_without_a_target_waits_while_it_would_cut_off_a_voter() {
+async fn the_backup_moves_no_leadership_while_that_would_cut_off_a_voter() {
     let cluster = Cluster::new(1, 4);
     let members = start_all(&cluster, 4).await;
     elect(&members, 0).await;
@@ -85,10 +85,21 @@ async fn a_transfer_without_a_target_waits_while_it_would_cut_off_a_voter() {
     elect(&members, 0).await;
     let middle = settled_leader(&members).await;
     assert!([1, 2].contains(&middle));
-    members[middle].transfer_leadership(None).await.unwrap();
+    assert!(!members[middle].report_cannot_back_up(Index(1)).await);
     sleep(Duration::from_secs(2)).await;
     assert!(members[middle].leadership().borrow().is_leader);
 
     set_faults(None).await;
+    assert!(members[middle].report_cannot_back_up(Index(1)).await);
     assert_ne!(settled_leader(&members).await, middle);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_impediment_of_all_members_moves_leadership_around_once() {
+    let cluster = Cluster::new(1, 3);
+    let members = start_all(&cluster, 3).await;
+    for (index, moves) in [(1, true), (1, true), (1, true), (1, false), (2, true)] {
+        let leader = &members[settled_leader(&members).await];
+        assert_eq!(leader.report_cannot_back_up(Index(index)).await, moves);
+    }
 }

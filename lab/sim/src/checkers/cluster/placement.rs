@@ -15,7 +15,8 @@ const MEMORY_TIMEOUTS: u64 = 750;
 /// Checks that a leader waits for two election timeouts before an automatic transfer, and four
 /// times as long for each recent transfer of its own to the same member. A transfer for a
 /// priority exempts one transfer by which its target gives way again. A transfer to a member that
-/// reaches more voters has no backoff, but takes at least eight election timeouts.
+/// reaches more voters has no backoff, but takes at least eight election timeouts. A leader with
+/// an impediment gives way at once.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct TransferRate {
     members: BTreeMap<NodeId, Past>,
@@ -45,7 +46,9 @@ impl Checker for TransferRate {
             Observation::Raft { member, event: Event::BecameLeader { .. } } => {
                 self.members.entry(member.id()).or_default().waits_since = member.clock;
             }
-            Observation::AutomaticTransfer { member, transfer } => {
+            Observation::AutomaticTransfer { member, transfer }
+                if transfer.reason != TransferReason::Impeded =>
+            {
                 let timeout_us = moment.plan.cluster.replica.raft.election_timeout_us;
                 let now = member.clock;
                 let is_for_priority = transfer.reason == TransferReason::Priority;

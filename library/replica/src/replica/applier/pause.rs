@@ -4,16 +4,19 @@
 //! If the pause lasts, the peers may have discarded the data as obsolete. A snapshot from the
 //! leader then takes this member past the entry that it cannot apply.
 
-use tenure_raft::{Index, Node, NodeId, RoleKind, Time};
+use tenure_raft::{Index, RoleKind, Time};
 
 use crate::Options;
 use crate::machine::StateMachine;
-use crate::message::Repair;
 use crate::replica::shared::Shared;
 
-/// The minimum time between two leadership transfers by a member that cannot apply an entry, in
-/// election timeouts. If no member can apply the entry, leadership would otherwise move constantly.
-const TRANSFER_INTERVAL: u64 = 4;
+/// The help that a member needs with an entry that it repeatedly fails to apply.
+pub(in crate::replica) enum Remedy {
+    /// A follower needs a snapshot that covers this index.
+    Snapshot(Index),
+    /// A leader needs a successor that can apply the entry at this index.
+    OtherLeader(Index),
+}
 
 /// The retry state for a committed entry that cannot be applied, for example because it needs
 /// damaged data. Apply is paused between the retries.
@@ -23,16 +26,12 @@ pub(super) struct Pause {
     resume_at: Option<Time>,
     /// The index of the last entry that could not be applied, and the time of its first failure.
     blocked: Option<(Index, Time)>,
-    /// The earliest time at which this member may again transfer its leadership because it cannot
-    /// apply an entry.
-    transfer_at: Time,
 }
 
 impl Pause {
-    /// Pauses apply because the next entry cannot be applied, and schedules a retry. If the failure
-    /// persists, a leader transfers its leadership, and a follower returns a request for a
-    /// snapshot, which must be sent to the leader.
-    pub(super) fn begin<M: StateMachine>(&mut self, shared: &mut Shared<M>) -> Option<Repair> {
+    /// Pauses apply because the next entry cannot be applied, and schedules a retry. Returns a
+    /// remedy if the failure persists.
+    pub(super) fn begin<M: StateMachine>(&mut self, shared: &mut Shared<M>) -> Option<Remedy> {
         let now = shared.now;
         let index = shared.node.log().last_applied().next();
         shared.node.pause_apply(now);
@@ -46,14 +45,9 @@ impl Pause {
             shared.options.raft.heartbeat_interval_us
         }));
         if shared.node.role() != RoleKind::Leader {
-            return is_lasting.then_some(Repair::NeedsSnapshot(index));
+            return is_lasting.then_some(Remedy::Snapshot(index));
         }
-        if since < now && self.transfer_at <= now {
-            self.transfer_at = now.after(TRANSFER_INTERVAL * timeout_us);
-            // If there is no successor, this member stays the leader.
-            let _ = shared.transfer_leadership(next_voter(&shared.node));
-        }
-        None
+        (since < now).then_some(Remedy::OtherLeader(index))
     }
 
     /// Extends a pause of apply after a snapshot chunk has arrived. If apply resumed now, Raft
@@ -77,17 +71,4 @@ impl Pause {
     pub(super) fn next_deadline(&self) -> Time {
         self.resume_at.unwrap_or(Time::NEVER)
     }
-}
-
-/// Returns the next caught-up voter after this member, in the cyclic order of ids, as the target of
-/// a leadership transfer.
-///
-/// If the target were the most up-to-date voter, two members that cannot apply an entry could pass
-/// leadership back and forth. With this order, leadership eventually reaches a member that can
-/// apply it.
-fn next_voter(node: &Node) -> Option<NodeId> {
-    let own = node.id();
-    let configuration = node.configuration();
-    let others = configuration.members().filter(|&id| id != own && configuration.is_voter(id));
-    others.filter(|&id| node.is_caught_up(id)).min_by_key(|&id| (id < own, id))
 }

@@ -1,0 +1,79 @@
+//! Decides whether a leader gives way when another component reports that it should not lead.
+
+use tenure_raft::{Node, NodeId};
+
+use super::Placement;
+use crate::job::Job;
+use crate::machine::StateMachine;
+use crate::placement::types::{AutomaticTransfer, Impediment, TransferReason};
+use crate::replica::shared::Shared;
+
+impl Placement {
+    /// Handles a reason why this member should not lead. Returns whether a transfer has begun.
+    pub(in crate::replica) fn on_impediment<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        impediment: Impediment,
+    ) -> bool {
+        let node = &shared.node;
+        let retry_us = retry_timeouts(impediment) * shared.options.raft.election_timeout_us;
+        if self
+            .impeded
+            .is_some_and(|(last, at)| last == impediment && shared.now < at.after(retry_us))
+        {
+            return false;
+        }
+        let target = match impediment {
+            Impediment::LacksState(source) => Some(source),
+            // Serving all voters comes first. The two reasons would otherwise alternate.
+            Impediment::CannotBackUp(_) if self.is_needed_for_connectivity(node) => None,
+            Impediment::CannotBackUp(_) | Impediment::CannotApply(_) => {
+                next_voter(node).or_else(|| node.best_successor(shared.now))
+            }
+        };
+        let Some(target) = target else { return false };
+        if shared.node.transfer_leadership(shared.now, target).is_err() {
+            return false;
+        }
+        self.impeded = Some((impediment, shared.now));
+        let transfer = AutomaticTransfer::without_estimates(target, TransferReason::Impeded);
+        shared.push(Job::AutomaticTransfer(transfer));
+        true
+    }
+
+    /// Whether this member leads because it reaches more voters, and some of these still do not
+    /// reach each other.
+    fn is_needed_for_connectivity(&self, node: &Node) -> bool {
+        let reached = || {
+            let voters = node.configuration().voters.iter();
+            voters.filter_map(|(id, _)| Some((id, self.monitor.report_of(id)?)))
+        };
+        self.connectivity_term == Some(node.current_term())
+            && reached().any(|(from, report)| {
+                reached().any(|(to, _)| to != from && report.round_trip_us(to).is_none())
+            })
+    }
+}
+
+/// Returns the time after which a member gives way for the same impediment again, in election
+/// timeouts. If all members have the impediment, leadership would otherwise move constantly.
+fn retry_timeouts(impediment: Impediment) -> u64 {
+    match impediment {
+        // The target is known to have the state, and nothing is served until it leads.
+        Impediment::LacksState(_) => 0,
+        Impediment::CannotApply(_) => 4,
+        // Clients are served meanwhile, so this is an hour by default.
+        Impediment::CannotBackUp(_) => 4_800,
+    }
+}
+
+/// Returns the next caught-up voter after this member, in the cyclic order of ids.
+///
+/// If the target were the most up-to-date voter, two impeded members could pass leadership back and
+/// forth. With this order, leadership eventually reaches a member that is not impeded.
+fn next_voter(node: &Node) -> Option<NodeId> {
+    let own = node.id();
+    let configuration = node.configuration();
+    let others = configuration.members().filter(|&id| id != own && configuration.is_voter(id));
+    others.filter(|&id| node.is_caught_up(id)).min_by_key(|&id| (id < own, id))
+}
