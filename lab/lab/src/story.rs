@@ -27,6 +27,7 @@ pub(crate) fn describe_event(member: NodeId, event: &Event) -> Option<(&'static 
                 StepDownReason::HigherTerm => "it hears of a later term",
                 StepDownReason::LostQuorum => "no majority answers it",
                 StepDownReason::DiskStalled => "its disk stalls",
+                StepDownReason::ReplicationStalled => "its entries reach no quorum",
                 StepDownReason::Removed => "it is no longer a member",
             };
             ("leader", format!("{member} no longer leads term {term}: {why}"))
@@ -79,7 +80,9 @@ pub(crate) fn describe_transfer(member: NodeId, transfer: AutomaticTransfer) -> 
     match reason {
         TransferReason::Priority => format!("{member} finds that {target} has a higher priority"),
         TransferReason::Connectivity => format!("{member} finds that {target} reaches more voters"),
-        TransferReason::Impeded => format!("{member} cannot lead, and gives way to {target}"),
+        TransferReason::Impeded | TransferReason::Stalled | TransferReason::Congested => {
+            format!("{member} cannot lead, and gives way to {target}")
+        }
         TransferReason::SlowNetwork
         | TransferReason::SlowDisk
         | TransferReason::SchedulingDelay => format!(

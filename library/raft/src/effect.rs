@@ -99,6 +99,9 @@ pub enum StepDownReason {
     /// A write, or a read of the log, has been pending on the leader's disk for longer than the
     /// disk stall timeout.
     DiskStalled,
+    /// The caller has found that the leader's entries do not reach a quorum: see
+    /// [`Node::step_down_for`](crate::Node::step_down_for).
+    ReplicationStalled,
     /// The leader is no longer a voter after a committed membership change.
     Removed,
 }
@@ -259,6 +262,7 @@ impl fmt::Display for Event {
                     StepDownReason::HigherTerm => "a higher term",
                     StepDownReason::LostQuorum => "no quorum answers",
                     StepDownReason::DiskStalled => "its disk stalls",
+                    StepDownReason::ReplicationStalled => "its entries reach no quorum",
                     StepDownReason::Removed => "it has no vote any more",
                 };
                 write!(f, "steps down in term {term}: {why}")

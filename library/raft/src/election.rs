@@ -22,7 +22,8 @@ impl Node {
     /// Handles the expiry of a follower's election timeout or of a campaign's deadline. Starts a
     /// pre-vote if this server may campaign.
     pub(crate) fn on_election_timeout(&mut self) {
-        if !self.is_switch_held() && self.may_campaign() && !self.is_disk_stalled() {
+        let is_able = !self.is_switch_held() && self.may_campaign() && !self.is_disk_stalled();
+        if is_able && self.campaign_not_before <= self.now {
             self.pre_campaign();
         } else {
             // This server must not campaign, or could not win. With a stalled disk, its vote

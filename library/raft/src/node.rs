@@ -89,6 +89,8 @@ pub struct Node {
     /// The last time at which this server received a message from a leader or was the leader.
     /// Initially its start time.
     pub(crate) leader_seen_at: Time,
+    /// The time before which no timeout starts a campaign. See [`Node::step_down_for`].
+    pub(crate) campaign_not_before: Time,
     pub(crate) next_read: u64,
 }
 
@@ -128,6 +130,7 @@ impl Node {
             has_inherited_log: false,
             is_switch_allowed: false,
             leader_seen_at: now,
+            campaign_not_before: Time(0),
             next_read,
         };
         node.set_first_election_deadline();

@@ -2,7 +2,7 @@
 
 use crate::replication::leading::Leading;
 use crate::role::{Role, Transfer};
-use crate::{Event, Message, Node, NodeId, Time};
+use crate::{Event, Message, Node, NodeId, StepDownReason, Time};
 
 /// The reason why a leadership transfer was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -31,11 +31,41 @@ impl Node {
     /// # Errors
     /// If this server is not the leader, or `target` is not a voter.
     pub fn transfer_leadership(&mut self, now: Time, target: NodeId) -> Result<(), TransferError> {
+        self.transfer_leadership_within(now, target, self.options.election_timeout_us)
+    }
+
+    /// Like [`Node::transfer_leadership`], but aborts the transfer only after `timeout_us`
+    /// microseconds. That is for a leader whose queued entries take long to reach the target.
+    ///
+    /// # Errors
+    /// If this server is not the leader, or `target` is not a voter.
+    pub fn transfer_leadership_within(
+        &mut self,
+        now: Time,
+        target: NodeId,
+        timeout_us: u64,
+    ) -> Result<(), TransferError> {
         self.observe(now);
         let leader_id = self.leader_id();
         match self.leading() {
-            Some(mut leading) => leading.begin_transfer(target),
+            Some(mut leading) => leading.begin_transfer(target, timeout_us),
             None => Err(TransferError::NotLeader { leader_id }),
+        }
+    }
+
+    /// Makes a leader whose entries do not reach a quorum step down, and tells `successor` to
+    /// campaign although it has not caught up. Does nothing in other roles.
+    ///
+    /// This server has the longest log, and would often win again. So it does not campaign for
+    /// `delay_us` microseconds.
+    pub fn step_down_for(&mut self, now: Time, successor: NodeId, delay_us: u64) {
+        self.observe(now);
+        if let Role::Leader(leader) = &self.role {
+            if leader.progress.contains_key(&successor) {
+                self.send(successor, Message::TimeoutNow);
+            }
+            self.campaign_not_before = self.now.after(delay_us);
+            self.step_down(StepDownReason::ReplicationStalled);
         }
     }
 
@@ -50,12 +80,12 @@ impl Node {
 }
 
 impl Leading<'_> {
-    fn begin_transfer(&mut self, target: NodeId) -> Result<(), TransferError> {
+    fn begin_transfer(&mut self, target: NodeId, timeout_us: u64) -> Result<(), TransferError> {
         if !self.configuration().is_voter(target) {
             return Err(TransferError::NotAVoter { target });
         }
         if target != self.id {
-            let deadline = self.now.after(self.options.election_timeout_us);
+            let deadline = self.now.after(timeout_us);
             self.leader.transfer = Some(Transfer { target, deadline, sent: false });
             self.outbox.event(Event::TransferStarted { target });
         }

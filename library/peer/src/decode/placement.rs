@@ -25,6 +25,8 @@ fn parse_notice(notice: pb::TransferNotice) -> Result<TransferNotice, DecodeErro
         Ok(Reason::Priority) => Some(TransferReason::Priority),
         Ok(Reason::Connectivity) => Some(TransferReason::Connectivity),
         Ok(Reason::Impeded) => Some(TransferReason::Impeded),
+        Ok(Reason::Stalled) => Some(TransferReason::Stalled),
+        Ok(Reason::Congested) => Some(TransferReason::Congested),
         Err(_) => return Err(DecodeError::Missing("the reason for a transfer")),
     };
     Ok(TransferNotice {
@@ -51,6 +53,7 @@ pub(crate) fn parse_latency_reply(reply: pb::LatencyReply) -> Result<PeerMessage
             disk_us: reply.disk_us,
             scheduling_us: reply.scheduling_us,
             can_lead: reply.can_lead,
+            idle_us: reply.idle_us,
         },
     }))
 }

@@ -22,6 +22,7 @@ pub(crate) fn placement(message: &PlacementMessage) -> pb::frame::Body {
             disk_us: report.disk_us,
             scheduling_us: report.scheduling_us,
             can_lead: report.can_lead,
+            idle_us: report.idle_us,
         }),
     }
 }
@@ -35,6 +36,8 @@ fn notice(notice: TransferNotice) -> pb::TransferNotice {
         Some(TransferReason::Priority) => Reason::Priority,
         Some(TransferReason::Connectivity) => Reason::Connectivity,
         Some(TransferReason::Impeded) => Reason::Impeded,
+        Some(TransferReason::Stalled) => Reason::Stalled,
+        Some(TransferReason::Congested) => Reason::Congested,
     };
     pb::TransferNotice {
         term: notice.term.0,

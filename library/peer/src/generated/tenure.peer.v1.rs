@@ -1038,6 +1038,8 @@ pub mod transfer_notice {
         Priority = 4,
         Connectivity = 5,
         Impeded = 6,
+        Stalled = 7,
+        Congested = 8,
     }
     impl Reason {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1053,6 +1055,8 @@ pub mod transfer_notice {
                 Self::Priority => "PRIORITY",
                 Self::Connectivity => "CONNECTIVITY",
                 Self::Impeded => "IMPEDED",
+                Self::Stalled => "STALLED",
+                Self::Congested => "CONGESTED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1065,6 +1069,8 @@ pub mod transfer_notice {
                 "PRIORITY" => Some(Self::Priority),
                 "CONNECTIVITY" => Some(Self::Connectivity),
                 "IMPEDED" => Some(Self::Impeded),
+                "STALLED" => Some(Self::Stalled),
+                "CONGESTED" => Some(Self::Congested),
                 _ => None,
             }
         }
@@ -1088,6 +1094,9 @@ pub struct LatencyReply {
     pub scheduling_us: u32,
     #[prost(bool, tag = "7")]
     pub can_lead: bool,
+    /// The time since any bytes of an entry or a snapshot arrived; absent while the responder is busy.
+    #[prost(uint64, optional, tag = "8")]
+    pub idle_us: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -265,12 +265,13 @@ fn any_placement() -> impl Strategy<Value = PeerMessage> {
     );
     let probe = (id(), proptest::option::of(notice))
         .prop_map(|(id, transfer)| PlacementMessage::Probe { id, transfer });
-    let reply = (id(), vec((any_node(), any::<u32>()), 0..4), any::<(u32, u32, bool)>()).prop_map(
-        |(id, round_trips_us, (disk_us, scheduling_us, can_lead))| {
-            let report = LatencyReport { round_trips_us, disk_us, scheduling_us, can_lead };
-            PlacementMessage::Reply { id, report }
-        },
-    );
+    let reply =
+        (id(), vec((any_node(), any::<u32>()), 0..4), any::<(u32, u32, bool, Option<u64>)>())
+            .prop_map(|(id, round_trips_us, (disk_us, scheduling_us, can_lead, idle_us))| {
+                let report =
+                    LatencyReport { round_trips_us, disk_us, scheduling_us, can_lead, idle_us };
+                PlacementMessage::Reply { id, report }
+            });
     prop_oneof![probe, reply].prop_map(PeerMessage::Placement)
 }
 

@@ -180,7 +180,7 @@ impl Node {
 impl Node {
     /// Whether a completely received snapshot is being installed, or about to be. During that time
     /// the log does not change and no further entries are applied.
-    pub(crate) fn is_installing(&self) -> bool {
+    pub fn is_installing(&self) -> bool {
         self.incoming.as_ref().is_some_and(IncomingSnapshot::is_complete)
     }
 

@@ -5,8 +5,8 @@
 //! - [`latency`] estimates from the measurements how long a write would take with each leader.
 //! - [`policy`] decides from the estimates when the leader transfers its leadership.
 //!
-//! Placement only ever starts an ordinary leadership transfer. It has no part in elections, so a
-//! wrong measurement can neither violate safety nor delay a failover.
+//! Placement starts ordinary leadership transfers, and lets a leader that cannot replicate step
+//! down. It has no part in votes, so a wrong measurement cannot violate safety.
 
 pub(crate) mod latency;
 pub(crate) mod monitor;

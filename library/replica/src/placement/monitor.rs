@@ -56,6 +56,8 @@ struct Link {
     /// A lower bound on the round trips, in microseconds. It falls at once and rises slowly, so
     /// that it shows the peer's distance rather than the load.
     floor_us: Option<u64>,
+    /// The shortest round trip, in microseconds, which not even a lasting queue raises.
+    shortest_us: Option<u64>,
     /// The time at which the latest probe with a reply was sent.
     probed_at: Time,
     report: LatencyReport,
@@ -154,6 +156,7 @@ impl Monitor {
         link.report = report;
         let raised_us = link.floor_us.map_or(u64::MAX, |us| us.saturating_add(us / 16 + 1));
         link.floor_us = Some(raised_us.min(now.since_us(sent_at)));
+        link.shortest_us = link.shortest_us.into_iter().chain(link.floor_us).min();
         let deviation_us = link.round_trips.push(now.since_us(sent_at));
         self.on_deviation(now, deviation_us);
     }
@@ -180,6 +183,27 @@ impl Monitor {
 
     pub(crate) fn report_of(&self, peer: NodeId) -> Option<&LatencyReport> {
         self.links.get(&peer).map(|link| &link.report)
+    }
+
+    /// The time at which this member sent the probe for its latest report of `peer`.
+    pub(crate) fn probed_at(&self, peer: NodeId) -> Option<Time> {
+        self.links.get(&peer).map(|link| link.probed_at)
+    }
+
+    /// An upper estimate of the time that a write at `own`, this member, takes without queues in
+    /// the network, in microseconds. A write takes up to two round trips, and at each disk waits
+    /// for the write before it.
+    pub(crate) fn unqueued_latency_us(&self, configuration: &Configuration, own: NodeId) -> u64 {
+        let own_us = u64::from(self.disk.high()) + u64::from(self.lag.high());
+        let us_of = |id| {
+            if id == own {
+                return Some(0);
+            }
+            let Link { shortest_us, report, .. } = self.links.get(&id)?;
+            Some((*shortest_us)? + u64::from(report.disk_us) + u64::from(report.scheduling_us))
+        };
+        let quorum_us = quorum_value(configuration, Quorum::Commit, |id| us_of(id).map(Reverse));
+        2 * (own_us + quorum_us.map_or(0, |it| it.0))
     }
 
     /// Whether early commit pays with `leader`, this member, as the leader: it saves a round trip
@@ -224,6 +248,7 @@ impl Monitor {
             disk_us: estimate(&self.disk),
             scheduling_us,
             can_lead: false,
+            idle_us: None,
         }
     }
 }

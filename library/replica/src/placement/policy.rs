@@ -27,6 +27,8 @@ const TRIAL_TIMEOUTS: u64 = 5;
 const OVERLOAD_TIMEOUTS: u64 = 4_800;
 /// The time for which a member's priority is ignored after `MAX_BACKOFFS` transfers to it.
 const SUSPENSION_TIMEOUTS: u64 = 4_800;
+/// The time for which a leader that has failed to replicate is no candidate: an hour.
+const FAILURE_TIMEOUTS: u64 = 4_800;
 /// The time for which a slow leader must have been fast before its slowness is no longer accepted.
 const RECOVERY_TIMEOUTS: u64 = 80;
 /// The hold time of a candidate that reaches more voters. It exceeds the time in which a relay is
@@ -64,6 +66,8 @@ pub(crate) struct Policy {
     backoffs: BTreeMap<NodeId, Backoff>,
     /// The members whose priorities are ignored, and until when.
     suspended: BTreeMap<NodeId, Time>,
+    /// The members that have failed to replicate as the leader, and until when that counts.
+    failed: BTreeMap<NodeId, Time>,
     leading: Leading,
 }
 
@@ -111,6 +115,7 @@ impl Policy {
             election_timeout_us,
             backoffs: BTreeMap::new(),
             suspended: BTreeMap::new(),
+            failed: BTreeMap::new(),
             leading: Leading::default(),
         }
     }
@@ -147,6 +152,16 @@ impl Policy {
         }
         let attempts = attempts.max(self.attempts(target)).min(MAX_BACKOFFS);
         self.backoffs.insert(target, Backoff { attempts, until: self.after(now, MEMORY_TIMEOUTS) });
+    }
+
+    /// Records that `member` has given way because it failed to replicate.
+    pub(crate) fn on_failure(&mut self, now: Time, member: NodeId) {
+        self.failed.retain(|_, until| now < *until);
+        self.failed.insert(member, self.after(now, FAILURE_TIMEOUTS));
+    }
+
+    pub(crate) fn has_failed(&self, now: Time, member: NodeId) -> bool {
+        self.failed.get(&member).is_some_and(|&until| now < until)
     }
 
     pub(crate) fn attempts(&self, target: NodeId) -> u32 {
@@ -238,8 +253,10 @@ impl Policy {
     /// ends or lowers an accepted latency once the leader has recovered.
     fn update_accepted(&mut self, now: Time, own: &Estimates, best_us: u64) {
         let is_slow = !is_comparable(own.optimistic_us, best_us);
+        // After an undone transfer, the other fast-looking members may have the same thin links.
+        let is_excuse = |reason| reason == own.cause || reason == TransferReason::Congested;
         let is_overloaded = is_clearly_slower(own.optimistic_us, best_us)
-            && self.leading.trial.is_some_and(|(reason, end)| reason == own.cause && now < end);
+            && self.leading.trial.is_some_and(|(reason, end)| is_excuse(reason) && now < end);
         if is_overloaded {
             let until = self.after(now, OVERLOAD_TIMEOUTS);
             self.leading.accepted =

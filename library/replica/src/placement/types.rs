@@ -31,18 +31,29 @@ pub enum TransferReason {
     Connectivity,
     /// The leader has an [`Impediment`].
     Impeded,
+    /// No quorum receives any bytes of the leader's pending entries.
+    Stalled,
+    /// The leader's links do not carry the load, so an automatic transfer to it is undone.
+    Congested,
 }
 
 impl TransferReason {
     /// All reasons.
-    pub const ALL: [TransferReason; 6] = [
+    pub const ALL: [TransferReason; 8] = [
         Self::SlowNetwork,
         Self::SlowDisk,
         Self::SchedulingDelay,
         Self::Priority,
         Self::Connectivity,
         Self::Impeded,
+        Self::Stalled,
+        Self::Congested,
     ];
+
+    /// Whether the leader gives way because it has failed to replicate.
+    pub fn is_failure(self) -> bool {
+        matches!(self, Self::Stalled | Self::Congested)
+    }
 
     /// The reason's name in logs and metrics.
     pub fn name(self) -> &'static str {
@@ -53,6 +64,8 @@ impl TransferReason {
             Self::Priority => "priority",
             Self::Connectivity => "connectivity",
             Self::Impeded => "impeded",
+            Self::Stalled => "stalled",
+            Self::Congested => "congested",
         }
     }
 }
@@ -142,6 +155,9 @@ pub struct LatencyReport {
     pub scheduling_us: u32,
     /// Whether the member accepts automatic transfers, keeps up with applying, and has disk space.
     pub can_lead: bool,
+    /// The time since the member last received any bytes of an entry or a snapshot; `None` while
+    /// it is busy with those that it has.
+    pub idle_us: Option<u64>,
 }
 
 impl LatencyReport {

@@ -236,7 +236,9 @@ impl<M: StateMachine> Replica<M> {
     /// such a message is incomplete, so that a slow link is not taken for a silent one.
     pub fn on_receiving(&mut self, now: Time, peer: NodeId, duration_us: u64) {
         self.shared.observe(now);
-        if self.shared.node.knows(peer) {
+        if self.shared.node.leader_id() == Some(peer) {
+            self.placement.on_received(self.shared.now);
+        } else if self.shared.node.knows(peer) {
             self.requests.on_forward_wait(&self.shared, duration_us);
         }
     }
@@ -351,6 +353,7 @@ impl<M: StateMachine> Replica<M> {
                 self.shared.node.on_snapshot_unavailable(self.shared.now, to, last_included);
             }
             CheckpointDone::Stored { last_included } => {
+                self.placement.on_received(self.shared.now);
                 self.applier.prolong_pause(self.shared.now, &self.shared.options);
                 self.shared.node.on_snapshot_chunk_stored(self.shared.now, last_included);
             }

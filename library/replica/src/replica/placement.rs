@@ -2,6 +2,7 @@
 //! the policy its estimates, and starts and announces transfers. No other component starts one.
 
 mod impediments;
+mod progress;
 
 use std::collections::BTreeMap;
 
@@ -10,6 +11,7 @@ use tenure_raft::{
     TransferError,
 };
 
+use self::progress::Congestion;
 use super::shared::Shared;
 use crate::job::Job;
 use crate::log::job::LogJob;
@@ -49,6 +51,13 @@ pub(super) struct Placement {
     connectivity_term: Option<Term>,
     /// The latest impediment for which this member has tried to give way, and the time of that.
     impeded: Option<(Impediment, Time)>,
+    /// The time at which this member last received bytes of an entry or a snapshot.
+    received_at: Time,
+    /// The latency of a write without queues in the network, as of the last round.
+    unqueued_latency_us: u64,
+    /// The previous leader, if it has chosen this one by its estimates, until that is undone.
+    predecessor: Option<NodeId>,
+    congestion: Option<Congestion>,
 }
 
 impl Placement {
@@ -67,6 +76,10 @@ impl Placement {
             transfer: None,
             connectivity_term: None,
             impeded: None,
+            received_at: now,
+            unqueued_latency_us: 0,
+            predecessor: None,
+            congestion: None,
         }
     }
 
@@ -85,8 +98,13 @@ impl Placement {
         }
     }
 
-    pub(super) fn report(&self) -> LatencyReport {
+    pub(super) fn report<M: StateMachine>(&self, shared: &Shared<M>) -> LatencyReport {
+        let log = shared.node.log();
+        let is_busy = log.persisted_index() < log.last_index()
+            || log.last_applied() < log.commit_index()
+            || shared.node.is_installing();
         LatencyReport {
+            idle_us: (!is_busy).then(|| shared.now.since_us(self.received_at)),
             can_lead: self.can_lead && !self.is_shutting_down,
             ..self.monitor.typical()
         }
@@ -116,13 +134,18 @@ impl Placement {
         let status = shared.node.status();
         self.favors_early_commit =
             self.monitor.favors_early_commit(shared.node.configuration(), status.id);
+        self.unqueued_latency_us =
+            self.monitor.unqueued_latency_us(shared.node.configuration(), status.id);
         let keeps_up = status.last_applied >= self.applicable;
         self.applicable = status.commit_index.min(status.persisted_index);
         let is_on = is_active && shared.options.leader_placement == LeaderPlacement::On;
         self.can_lead = is_on && is_healthy && keeps_up;
         self.announced.take_if(|(_, until)| *until <= shared.now);
-        if is_on && status.role == RoleKind::Leader && !self.is_transferring(shared.now) {
-            self.transfer_if_due(shared);
+        if is_active && status.role == RoleKind::Leader && !self.is_transferring(shared.now) {
+            let has_progress = self.check_progress(shared);
+            if is_on && has_progress {
+                self.transfer_if_due(shared);
+            }
         }
         if is_active {
             self.probe(shared);
@@ -144,7 +167,7 @@ impl Placement {
         match message {
             _ if shared.options.leader_placement == LeaderPlacement::Off => {}
             PlacementMessage::Probe { id, transfer } => {
-                let reply = PlacementMessage::Reply { id, report: self.report() };
+                let reply = PlacementMessage::Reply { id, report: self.report(shared) };
                 shared.send(from, PeerMessage::Placement(reply));
                 if let Some(notice) = transfer {
                     self.on_notice(shared, from, id, notice);
@@ -169,6 +192,12 @@ impl Placement {
 
     pub(super) fn on_written(&mut self, now: Time) {
         self.monitor.on_written(now);
+        self.on_received(now);
+    }
+
+    /// Records that bytes of an entry or a snapshot have arrived from the leader.
+    pub(super) fn on_received(&mut self, now: Time) {
+        self.received_at = now;
     }
 
     pub(super) fn on_scheduling_delay(&mut self, delay_us: u64) {
@@ -183,7 +212,8 @@ impl Placement {
 
     fn transfer_if_due<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
         let timeout_us = shared.options.raft.election_timeout_us;
-        let Some(estimates) = self.estimates(&shared.node, timeout_us) else { return };
+        let Some(mut estimates) = self.estimates(&shared.node, timeout_us) else { return };
+        estimates.candidates.retain(|it| !self.policy.has_failed(shared.now, it.id));
         if let Some(transfer) = self.policy.decide(shared.now, &estimates)
             && shared.node.transfer_leadership(shared.now, transfer.target).is_ok()
         {
@@ -273,6 +303,7 @@ impl Placement {
     fn on_chosen<M: StateMachine>(&mut self, shared: &mut Shared<M>, target: NodeId) {
         if target == shared.node.id() {
             self.previous_term = None;
+            self.predecessor = None;
             self.policy.on_transferred_here(shared.now, None);
         } else if shared.options.leader_placement != LeaderPlacement::Off {
             self.begin_transfer(shared);
@@ -305,6 +336,9 @@ impl Placement {
         if is_new && shared.node.knows(notice.target) {
             self.notices.insert(from, (id, notice));
             self.policy.back_off(shared.now, notice.target, notice.attempts);
+            if notice.reason.is_some_and(TransferReason::is_failure) {
+                self.policy.on_failure(shared.now, from);
+            }
             self.adopt_notice(shared);
         }
     }
@@ -312,10 +346,11 @@ impl Placement {
     /// Tells the policy why this member leads, once it has both the leadership and the previous
     /// leader's notice. They can arrive in either order.
     fn adopt_notice<M: StateMachine>(&mut self, shared: &Shared<M>) {
-        for (_, notice) in self.notices.values() {
+        for (&from, (_, notice)) in &self.notices {
             if notice.target == shared.node.id() && self.previous_term == Some(notice.term) {
                 self.previous_term = None;
                 self.policy.on_transferred_here(shared.now, notice.reason);
+                self.predecessor = notice.reason.filter(|it| !it.is_failure()).map(|_| from);
                 if notice.reason == Some(TransferReason::Connectivity) {
                     self.connectivity_term = Some(shared.node.current_term());
                 }
@@ -329,6 +364,8 @@ impl Placement {
                 self.transfer = None;
                 // The target of a transfer has the previous leader's whole log.
                 self.previous_term = Some(last.term);
+                self.predecessor = None;
+                self.congestion = None;
                 self.policy.on_elected();
                 self.adopt_notice(shared);
                 self.monitor.speed_up(shared.now);
@@ -372,7 +409,7 @@ impl Placement {
 
     fn begin_transfer<M: StateMachine>(&mut self, shared: &Shared<M>) {
         let until = shared.now.after(shared.options.raft.election_timeout_us);
-        self.transfer = Some((shared.node.current_term(), until));
+        self.transfer = self.transfer.max(Some((shared.node.current_term(), until)));
     }
 
     fn is_transferring(&self, now: Time) -> bool {

@@ -37,7 +37,9 @@ impl Elections {
         for cause in ["timeout", "broken_connection", "silence", "transfer"] {
             drop(campaigns.get_or_create(&[("cause", cause)]));
         }
-        for cause in ["higher_term", "lost_quorum", "disk_stalled", "removed"] {
+        for cause in
+            ["higher_term", "lost_quorum", "disk_stalled", "replication_stalled", "removed"]
+        {
             drop(step_downs.get_or_create(&[("cause", cause)]));
         }
         for reason in TransferReason::ALL {
@@ -76,6 +78,7 @@ impl Elections {
                     StepDownReason::HigherTerm => "higher_term",
                     StepDownReason::LostQuorum => "lost_quorum",
                     StepDownReason::DiskStalled => "disk_stalled",
+                    StepDownReason::ReplicationStalled => "replication_stalled",
                     StepDownReason::Removed => "removed",
                 };
                 self.step_downs.get_or_create(&[("cause", cause)]).inc();

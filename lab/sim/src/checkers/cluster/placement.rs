@@ -16,7 +16,7 @@ const MEMORY_TIMEOUTS: u64 = 750;
 /// times as long for each recent transfer of its own to the same member. A transfer for a
 /// priority exempts one transfer by which its target gives way again. A transfer to a member that
 /// reaches more voters has no backoff, but takes at least eight election timeouts. A leader with
-/// an impediment gives way at once.
+/// an impediment gives way at once, and one that fails to replicate without a backoff.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct TransferRate {
     members: BTreeMap<NodeId, Past>,
@@ -56,7 +56,8 @@ impl Checker for TransferRate {
                 let past = self.members.entry(member.id()).or_default();
                 past.transfers.retain(|&(_, at)| now.since_us(at) < MEMORY_TIMEOUTS * timeout_us);
                 let mut earlier = 0;
-                if is_for_priority || !std::mem::take(&mut past.may_undo) {
+                let is_undo = !is_for_priority && std::mem::take(&mut past.may_undo);
+                if !is_undo && !transfer.reason.is_failure() {
                     earlier =
                         past.transfers.iter().filter(|(to, _)| *to == transfer.target).count();
                     past.transfers.push((transfer.target, now));
