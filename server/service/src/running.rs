@@ -17,6 +17,7 @@ use crate::admission::connections::Connections;
 use crate::admission::fair_queue::{FairQueue, Policy};
 use crate::admission::memory_budget::MemoryBudget;
 use crate::admission::write_admission::WriteAdmission;
+use crate::admission::write_window::{DelayReporter, WriteWindow};
 use crate::auth::jwt::Jwt;
 use crate::auth::passwords::{Passwords, RootPassword};
 use crate::auth::tokens::AcceptedTokens;
@@ -137,6 +138,8 @@ impl Running {
         let (publish_lost_values, lost_values) = watch::channel(Arc::default());
         let state = PublishedState::default();
         let (tree_feed, tree_updates) = TreeFeed::new(metrics.zookeeper.clone());
+        let writes = WriteAdmission::new();
+        let write_window = WriteWindow::new(&writes.0, options.election_timeout);
         let publisher = Publisher::new(
             state.clone(),
             slot,
@@ -145,11 +148,13 @@ impl Running {
             publish_lost_count,
             compaction_hashes.clone(),
             pool.clone(),
+            DelayReporter::new(write_window.clone()),
         );
         dispatcher.spawn(&host, report_fault.clone()).map_err(thread_error)?;
         let member = recovered.start(publisher)?;
         let shares = Shares::new(options.memory_budget_bytes);
         let memory = Arc::new(MemoryBudget::new(shares.clients));
+        let renewal_policy = Policy::permits(Limit::Renewals, MAX_PIPELINED_RENEWALS, usize::MAX);
         let service = Service::new(Shared {
             connections: Connections::new(
                 options.max_connections,
@@ -168,11 +173,7 @@ impl Running {
                 metrics.renewals.clone(),
                 &mut tasks,
             ),
-            renewal_permits: FairQueue::new(Policy::permits(
-                Limit::Renewals,
-                MAX_PIPELINED_RENEWALS,
-                usize::MAX,
-            )),
+            renewal_permits: FairQueue::new(renewal_policy),
             member,
             metrics,
             passwords: Passwords::new(pool.clone(), options.bcrypt_cost),
@@ -184,7 +185,8 @@ impl Running {
             users,
             auth_readiness,
             pool,
-            writes: WriteAdmission::new(),
+            writes,
+            write_window,
             replica_index_limit_bytes: u64::MAX.into(),
             refused_proposals: 0.into(),
             lost_values,

@@ -19,6 +19,7 @@ use crate::admission::connections::Connections;
 use crate::admission::fair_queue::FairQueue;
 use crate::admission::memory_budget::MemoryBudget;
 use crate::admission::write_admission::{self, WriteAdmission};
+use crate::admission::write_window::WriteWindow;
 use crate::auth::jwt::Jwt;
 use crate::auth::passwords::Passwords;
 use crate::auth::tokens::AcceptedTokens;
@@ -64,6 +65,7 @@ pub(crate) struct Shared {
     pub(crate) values: ValueReader,
     pub(crate) lost_values: watch::Receiver<Arc<[LostValue]>>,
     pub(crate) writes: WriteAdmission,
+    pub(crate) write_window: Arc<WriteWindow>,
     /// The size of the index for which this member has memory, if it is a read replica; otherwise
     /// `u64::MAX`.
     pub(crate) replica_index_limit_bytes: AtomicU64,
@@ -268,13 +270,18 @@ impl Service {
         respond: fn(Written) -> Result<T, Error>,
     ) -> impl Future<Output = Result<T, Error>> {
         async move {
-            let permit =
-                self.shared.writes.admit(checked.as_ref().map_err(Error::clone)?.1).await?;
+            let permit = self
+                .shared
+                .writes
+                .admit(checked.as_ref().map_err(Error::clone)?.1)
+                .await
+                .map_err(|error| self.not_admitted(error))?;
             let mut proposal = checked?.0;
             if proposal.0.may_read_files() {
                 // Boxed, to keep the future of every other write small.
                 proposal = Box::pin(self.check_values(proposal)).await?;
             }
+            let permit = self.shared.write_window.time(permit);
             let written =
                 self.shared.member.propose_guarded(proposal, Some(Box::new(permit))).await;
             if matches!(
@@ -413,6 +420,12 @@ impl Service {
     /// that is one of the last ten compactions since the member started.
     pub async fn compaction_hash(&self, revision: i64) -> Option<HashKv> {
         self.shared.compaction_hashes.at(revision).await
+    }
+
+    /// Returns the error for a write that was not admitted. Without a leader, no write in flight
+    /// completes, so the load is not the cause, and the client should try another member.
+    fn not_admitted(&self, error: Error) -> Error {
+        if self.leadership().borrow().is_available() { error } else { Failure::NoLeader.into() }
     }
 
     fn failed(&self, failure: Failure) -> Error {

@@ -114,6 +114,10 @@ impl Placement {
         self.is_shutting_down = true;
     }
 
+    pub(super) fn unqueued_latency_us(&self) -> u64 {
+        self.unqueued_latency_us
+    }
+
     pub(super) fn favors_early_commit(&self) -> bool {
         self.favors_early_commit
     }

@@ -126,6 +126,12 @@ impl<M: StateMachine> Replica<M> {
         self.placement.awaits_successor(&self.shared)
     }
 
+    /// An upper estimate of the time in which a write at this member is committed if it waits in no
+    /// queue of the network, in microseconds. It is 0 if the member measures no latencies.
+    pub fn unqueued_latency_us(&self) -> u64 {
+        self.placement.unqueued_latency_us()
+    }
+
     // ---- State ----------------------------------------------------------------------------------
 
     /// Returns the state machine, or `None` while a worker thread has it. That happens only to a

@@ -61,6 +61,8 @@ pub(crate) struct FairQueue(Arc<Shared>);
 struct Shared {
     policy: Policy,
     used: AtomicUsize,
+    /// The total cost from which no further permit is handed out, even within the capacity.
+    window: AtomicUsize,
     /// The number of requests that wait for a permit. This count is written with `state` locked,
     /// and read without the lock.
     waiting: AtomicUsize,
@@ -91,6 +93,7 @@ impl FairQueue {
         FairQueue(Arc::new(Shared {
             policy,
             used: 0.into(),
+            window: usize::MAX.into(),
             waiting: 0.into(),
             refusals: 0.into(),
             state,
@@ -99,6 +102,16 @@ impl FairQueue {
 
     pub(crate) fn usage(&self) -> Usage {
         Usage { used: self.0.used.load(SeqCst), limit: self.0.policy.capacity }
+    }
+
+    pub(crate) fn window(&self) -> usize {
+        self.0.window.load(SeqCst)
+    }
+
+    /// Limits the total cost of the permits to `window`, which the last permit may exceed. Waiting
+    /// requests profit from a larger window when the next permit is dropped.
+    pub(crate) fn set_window(&self, window: usize) {
+        self.0.window.store(window, SeqCst);
     }
 
     /// Returns the limit that this queue enforces, and the number of requests that it has rejected.
@@ -157,8 +170,8 @@ impl FairQueue {
     }
 
     fn take(&self, cost: usize) -> Option<Permit> {
-        let more =
-            |used| (used == 0 || used + cost <= self.0.policy.capacity).then_some(used + cost);
+        let fits = |used| used < self.window() && used + cost <= self.0.policy.capacity;
+        let more = |used| (used == 0 || fits(used)).then_some(used + cost);
         self.0.used.fetch_update(SeqCst, SeqCst, more).ok()?;
         Some(Permit { queue: self.clone(), cost, holder: None })
     }
@@ -213,6 +226,16 @@ impl FairQueue {
             assert!(sent.is_ok(), "a waiter leaves the queue before it drops its receiver");
         }
         self.0.waiting.store(scheduler.len(), SeqCst);
+    }
+}
+
+impl Permit {
+    pub(crate) fn queue(&self) -> &FairQueue {
+        &self.queue
+    }
+
+    pub(crate) fn cost(&self) -> usize {
+        self.cost
     }
 }
 

@@ -18,3 +18,4 @@ pub mod response_stream;
 mod scheduler;
 pub mod stall_timeout;
 pub mod write_admission;
+pub(crate) mod write_window;

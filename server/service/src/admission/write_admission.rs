@@ -3,7 +3,7 @@
 //! Writes are executed in the order of the leader's log, and the leader accepts only a limited
 //! number of uncommitted bytes. A client with many large writes could take all of that capacity. So
 //! each member keeps only a small amount in flight, and the remaining writes wait in a queue that
-//! is fair by bytes.
+//! is fair by bytes. On slow links, the `write_window` lowers that amount further.
 
 use std::time::Duration;
 

@@ -10,6 +10,7 @@ use tenure_store::{Store, Users};
 use tokio::sync::watch;
 
 use crate::admission::blocking_pool::BlockingPool;
+use crate::admission::write_window::DelayReporter;
 use crate::member::compaction_hashes::CompactionHashes;
 use crate::member::published_state::PublishedState;
 use crate::member::tree_feed::TreeFeed;
@@ -27,6 +28,7 @@ pub(crate) struct Publisher {
     lost_values: watch::Sender<usize>,
     compaction_hashes: Arc<CompactionHashes>,
     pool: Arc<BlockingPool>,
+    delays: DelayReporter,
     /// The usage of the storage quota (low, high or exceeded) that was last logged.
     last_quota: QuotaUse,
     /// Whether a warning has been logged that the store's index (the data that must stay in memory)
@@ -72,6 +74,7 @@ impl Observer<Kv> for Publisher {
     }
 
     fn after_batch(&mut self, replica: &Replica, dropper: &Dropper) {
+        self.delays.after_batch(replica);
         let values = replica.value_status();
         self.publish_changes(replica.store(), values.version, dropper);
         self.tree.publish(replica.store().tree());
@@ -94,6 +97,7 @@ impl Drop for Publisher {
 }
 
 impl Publisher {
+    #[expect(clippy::too_many_arguments, reason = "one for each subscriber")]
     pub(crate) fn new(
         state: PublishedState,
         changes: ChangesSlot,
@@ -102,6 +106,7 @@ impl Publisher {
         lost_values: watch::Sender<usize>,
         compaction_hashes: Arc<CompactionHashes>,
         pool: Arc<BlockingPool>,
+        delays: DelayReporter,
     ) -> Publisher {
         Publisher {
             state,
@@ -111,6 +116,7 @@ impl Publisher {
             lost_values,
             compaction_hashes,
             pool,
+            delays,
             last_quota: QuotaUse::Low,
             is_over_budget: false,
             last_values: ValueStatus::default(),
