@@ -45,7 +45,7 @@ fuzz_target!(|bytes: &[u8]| {
     }
     for time_us in [0, u64::MAX >> 2] {
         store.set_time(time_us);
-        apply(&mut store, &mut processor, TreeCommand::Expire);
+        apply(&mut store, &mut processor, TreeCommand::Expire { due_us: u64::MAX });
         store.check_invariants();
         let mut reader = Reader::new();
         Writer::new(store.snapshot())

@@ -302,7 +302,7 @@ impl StateMachine for Kv {
     fn on_timer(&self, now: ClusterTime) -> Option<Proposal> {
         let tree_us = self.store.tree().next_expiry_us();
         Some(Proposal(if tree_us.is_some() && tree_us == self.next_timer().map(|time| time.0) {
-            Command::Znodes(TreeCommand::Expire)
+            Command::Znodes(TreeCommand::Expire { due_us: now.0 })
         } else {
             Command::Leases(LeaseCommand::Expire { ids: self.store.expired_leases(now.0) })
         }))

@@ -128,6 +128,9 @@ pub trait StateMachine: Send + Sized + 'static {
     /// Applying the command must move or remove the timer, or it is proposed again and again. Other
     /// commands may be applied first, so `apply` must check against [`Context::time`] that the work
     /// is still due.
+    ///
+    /// `now` trails the cluster time while timers fire late. To spare the deadlines in between,
+    /// let the command name `now`, or the items that were due by then.
     fn on_timer(&self, now: ClusterTime) -> Option<Self::Command> {
         None
     }

@@ -208,7 +208,7 @@ proptest! {
                 Step::Write(mode, write) => check_write(&mut store, mode, write),
                 Step::Expire => {
                     store.set_time(hour * 3_600_000_000);
-                    apply(&mut store, TreeCommand::Expire);
+                    apply(&mut store, TreeCommand::Expire { due_us: u64::MAX });
                 }
                 Step::Checkpoint => {
                     parts.extend(Writer::part(store.snapshot(), saved).flatten());

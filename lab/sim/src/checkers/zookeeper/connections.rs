@@ -135,10 +135,12 @@ impl Connections {
                 self.model.renew(sessions, time_us);
                 Ok(())
             }
-            TreeCommand::Expire => self.model.expire(time_us).into_iter().try_for_each(|session| {
-                self.expired_us.insert(session, moment.at_us);
-                self.check_not_early(session)
-            }),
+            TreeCommand::Expire { due_us } => {
+                self.model.expire(time_us.min(*due_us)).into_iter().try_for_each(|session| {
+                    self.expired_us.insert(session, moment.at_us);
+                    self.check_not_early(session)
+                })
+            }
             TreeCommand::Configure { .. } => Ok(()),
         }
     }

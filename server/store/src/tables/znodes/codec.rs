@@ -3,7 +3,7 @@
 //! ```text
 //! command = 1 connection last_zxid timeout_ms session password:16
 //!         | 2 connection session generation time_ms count (scheme:1 id)… count write…
-//!         | 3                                                        expire
+//!         | 3 due_us                                                 expire
 //!         | 4 mzxid data time_ms
 //!         | 5 count session…                                         renew
 //!         | 6, like 2                                                a batch that enforces quotas
@@ -64,7 +64,10 @@ impl TreeCommand {
                 out.push(5);
                 put_list(sessions, out, |session, out| put_signed(*session, out));
             }
-            TreeCommand::Expire => out.push(3),
+            TreeCommand::Expire { due_us } => {
+                out.push(3);
+                put_varint(*due_us, out);
+            }
             TreeCommand::Configure { mzxid, data, time_ms } => {
                 out.push(4);
                 put_signed(*mzxid, out);
@@ -107,7 +110,7 @@ impl TreeCommand {
                     writes,
                 })
             }
-            3 => TreeCommand::Expire,
+            3 => TreeCommand::Expire { due_us: reader.varint()? },
             4 => TreeCommand::Configure {
                 mzxid: reader.signed()?,
                 data: reader.bytes()?,

@@ -19,8 +19,12 @@ pub enum TreeCommand {
     /// Renews the listed sessions, and ignores those that do not exist. A member sends this command
     /// to keep sessions alive while their requests wait for a stalled disk.
     Renew(Vec<i64>),
-    /// Ends the sessions, containers and TTL nodes that have expired by the entry's time.
-    Expire,
+    /// Ends the sessions, containers and TTL nodes that have expired by `due_us`, and by the
+    /// entry's time.
+    Expire {
+        /// The cluster time at which the leader's timer has fired, less its grace period.
+        due_us: u64,
+    },
     /// Sets the data of `/zookeeper/config`, unless the znode has changed since the proposing
     /// member read it.
     Configure {

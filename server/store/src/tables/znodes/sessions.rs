@@ -68,8 +68,8 @@ impl Tree {
                 execution.renew(sessions);
                 (None, Ok(()))
             }
-            TreeCommand::Expire => {
-                execution.expire();
+            TreeCommand::Expire { due_us } => {
+                execution.expire(execution.now_us.min(*due_us));
                 execution.tree.refresh_quotas();
                 (None, Ok(()))
             }
@@ -107,7 +107,7 @@ impl Tree {
         let most = keys.saturating_mul(OPS_PER_KEY);
         let batch = match command {
             TreeCommand::Batch(batch) => batch,
-            TreeCommand::Expire => {
+            TreeCommand::Expire { .. } => {
                 return self.importer != 0 || self.ephemerals.len() + self.due.len() > most;
             }
             TreeCommand::Renew(sessions) => return sessions.len() > most,
@@ -203,12 +203,12 @@ impl Execution<'_> {
         }
     }
 
-    /// Ends the sessions, and deletes the containers and TTL nodes, that have expired by the
-    /// entry's time. A session that was renewed since the leader proposed the command stays.
-    fn expire(&mut self) {
+    /// Ends the sessions, and deletes the containers and TTL nodes, that have expired by
+    /// `time_us`. A session that was renewed since the leader proposed the command stays.
+    fn expire(&mut self, time_us: u64) {
         for _ in 0..MAX_EXPIRED {
             let Some(&(end_us, id)) =
-                self.tree.by_end.get_min().filter(|(end_us, _)| *end_us <= self.now_us)
+                self.tree.by_end.get_min().filter(|(end_us, _)| *end_us <= time_us)
             else {
                 break;
             };
@@ -223,8 +223,7 @@ impl Execution<'_> {
         }
         for _ in 0..MAX_EXPIRED {
             // Nothing is due during an import, since the children may not have been imported yet.
-            let is_due =
-                |(due_us, _): &&(u64, _)| *due_us <= self.now_us && self.tree.importer == 0;
+            let is_due = |(due_us, _): &&(u64, _)| *due_us <= time_us && self.tree.importer == 0;
             let Some((_, key)) = self.tree.due.get_min().filter(is_due) else { break };
             let node = self.tree.get(key.path()).expect("a znode that is due exists").clone();
             self.tree.zxid += 1;

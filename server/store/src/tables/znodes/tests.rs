@@ -96,11 +96,22 @@ impl Client {
     /// the root's remaining children.
     fn at(&mut self, seconds: u64) -> String {
         self.store.set_time(seconds * 1_000_000);
-        apply(&mut self.store, TreeCommand::Expire);
+        apply(&mut self.store, TreeCommand::Expire { due_us: u64::MAX });
         let tree = self.store.tree();
         let names = tree.children(tree.get(b"/").expect("the root")).filter(|name| name.len() == 1);
         String::from_utf8(names.collect::<Vec<_>>().concat()).expect("text")
     }
+}
+
+#[test]
+fn nothing_expires_that_is_due_only_within_the_grace_period() {
+    let mut client = Client::new();
+    assert_eq!(client.create("/t", Kind::Ttl(10_000)), Ok(()));
+    let before = client.store.tree().next_expiry_us();
+    client.store.set_time(3_600_000_000);
+    apply(&mut client.store, TreeCommand::Expire { due_us: 1 });
+    assert_eq!(client.store.tree().next_expiry_us(), before);
+    assert_eq!(client.at(3600), "");
 }
 
 #[test]
